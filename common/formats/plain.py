@@ -4,18 +4,21 @@ A line must fit a format from its start to its end. So a `name=value` that a vis
 sentence is never taken for a field.
 """
 
+import json
 import re
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
 from common import times
+from common.formats.values import number, unique
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
 # The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
 SQL = re.compile(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
 
 _QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
+_REQUEST = rf'"(?:(?P<method>[A-Z][A-Z_-]*+) (?P<path>[^"\\? ]*+(?:\\.[^"\\? ]*+)*+))?{_QUOTED}"'
 _ACCESS = re.compile(
     r"(?:(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
     r"(?>(?:, ?[\w.:]++)*) (?:-|\w++(?= \S+ \[)) "  # X-Forwarded-For lists proxies after the client
@@ -23,36 +26,49 @@ _ACCESS = re.compile(
     r")??"  # Django starts with the time
     r"\[(?:(?P<minute>\d\d/\w{3}/\d{4}:\d\d:\d\d):(?P<second>[0-5]\d)(?P<offset> [+-]\d{4})"
     r"|(?P<time>\d[\w/:.,+ -]{15,40}))\] "
-    rf'"(?:(?P<method>[A-Z][A-Z_-]*+) (?P<path>[^"\\? ]*+(?:\\.[^"\\? ]*+)*+))?{_QUOTED}" '
-    r"(?P<status>\d{3}) (?P<bytes>\d{1,15}|-)"
-    rf'(?: "(?P<referer>{_QUOTED})" "(?P<agent>{_QUOTED})")?(?P<rest>[ \t].*)?',
+    rf"{_REQUEST} (?P<status>\d{{3}}) (?P<bytes>\d{{1,15}}|-|\d{{1,3}}(?:,\d{{3}}){{1,4}})"
+    rf'(?: "(?P<referer>{_QUOTED})" "(?P<agent>{_QUOTED})")?'
+    # Servers append columns to these formats. But after a time alone, further columns are those of another format.
+    r"(?P<rest>(?(client)|(?(agent)|(?=\s++(?:[\w.-]++=|$))))[ \t].*)?",
     re.ASCII,
 )
+_ENVOY = re.compile(  # its default format, and that of Istio, which has details after the flags and more at the end
+    rf"\[(?P<time>\d[\w:.+-]{{15,40}})\] {_REQUEST} (?P<status>\d{{1,3}}) (?P<flags>-|[A-Z][A-Za-z,]*+) "
+    rf'(?:(?P<details>\S++) \S++ "{_QUOTED}" )?(?P<bytes_received>\d{{1,15}}) (?P<bytes>\d{{1,15}}) '
+    r'(?P<duration_ms>\d{1,15}|-) (?:\d++|-) "(?P<client>[^",]*+)[^"]*+" "(?P<agent>.*?)" '  # it escapes no quotes
+    r'"(?P<request_id>[^"]*+)" "(?P<vhost>[^"]*+)" "(?P<upstream>[^"]*+)"(?: [^"]*+)?',
+    re.ASCII,
+)
+_ENVOY_NUMBERS = ("status", "bytes_received", "bytes", "duration_ms")
 # A name starts with a letter, `_`, `@` or any character from U+00C0 on; then digits and `./#-` are allowed, too.
 # The classes list what is excluded, because `re` takes 4 ms to compile each range that ends at U+10FFFF.
 _NAME = r"[^\x00-?\[-^`{-\xbf][^\x00-\x22$-,:-?\[-^`{-\xbf]{0,99}+"
-_PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any text
+_ENCLOSED = rf""""{_QUOTED}"|'[^'\\]*+(?:\\.[^'\\]*+)*+'|\[[^][]*+\]|\{{[^{{}}]*+\}}"""
+_PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any other
     rf"({_NAME})=(?:(0|-?[1-9]\d{{0,14}}+)(?!\S)|(-?(?:0|[1-9]\d{{0,14}}+)\.\d{{1,15}}+)(?!\S)"
-    rf'|"([^"\\]*+)"|(?!")(\S*+)|"({_QUOTED})")'
+    rf"""|"([^"\\]*+)"|([^\s"'[{{]\S*+)(?<!,)|({_ENCLOSED}|(?:[\d.:]++, ){{1,20}}[\d.:]++|(?!")\S*+))"""
 )
 _PAIRS = re.compile(rf"{_PAIR}(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else has no name
 _PAIRS_AND_FLAGS = re.compile(rf"(?:{_PAIR}|({_NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
-_TRAILING = re.compile(rf'{_PAIR}|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
+_TRAILING = re.compile(rf'{_PAIR}(?![^\s,;])|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
 STARTS_WITH_PAIR = re.compile(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = re.compile(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
 _LEVEL_NAME = re.compile("level|lvl|severity|priority|@l|^(?:s|at)$", re.IGNORECASE)
-_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
-_ESCAPED = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "\\": "\\"}
+_ESCAPE = re.compile(r"\\(u(?i:d[89ab][0-9a-f]{2}(?-i:\\u)d[c-f][0-9a-f]{2})|u[0-9a-fA-F]{4}|.)")
+_ESCAPED = {"n": "\n", "t": "\t", "r": "\r", '"': '"', "'": "'", "\\": "\\"}
+_WINDOWS_PATH = re.compile(r"^[A-Za-z]:\\\w|\b[A-Z]:\\[A-Z]")  # whose backslashes are not escaped
 _BOOLEANS = {"true": True, "false": False}
 
 
 def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
-    """The fields and the time of a line in the common, combined, vhost or Django format; None for any other line.
+    """The fields and the time of a line in the common, combined, vhost, Django or Envoy format; otherwise None.
 
     The time is in nanoseconds since 1970, or a text if its format is unusual. `path` has no query string.
     """
-    if '] "' not in line or len(line) > LINE_CHARACTERS or not (match := _ACCESS.fullmatch(line)):
+    if '] "' not in line or len(line) > LINE_CHARACTERS:
         return None
+    if not (match := _ACCESS.fullmatch(line)):
+        return _envoy_line(line)
     vhost, client, user, minute, second, offset, time, method, path, status, size, referer, agent, rest = match.groups()
     fields: dict[str, Any] = {  # None is not stored; lines that have the same names are encoded faster
         "vhost": vhost,
@@ -61,15 +77,18 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
         "method": method,
         "path": path or None,
         "status": int(status),
-        "bytes": 0 if size == "-" else int(size),
+        "bytes": 0 if size == "-" else int(size.replace(",", "")),
         "referer": None if referer == "-" else referer or None,
         "agent": None if agent == "-" else agent or None,
     }
     if rest:
         for name, value in _fields_of(_TRAILING.findall(rest)).items():
             # A server may log a header without quotes, so a pair neither replaces a field nor sets the level.
-            if name and name not in fields and value != "-" and not _is_level_name(name):
-                fields[name] = value
+            if name and value != "-" and not _is_level_name(name):
+                if name not in fields:
+                    fields[name] = value
+                elif value != fields[name]:
+                    fields.setdefault(f"{name}_2", value)
     if minute:
         time = start_ns + int(second) * 10**9 if (start_ns := _minute_ns(minute, offset)) else ""
     return fields, time
@@ -90,26 +109,42 @@ def logfmt_line(line: str) -> dict[str, Any] | None:
     return _fields_of([(flag, "", "", "", "true", "") if flag else tuple(pair) for *pair, flag in parts])
 
 
+def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:
+    if not (match := _ENVOY.fullmatch(line)):
+        return None
+    fields: dict[str, Any] = {name: None if text in ("", "-") else text for name, text in match.groupdict().items()}
+    time = fields.pop("time")
+    return fields | {name: int(fields[name]) for name in _ENVOY_NUMBERS if fields[name]}, time
+
+
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
-    """Convert logfmt pairs. The first duplicate wins, because a later one may be part of an unquoted value."""
+    """Convert logfmt pairs. The first duplicate keeps its name, because a later one may be part of an unquoted value."""
     fields: dict[str, Any] = {}
-    for name, integer, fraction, plain, word, escaped in pairs:
-        if name in fields:
-            continue
+    for name, integer, fraction, plain, word, other in pairs:
         if word:
             fields[name] = _BOOLEANS.get(word, word)
         elif integer:
             fields[name] = int(integer)
         elif fraction:
-            fields[name] = float(fraction) if _is_quantity(name) else fraction
+            fields[name] = number(fraction) if _is_quantity(name) else fraction
         else:
-            fields[name] = _ESCAPE.sub(_unescaped, escaped) if escaped else plain
+            fields[name] = _unquoted(other) if other else plain
+    if len(fields) < len(pairs) and len(named := [pair for pair in pairs if pair[0]]) > len(fields) - ("" in fields):
+        return unique([_fields_of([pair]).popitem() for pair in named])
     return fields
+
+
+def _unquoted(value: str) -> str:
+    if value[0] not in "\"'" or not value.endswith(value[0], 1):
+        return value
+    text = value[1:-1]
+    return text if ":\\" in text and _WINDOWS_PATH.search(text) else _ESCAPE.sub(_unescaped, text)
 
 
 def _unescaped(escape: re.Match[str]) -> str:
     if len(code := escape[1]) > 1:
-        return escape[0] if "d800" <= code[1:].lower() <= "dfff" else chr(int(code[1:], 16))
+        character: str = json.loads(f'"{escape[0]}"')
+        return escape[0] if "\ud800" <= character <= "\udfff" else character
     return _ESCAPED.get(code, escape[0])
 
 

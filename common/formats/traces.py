@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from common.formats.plain import SQL
-from common.formats.timestamps import Timestamps
+from common.formats.timestamps import Timestamps, starts_with_timestamp
 
 HELD_LINES = 50  # limit on the lines that are held back in a log without times
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
@@ -128,7 +128,7 @@ class EntryJoiner:
         for line, _ in zip(lines, range(FLAT_LINES), strict=False):
             start = _start(line)
             time_ns = self._timestamps.leading(start) if self._timestamps else None
-            if time_ns or _RECORD.match(start) or _UNREAD_TIME.match(start):
+            if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
                 self.is_joining = self.time_ns is not None
                 return
@@ -153,7 +153,7 @@ class EntryJoiner:
             if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
                 self._record, entries, self.is_joining = line, self.flush(), False
                 return [*entries, LogEntry(line)]
-            if not ((":" in start or start[:1] in "[0123456789") and _UNREAD_TIME.match(start)):
+            if not ((":" in start or start[:1] in "[0123456789") and shows_time(start)):
                 return self._add_undated(line, start, size)
         entries = self.flush()
         self._lines, self._bytes, self._after = [line], size, _After.LOGGED
@@ -221,7 +221,8 @@ class EntryJoiner:
 
 def shows_time(line: str) -> bool:
     """True if a line starts with something like a timestamp. It must then not inherit a neighbour's time."""
-    return bool(_UNREAD_TIME.match(_start(line)))
+    start = _start(line)
+    return bool(_UNREAD_TIME.match(start)) or (not start[:1].isspace() and starts_with_timestamp(start))
 
 
 def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:

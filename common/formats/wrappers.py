@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from common.formats.plain import logfmt_line
 from common.formats.prefixes import PREFIX, split_prefix
+from common.formats.values import AS_WINDOWS_1252, unique
 
 # The usual names of the member with the text, in the order of precedence.
 TEXT_NAMES = (
@@ -27,6 +28,8 @@ TIME_NAMES = (
     *("timereported", "__REALTIME_TIMESTAMP", "ISODATE", "timeMillis", "eventTime", "time_iso8601", "time_local"),
     *("instant", "datetime", "date", "DATE", "Date", "created", "asctime", "dt", "t", "T"),
 )
+# These may as well date an invoice or an account, so they count only in a record that has no other time.
+BUSINESS_TIME_NAMES = frozenset(("date", "DATE", "Date", "created"))
 LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # there it is that of a file or an order
 # Applications log what their visitors have sent under these names, so such a text is not read as a line of a log.
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
@@ -37,7 +40,7 @@ MAY_WRAP = (
     r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
 )
 _may_wrap = re.compile(MAY_WRAP, re.ASCII).match
-_decode = json.JSONDecoder(strict=False).decode
+_decode = json.JSONDecoder(strict=False, object_pairs_hook=unique).decode
 
 
 class Syntax(enum.Enum):
@@ -131,7 +134,7 @@ def hoisted(members: dict[str, Any]) -> dict[str, Any]:
         members |= members.pop("fields")  # as in Threefold's own messages, Filebeat and Rust's tracing
     if isinstance(codes := members.get("MESSAGE"), list):  # systemd's journal, if the text has control characters
         with suppress(TypeError, ValueError):
-            members["MESSAGE"] = bytes(codes).decode(errors="replace")
+            members["MESSAGE"] = bytes(codes).decode(errors=AS_WINDOWS_1252)
     return members
 
 
@@ -158,7 +161,7 @@ _STRING = r'"(?:[^"\\\n]|\\["\\/nrt])*"'
 _TEXT = r'[!#-\[\]-~][^"\\\r\n]*'  # not blank, and without escapes
 _MEMBER = rf'"[^"\\]*": ?(?:{_STRING}|-?(?:0|[1-9]\d{{0,19}})(?:\.\d+)?|true|false|null)'
 _TEXT_MEMBER = f'"(?:{"|".join(TEXT_NAMES)})":'
-_PAIR = rf"[A-Za-z_@][\w.@/-]{{0,40}}=(?:{_STRING}|[!#-~]*)"
+_PAIR = rf"[A-Za-z_@][\w.@/-]{{0,40}}=(?:{_STRING}|[!#-&(-Z^-z][!#-~]*|)"
 
 
 class PlainWrapper(NamedTuple):

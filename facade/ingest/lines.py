@@ -4,7 +4,7 @@ A line is read from the outside in: the prefix of a container runtime, JSON obje
 at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
-then replaces it, provided that the inner time has an offset and can be stored.
+then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
 """
 
 import re
@@ -16,7 +16,16 @@ from common.config import Limits
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
 from common.formats.prefixes import PREFIX, is_unmistakable
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
-from common.formats.wrappers import JSON, LOGFMT, LOGFMT_TIME_NAMES, PLAIN, TIME_NAMES, layers, pop_logfmt_text
+from common.formats.wrappers import (
+    BUSINESS_TIME_NAMES,
+    JSON,
+    LOGFMT,
+    LOGFMT_TIME_NAMES,
+    PLAIN,
+    TIME_NAMES,
+    layers,
+    pop_logfmt_text,
+)
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
 from facade.ingest.fields import FEWEST_ROWS
@@ -27,6 +36,7 @@ from facade.ingest.turns import checkpoint
 
 ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
+HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
 _MAY_HAVE_FIELDS = re.compile(
@@ -54,6 +64,7 @@ class LineReader:
     ) -> None:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
+        self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read. A run of plain texts passes as it is."""
@@ -114,12 +125,15 @@ class LineReader:
     def _take_layers(self, record: LogRecord) -> str:
         """Take the fields and the time of each layer, and return the innermost text."""
         line = text = record.text
+        self._replaced.clear()
         for layer in layers(line, json_in):
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
             is_text = syntax is PLAIN and not access
             if (written := prefix.pop("time", "")) and not is_text:
                 self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
+            elif not record.time and "program" in prefix:
+                record.time, record.dated = self._timestamps.leading(text), Dated.GUESSED
             if prefix and (not is_text or is_unmistakable(text)):
                 self._add(record, prefix)
             if syntax is LOGFMT:
@@ -136,12 +150,17 @@ class LineReader:
                 self._take_time(record, time, logged, Dated.LOGGED)
                 self._add(record, fields)
             text = layer.message or text
+        for name, time in self._replaced:  # last, so that they displace no field of the line
+            if name in record.fields or name in record.shared:
+                self._add(record, {name: time})
+            else:
+                record.fields = {**record.fields, name: time}
         return text
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
         names, time, written = time_in(members, self._timestamps, time_names)
         if names:
-            may_be_other_event = names[0] == "created" and record.time
+            may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
             is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
             if is_same and (written is time or not says_more(written)):
@@ -155,8 +174,12 @@ class LineReader:
         """Give the record the time of an inner layer if that is the better one; True if so."""
         if not time or (record.time and record.dated is Dated.LOGGED):
             return False
-        is_shipped = record.time and record.dated is Dated.SHIPPED
-        if is_shipped and (not is_exact(written) or (time := ns_of(time)) not in self._storable_ns):
+        if record.time and record.dated is Dated.SHIPPED:
+            if not is_exact(written) or (time := ns_of(time)) not in self._storable_ns:
+                return False
+            if abs(time - ns_of(record.time)) >= SAME_TIME_NS:
+                self._replaced.append((record.time_field or "time", record.time))
+        elif record.time and not is_exact(written) and is_exact(record.text[:HEADER_CHARACTERS]):
             return False
         record.time, record.dated = time, dated
         return True

@@ -19,7 +19,8 @@ USUAL = {"client": "::1", "method": "GET", "path": "/a", "status": 200, "bytes":
         (f'::1 - "" {TIME} "\\x16\\x03" 200 5 "" "-"', {"method": None, "path": None}),
         (f'{START} "/r?x=1" "a \\" b=1 \\"" "10.0.0.1, c=1"', {"referer": "/r?x=1", "agent": 'a \\" b=1 \\"'}),
         (f'{START} "-" "-" rt=0.120 urt="0.1, 0.2" cache=- [web] 17', {"rt": 0.12, "urt": "0.1, 0.2"}),
-        (f'{START} "-" "-" host=a status=500 log_level=error host=b', {"host": "a"}),
+        (f'{START} "-" "-" host=a status=500 log_level=error host=b', {"host": "a", "status_2": 500, "host_2": "b"}),
+        (f'{START},120 us=502, 200 a="x"y', {"bytes": 5120, "us": "502, 200"}),
         (START.replace("- - ", "- a [01/Jan/2001:00:00:00 +0000] "), {"user": "a [01/Jan/2001:00:00:00 +0000]"}),
     ],
 )
@@ -46,7 +47,9 @@ def test_an_access_line_gives_its_fields_and_its_time(line, changes):
             {"err": 'a "b" c=1\né\\ud800\\d', "url": "/a?level=error"},
         ),
         ('msg="a b" dry_run größe#1=2', {"msg": "a b", "dry_run": True, "größe#1": 2}),
-        ("level=info user=x level=error", {"level": "info", "user": "x"}),
+        ("level=info user=x level=error", {"level": "info", "user": "x", "level_2": "error"}),
+        ("a='x b=1' c={d=1 e=2} f=[1 2] g='tis", {"a": "x b=1", "c": "{d=1 e=2}", "f": "[1 2]", "g": "'tis"}),
+        (r'dir="C:\temp\new" face="\ud83d\ude00" n=1,200', {"dir": r"C:\temp\new", "face": "😀", "n": "1,200"}),
     ],
 )
 def test_logfmt_gives_typed_fields(line, fields):
@@ -58,9 +61,19 @@ def test_logfmt_gives_typed_fields(line, fields):
     "line",
     [
         *("a=1", "a=1, b=2", "login failed user=x level=error", "a=1 b=2 and more", 'a=1 msg="open'),
-        *(f"got it: {START}", f"{START}x"),
+        *(f"got it: {START}", f"{START}x", '[2025-11-24T08:00:00.310Z] "GET /a" 200 - 0 9000 22'),
     ],
 )
 def test_a_line_that_only_contains_a_format_has_no_fields(line):
     """It must fit from its start to its end."""
     assert (None, None) == (access_line(line), logfmt_line(line))
+
+
+@pytest.mark.parametrize(("details", "end"), [("", ""), ('via_upstream - "-" ', " inbound|80|| - 10.0.2.1:80 default")])
+@pytest.mark.parametrize(("status", "flags"), [(200, "-"), (503, "UF,URX"), (0, "DC")])
+def test_envoy_and_istio_give_the_status_of_every_request(details, end, status, flags):
+    """`bytes` is the size of the response, as for other servers."""
+    start = f'[2025-11-24T08:00:00.310Z] "GET /a?b HTTP/2" {status} {flags} {details}'
+    fields, _ = access_line(f'{start}7 9000 22 - "::1,::2" "a "b"" "r1" "shop" "-"{end}')
+
+    assert [status, 9000, "/a", "::1", 'a "b"'] == [*map(fields.get, ("status", "bytes", "path", "client", "agent"))]

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from common.formats.timestamps import Timestamps
+from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 
 
 def ns(utc):
@@ -96,3 +96,42 @@ def test_syslog_gets_the_latest_possible_year(line, utc):
 def test_an_ambiguous_or_impossible_date_is_left_alone(line):
     """A wrong time would hide the line from a search."""
     assert BERLIN.leading(line) is None
+
+
+DAYS = ("2025-11-24 ", "11/24/2025 ", "24-Nov-2025 ", "Mon, 24 Nov 2025 ", "Nov 24 ", "20251124 ")
+
+
+def test_every_format_may_have_every_zone():
+    """A member that holds only such a time need not be kept."""
+    ends = {
+        **dict.fromkeys((" GMT+3", " +03", "+0300", " UTC +3", " (UTC+03:00)", " MSK", " Europe/Moscow"), "05:00"),
+        **dict.fromkeys((" p. m.", " P.M.", "\u202fPM", "pm", " PM CET", " pm +0100 CET"), "19:00"),
+        **{" GMT+5:30": "02:30", " \u221203:00": "11:00", ":250 -0300": "11:00:00.25", " utc": "08:00"},
+    }
+    for day in DAYS:
+        for end, utc in ends.items():
+            written, expected = f"{day}08:00:00{end}", ns(f"2025-11-24T{utc}")
+            assert expected == BERLIN.leading(f"{written} ada@shop up") == as_time(written, BERLIN), written
+            assert not says_more(written), written
+
+
+@pytest.mark.parametrize("rest", ["pm-db1", "PM-01", "pm.example", "pm2", "pm sshd[7]:", "EST-web", "GET", "UTC=1"])
+def test_a_word_after_a_time_is_not_part_of_it(rest):
+    """In a member it may be an unknown zone, so that time is not read."""
+    assert {ns("2025-11-24T07:00")} == {BERLIN.leading(f"{day}08:00:00 {rest} up") for day in DAYS}
+    assert {None} == {as_time(f"{day}08:00:00 {rest}", BERLIN) for day in DAYS}
+
+
+@pytest.mark.parametrize("zone", ["CST", "IST", "Europe/Nowhere", "GMT+25", "+11"])
+def test_a_time_in_an_unclear_zone_is_not_read(zone):
+    """The line counts as undated."""
+    assert {None} == {BERLIN.leading(f"{day}08:00:00 {zone} up") for day in DAYS}
+
+
+def test_the_given_zone_explains_its_own_abbreviation():
+    """A zone may also be a member of its own. A date of birth does not stand in for an unreadable time."""
+    written, expected = "2025-11-24 08:00:00", ns("2025-11-24T14:00")
+
+    assert expected == Timestamps(ZoneInfo("America/Chicago")).leading(f"{written} CST up")
+    assert expected == time_in({"datetime": {"date": written, "timezone": "America/Chicago"}}, BERLIN)[1]
+    assert time_in({"time": f"{written} CST", "date": "2001-02-03"}, BERLIN)[1] is None

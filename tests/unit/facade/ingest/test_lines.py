@@ -23,6 +23,7 @@ AT, READ_AT, READ_NS = "2025-11-24T08:00:00.000Z", "2025-11-25T08:00:00.000Z", 1
 ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a?level=error HTTP/1.1" 200 5 "-" "curl"'
 OF_ACCESS = {"client": "192.0.2.1", "method": "GET", "path": "/a", "status": 200, "bytes": 5, "agent": "curl"}
 OF_ROUTES = ("stream", "job", "_index", "PRIORITY", "agent.type", "container", "host", "program", "syslog.facility")
+OF_SHIPPERS = (READ_AT, READ_NS, str(READ_NS), READ_NS / 1e9)
 TRAPS = ("level=error", "ERROR", "[error]", "status=500 admin=true", "é 日本", "x")  # what a visitor may send
 
 
@@ -145,7 +146,11 @@ def meanings(http):
             message.get("text", message["msg"]),
             message["time"],
             message.get("level"),
-            {name: value for name, value in message.get("fields", {}).items() if name not in OF_ROUTES},
+            {
+                name: value
+                for name, value in message.get("fields", {}).items()
+                if name not in OF_ROUTES and value not in OF_SHIPPERS
+            },
         )
         for message in http.simulate_get("/v1/messages?limit=1000&with=level,text").json["messages"]
     ]
@@ -228,6 +233,7 @@ def test_a_named_text_is_verbatim_and_a_named_time_wins(http):
         {"time": "2999-01-01T00:00:00Z"},
         {"ts": "2001-01-01T00:00:00Z"},
         {"created": AT},
+        {"date": AT},
     ],
 )
 def test_a_doubtful_time_does_not_replace_that_of_the_shipper(system, members):
@@ -282,7 +288,7 @@ def test_a_logged_request_body_gives_no_fields(http):
     _by_file(http, [line])
     _by_otlp(http, [line])
 
-    assert [{"path": "/"}] * 2 == [fields for _, _, fields in stored(http)]
+    assert [{"path": "/"}] * 2 == [fields for *_, fields in meanings(http)]
 
 
 def test_the_members_of_a_large_line_do_not_displace_its_labels(http):
@@ -371,6 +377,8 @@ def test_what_precedes_the_fields_of_a_line(http, line, level, fields):
 @pytest.mark.parametrize(
     ("members", "fields"),
     [
+        ({"t": f"[ann] {AT}"}, {"t": f"[ann] {AT}"}),
+        ({"t": "2025-11-24 08:00:00 PST"}, {"t": "2025-11-24 08:00:00 PST"}),
         ({"t": f"{AT} by ann"}, {"t": f"{AT} by ann"}),
         ({"date": "2025-11-24", "time": "08:00 to 09:00"}, {"date": "2025-11-24", "time": "08:00 to 09:00"}),
         ({"t": {"$date": AT, "by": "ann"}}, {"t.$date": AT, "t.by": "ann"}),
@@ -430,3 +438,21 @@ def test_a_time_that_cannot_be_stored_keeps_its_name(http, send, written):
     send(http, [json.dumps({"msg": "a", "ts": written})])
 
     assert {"ts": written} == stored(http)[0][2]
+
+
+@pytest.mark.parametrize(
+    ("send", "name"),
+    [(_by_loki, "timestamp"), (_by_otlp, "time"), (_by_filebeat, "@timestamp"), (_by_fluent_bit, "date")],
+)
+def test_the_time_of_a_shipper_stays_a_field_if_it_is_replaced(http, send, name):
+    """It keeps its name."""
+    send(http, [ACCESS, f"ts={AT} msg=a"])
+
+    assert [(AT, True)] * 2 == [(time, fields[name] in OF_SHIPPERS) for _, time, fields in stored(http)]
+
+
+def test_a_doubtful_time_does_not_replace_that_of_syslog(http):
+    """It lacks its zone, or may be that of something else."""
+    _by_file(http, [_syslog(f"msg=a {pair}", READ_AT) for pair in (f"date={AT}", f"ts={AT[:-1]}")])
+
+    assert [READ_AT] * 2 == [time for _, time, _ in stored(http)]

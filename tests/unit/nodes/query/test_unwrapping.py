@@ -23,7 +23,21 @@ TEXTS = (
     "msg=a b=c",
     "a{",
 )
-VALUES = (*(f'"{text}"' for text in TEXTS), '"took"', "1", "01", "1.5", "null", "word", "", '{"msg":"in"}', '"')
+VALUES = (
+    *(f'"{text}"' for text in TEXTS),
+    '"took"',
+    "1",
+    "01",
+    "1.5",
+    "null",
+    "word",
+    "'",
+    "[",
+    "]",
+    "",
+    '{"msg":"in"}',
+    '"',
+)
 
 
 def test_a_column_is_unwrapped_like_its_lines():

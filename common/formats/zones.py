@@ -1,0 +1,54 @@
+"""What may follow a time of day in a log: the half of the day, and the time zone."""
+
+import re
+import time
+from datetime import UTC, datetime, timezone
+from functools import lru_cache
+
+from common import times
+
+_ABBREVIATIONS = (  # that have one meaning
+    "CET+01 CEST+02 MEZ+01 MESZ+02 EET+02 EEST+03 MSK+03 SAST+02 PKT+05 WIB+07 HKT+08 SGT+08 AWST+08 JST+09 KST+09 "
+    "AEST+10 AEDT+11 NZST+12 NZDT+13 BRT-03 EDT-04 EST-05 MDT-06 MST-07 PDT-07 AKDT-08 AKST-09 HST-10"
+)
+_OFFSETS = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
+_UNCLEAR = (  # several zones share them, or they are words, too
+    "[ABCGINPS]ST|[ACHIN]DT|AC[SD]T|[MW]ES?T|[CEW]AT|WITA?|ChST|ART|CLS?T|COT|ICT|IRST|MYT|NPT|PHT|TRT"
+    r"|(?:[A-Z][a-z.]++ ){1,3}(?:Standard|Daylight|Summer) Time"
+)
+_REGION = r"(?:Africa|America|Antarctica|Asia|Atlantic|Australia|Canada|Etc|Europe|Indian|Pacific|US)/[A-Z][\w/+-]++"
+# The word ends here, unlike in the host pm-db1. An offset, the id of a session or a level may follow a hyphen.
+_END = r"(?![\w=@/]|\.\w|-(?!\d\d:?\d\d\b|[\da-f]{8}|DEBUG|INFO|WARN|ERROR)\w)"
+
+HALF_OF_DAY = (
+    rf" {{0,2}}(?![ap]m(?: [\w/.-]++)?\[\d)[AaPp](?:[Mm]|\. ?[Mm]\.?){_END}"  # but not syslog's host or program
+)
+ZONE = (
+    r"[Zz]\b| ?[+-](?:\d\d?:\d\d|[01]\d(?:00|30|45))\b|[+-][01]\d\b"  # -1234 is rather a process id
+    rf"| (?:[+-]0\d|[+-]1[0-4](?= \[| 20\d\d\b|[]\":]|,\D|$|.*?[A-Z]:  )|Z){_END}"  # but not -10 degrees
+    r"| \([+-]\d\d:\d\d(?=\))|[ \t]{0,2}+[(\[]?(?=[A-Zug])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
+    rf"|{'|'.join(_OFFSETS)}|{_UNCLEAR}|{_REGION}){_END}"
+)
+_OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORECASE)
+
+
+@lru_cache(maxsize=64)
+def zone_in(written: str, default: times.Zone) -> times.Zone:
+    """The zone that a match of ZONE names. Raises ValueError if it is unknown.
+
+    An abbreviation such as CST is known only if `default` uses it, or is an offset that the user has given.
+    """
+    name = written.lstrip(" \t([")
+    if offset := _OFFSET.fullmatch(_OFFSETS.get(name, name)):
+        return times.zone_of(f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}") if offset[1] else UTC
+    if "/" in name:
+        return times.zone_of(name)
+    if default == "local":
+        is_known = name in time.tzname
+    elif isinstance(default, timezone) or " " in name:
+        is_known = default is not UTC
+    else:
+        is_known = any(datetime(2025, month, 1, tzinfo=default).tzname() == name for month in (1, 7))
+    if not is_known:
+        raise ValueError(f"the time zone {name} has several meanings")
+    return default
