@@ -17,7 +17,7 @@ LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time th
 # The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
 SQL = re.compile(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
 
-_QUOTED = r'[^"\\]*+(?:\\.[^"\\]*+)*+'
+_QUOTED = r'(?>[^"]*+(?<!\\)|[^"\\]*+(?:\\.[^"\\]*+)*+)'  # the first is faster, and right unless it ends at an escape
 _REQUEST = rf'"(?:(?P<method>[A-Z][A-Z_-]*+) (?P<path>[^"\\? ]*+(?:\\.[^"\\? ]*+)*+))?{_QUOTED}"'
 _ACCESS = re.compile(
     r"(?:(?:(?P<vhost>[\w.:*\[\]-]++) (?!- ))?(?P<client>[\w.:%-]++|\[[\w.:%]++\])"
@@ -45,10 +45,10 @@ _ENVOY_NUMBERS = ("status", "bytes_received", "bytes", "duration_ms")
 _NAME = r"[^\x00-?\[-^`{-\xbf][^\x00-\x22$-,:-?\[-^`{-\xbf]{0,99}+"
 _ENCLOSED = rf""""{_QUOTED}"|'[^'\\]*+(?:\\.[^'\\]*+)*+'|\[[^][]*+\]|\{{[^{{}}]*+\}}"""
 _PAIR = (  # its groups are the name, and the value as one of: an integer, a fraction, a plain text, a word, any other
-    rf"({_NAME})=(?:(0|-?[1-9]\d{{0,14}}+)(?!\S)|(-?(?:0|[1-9]\d{{0,14}}+)\.\d{{1,15}}+)(?!\S)"
-    rf"""|"([^"\\]*+)"|([^\s"'[{{]\S*+)(?<!,)|({_ENCLOSED}|(?:[\d.:]++, ){{1,20}}[\d.:]++|(?!")\S*+))"""
+    rf"({_NAME})=(?:(0|-?+[1-9][0-9]{{0,14}}+)(?!\S)|(-?+(?:0|[1-9][0-9]{{0,14}}+)\.[0-9]{{1,15}}+)(?!\S)"
+    rf"""|"([^"\\]*+)"|([^\t-\r "'[{{][^\t-\r ]*+)(?<!,)|({_ENCLOSED}|(?:[\d.:]++, ){{1,20}}[\d.:]++|(?!")\S*+))"""
 )
-_PAIRS = re.compile(rf"{_PAIR}(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)  # anything else has no name
+_PAIRS = re.compile(rf"{_PAIR}(?!\S)\s*+|.++", re.ASCII | re.DOTALL)  # anything else has no name
 _PAIRS_AND_FLAGS = re.compile(rf"(?:{_PAIR}|({_NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
 _TRAILING = re.compile(rf'{_PAIR}(?![^\s,;])|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
 STARTS_WITH_PAIR = re.compile(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
@@ -77,7 +77,7 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
         "method": method,
         "path": path or None,
         "status": int(status),
-        "bytes": 0 if size == "-" else int(size.replace(",", "")),
+        "bytes": 0 if size == "-" else int(size.replace(",", "") if "," in size else size),
         "referer": None if referer == "-" else referer or None,
         "agent": None if agent == "-" else agent or None,
     }
@@ -118,15 +118,15 @@ def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:
 
 
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
-    """Convert logfmt pairs. The first duplicate keeps its name, because a later one may be part of an unquoted value."""
+    """Convert logfmt pairs. The first duplicate keeps its name: a later one may be part of an unquoted value."""
     fields: dict[str, Any] = {}
     for name, integer, fraction, plain, word, other in pairs:
         if word:
-            fields[name] = _BOOLEANS.get(word, word)
+            fields[name] = _BOOLEANS[word] if word in _BOOLEANS else word  # noqa: SIM401 (a call is slower)
         elif integer:
             fields[name] = int(integer)
         elif fraction:
-            fields[name] = number(fraction) if _is_quantity(name) else fraction
+            fields[name] = _fraction(name, fraction)
         else:
             fields[name] = _unquoted(other) if other else plain
     if len(fields) < len(pairs) and len(named := [pair for pair in pairs if pair[0]]) > len(fields) - ("" in fields):
@@ -146,6 +146,12 @@ def _unescaped(escape: re.Match[str]) -> str:
         character: str = json.loads(f'"{escape[0]}"')
         return escape[0] if "\ud800" <= character <= "\udfff" else character
     return _ESCAPED.get(code, escape[0])
+
+
+@lru_cache(maxsize=2_048)
+def _fraction(name: str, text: str) -> float | str:
+    """A number, unless that would be spelled differently. Durations and prices repeat, so they are cached."""
+    return value if type(value := number(text)) is float and _is_quantity(name) else text
 
 
 @lru_cache(maxsize=256)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC
+from functools import lru_cache
 from typing import Any
 
 from common import times
@@ -17,6 +18,7 @@ from common.formats.zones import HALF_OF_DAY, ZONE, zone_in
 EARLIEST_NS = 10**17  # 1973; an earlier time comes from a clock that was never set
 AHEAD_NS = 86_400 * 10**9  # a time without a year may be this far ahead, because its zone may be wrong
 MONTHS = 12
+LONGEST_MINUTE_NS = 61 * 10**9  # with a leap second
 
 _MONTH = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]{0,6}"
 _CLOCK = r"(?>\d\d?:\d\d(?::\d\d(?:[.,]\d{1,30}|:\d{3}\b)?)?)"
@@ -84,6 +86,7 @@ class Timestamps:
         self.zone = zone
         self._now_ns = now_ns
         self._last = ("", 0)  # a timestamp and its time, which consecutive lines often share
+        self._minute, self._minute_ns = ("", zone), 0  # the same for its minute
 
     def leading(self, line: str) -> int | None:
         """Nanoseconds since 1970 of the timestamp that starts a line; None if it has none, or an ambiguous one."""
@@ -114,11 +117,15 @@ class Timestamps:
         if seconds := match["epoch"] or match["seconds"]:
             return times.ns_of_text(seconds)
         zone = zone_in(match["zone"], self.zone) if match["zone"] else self.zone
-        if match["date"] and not match["half"] and match["clock"][8:9] != ":":
-            with suppress(ValueError):  # most need no rewriting
-                return times.ns_of_text(f"{match['date']}T{match['clock']}", zone)
-        text = f"{_date_in(match)} {_iso_clock(match)}"
-        return self._in_latest_year(text, zone) if "{}" in text else times.ns_of_text(text, zone)
+        clock = _iso_clock(match)
+        within_ns = int(clock[6:8] + clock[9:18].ljust(9, "0"))
+        if within_ns >= LONGEST_MINUTE_NS:
+            raise ValueError("no minute has this second")
+        minute = f"{_date_in(match)} {clock[:5]}"
+        if (minute, zone) != self._minute:
+            self._minute_ns = self._in_latest_year(minute, zone) if "{}" in minute else times.ns_of_text(minute, zone)
+            self._minute = minute, zone
+        return self._minute_ns + within_ns
 
     def _in_latest_year(self, template: str, zone: times.Zone) -> int:
         """The latest time that is not in the future; `{}` in the template stands for the year."""
@@ -165,6 +172,7 @@ def _date_in(match: re.Match[str]) -> str:
     return match["named"] or _iso_date(match["date"])
 
 
+@lru_cache(maxsize=64)
 def _iso_date(date: str) -> str:
     """A numeric date as YYYY-MM-DD; raises ValueError for one like 01/02/2026. With dots, the day comes first."""
     first, second, third = map(int, date.replace("/", "-").replace(".", "-").split("-"))
@@ -182,10 +190,12 @@ def _iso_clock(match: re.Match[str]) -> str:
     if not (clock := match["clock"]):
         clock = ":".join(part.zfill(2) for part in re.findall(r"\d\d?", match["of_compact"]))
         clock += match["fraction"] or f".{match['ms'] or '':0>3}"
+    if not match["half"] and clock[2] == ":":
+        return clock
     digits, _, rest = clock.partition(":")
     if (hour := int(digits)) <= times.NOON and match["half"]:
         hour = hour % times.NOON + times.NOON * ("p" in match["half"].lower())
-    return f"{hour:02}:{rest[:5]}.{rest[6:]}".removesuffix(".")
+    return f"{hour:02}:{rest}"
 
 
 # The time among the members of a record

@@ -40,6 +40,7 @@ HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
 _MAY_HAVE_FIELDS = re.compile(
+    r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
     rf"{PREFIX.pattern}(?(priority)|(?(stamp)|(?(container)|(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr ))))"
     r'|[^"]*+(?:(?<=\] )"|""\ \[)',
     re.ASCII,
@@ -95,7 +96,7 @@ class LineReader:
 
     def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
         """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
-        if access := access_line(line):
+        if '] "' in line and (access := access_line(line)):
             fields, logged = access
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
             return (fields, time, "time") if time and not _may_have_level(fields) else None
@@ -129,13 +130,8 @@ class LineReader:
         for layer in layers(line, json_in):
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
-            is_text = syntax is PLAIN and not access
-            if (written := prefix.pop("time", "")) and not is_text:
-                self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
-            elif not record.time and "program" in prefix:
-                record.time, record.dated = self._timestamps.leading(text), Dated.GUESSED
-            if prefix and (not is_text or is_unmistakable(text)):
-                self._add(record, prefix)
+            if prefix:
+                self._take_prefix(record, prefix, text, is_before_text=syntax is PLAIN and not access)
             if syntax is LOGFMT:
                 self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
             elif syntax is JSON:
@@ -156,6 +152,14 @@ class LineReader:
             else:
                 record.fields = {**record.fields, name: time}
         return text
+
+    def _take_prefix(self, record: LogRecord, prefix: dict[str, str], line: str, *, is_before_text: bool) -> None:
+        if (written := prefix.pop("time", "")) and not is_before_text:
+            self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
+        elif not record.time and "program" in prefix:
+            record.time, record.dated = self._timestamps.leading(line), Dated.GUESSED
+        if prefix and (not is_before_text or is_unmistakable(line)):
+            self._add(record, prefix)
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
         names, time, written = time_in(members, self._timestamps, time_names)

@@ -106,7 +106,10 @@ def test_every_format_may_have_every_zone():
     ends = {
         **dict.fromkeys((" GMT+3", " +03", "+0300", " UTC +3", " (UTC+03:00)", " MSK", " Europe/Moscow"), "05:00"),
         **dict.fromkeys((" p. m.", " P.M.", "\u202fPM", "pm", " PM CET", " pm +0100 CET"), "19:00"),
-        **{" GMT+5:30": "02:30", " \u221203:00": "11:00", ":250 -0300": "11:00:00.25", " utc": "08:00"},
+        " GMT+5:30": "02:30",
+        " \u221203:00": "11:00",
+        ":250 -0300": "11:00:00.25",
+        " utc": "08:00",
     }
     for day in DAYS:
         for end, utc in ends.items():
