@@ -96,12 +96,12 @@ class Timestamps:
             return None  # the value in logfmt has more
         return self._time_of(match)
 
-    def of_value(self, text: str) -> int | None:
+    def of_value(self, text: str, since_ns: int = _SINCE_NS) -> int | None:
         """The same for a cell or a member. Other text may follow the timestamp only after its zone."""
         if match := _timestamp_in(text):
             return self._time_of(match) if match["zone"] or _NOTHING_MORE.fullmatch(match.string, match.end()) else None
         with suppress(ValueError, OverflowError):
-            if (time_ns := times.ns_of_text(_with_plain_signs(text), self.zone)) >= _SINCE_NS:
+            if (time_ns := times.ns_of_text(_with_plain_signs(text), self.zone)) >= since_ns:
                 return time_ns
         return None
 

@@ -59,6 +59,10 @@ class MessageRun(NamedTuple):
         return _size(self.texts) + _size(self.fields) + _size(self.keys)
 
 
+class UndatedRun(MessageRun):
+    """Messages that have the time of their arrival, because their own was unreadable or in the future."""
+
+
 class MessageMaker:
     """Makes the messages of a facade.
 
@@ -154,12 +158,13 @@ class MessageMaker:
                 reason = f"the record is older than the {self._retention_days[topic]:g} days of retention"
                 yield from repeat(RequestError(reason), count)
                 continue
-            members = run.fields
+            members, run_type = run.fields, MessageRun
             if kind in (_UNREADABLE, _FUTURE):
                 given = zip(run.time_fields, run.times, members, strict=True)
                 members = [_with_time(fields, name or "time", time) for name, time, fields in given]
+                run_type = UndatedRun
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            yield MessageRun(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
+            yield run_type(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
 
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:

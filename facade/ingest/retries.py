@@ -84,7 +84,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         record = LineReader().read(LogRecord(retry.msg, kept, reading=reading))
         if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
             return retry._replace(msg=stored.msg, fields=stored.fields)
-    if _is_crowded_version(retry.fields, json.loads(stored.fields or "{}")):
+    if _is_crowded_version(retry.fields, json.loads(stored.fields or "{}")) or _is_misread(retry, stored, encoder):
         return retry._replace(msg=stored.msg, fields=stored.fields)
     return same_record(retry, stored)
 
@@ -134,6 +134,17 @@ def _last_values(text: str) -> str:
         return {plain if (plain := _NUMBERED.sub("", name)) in names else name: value for name, value in pairs}
 
     return line_of(json.loads(text, object_pairs_hook=without_repeats))
+
+
+def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
+    """True if two messages differ only in fields that their text gives, which 0.3.0 may have read wrongly."""
+    text, given, kept = retry.msg, _undated(retry.fields), _undated(stored.fields)
+    of_line = _undated(encoder.encode_one(text, LineReader().read(LogRecord(text, {})).fields)[1])
+    names = {name for name, _ in of_line} | ({"method", "path", "status", "bytes"} if '] "' in text else set())
+    agreed = {name for name, _ in given & kept}
+    return given - kept <= of_line and all(
+        name not in agreed and (name in names or f" {name}=" in text) for name, _ in kept - given
+    )
 
 
 def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:

@@ -29,7 +29,7 @@ from facade.ingest import retries
 from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.lines import LineReader
-from facade.ingest.maker import MessageMaker
+from facade.ingest.maker import MessageMaker, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
 from facade.ingest.turns import Turns
@@ -154,6 +154,8 @@ class Upload:
             records = reader.read_all(items) if options.reads_lines else items
             for run in maker.runs(records, self._producer.token, options.default_fields, topic):
                 batch.add(run)
+                if options.counts and isinstance(run, UndatedRun):
+                    options.counts.undated += len(run.ids)
                 if batch.count > RECORDS:
                     raise TooLargeError(TOO_MANY_RECORDS)
                 self._reserve(batch.memory_bytes)

@@ -101,6 +101,7 @@ class ParsingSender:
         given = {name: value for name, value in record.fields.items() if value is not None}
         if (time_ns := ns_of(record.time)) and time_ns not in storable_ns:  # the facade would name the field TIME
             given, own[TIME] = {record.time_field or "time": record.time, **given}, None
+            self.counts.undated += 1
         fields = {**self._fields, **record.shared, **(merged(given, record.shared) if record.shared else given)}
         renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
         return json_of(fields | renamed | own).encode(errors="backslashreplace") + b"\n"

@@ -6,11 +6,9 @@ The `csv` module cannot wait for the rest of a row, and one stray quote makes it
 import re
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from itertools import pairwise
 from typing import Self
 
-from common import times
 from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more
 from common.query.levels import NAMES, level_fields, level_of
 
@@ -176,25 +174,15 @@ class Table:
         columns = [self._time]
         if self._date in values and self._date != self._time and _CLOCK.match(values[self._time]):
             columns.insert(0, self._date)
-        text = " ".join(values[column] for column in columns).replace("\N{NARROW NO-BREAK SPACE}", " ")
+        text = " ".join(values[column] for column in columns)
         zone = self._zone or ("" if self._zone_column is None else values.get(self._zone_column, ""))
-        is_whole = not says_more(text)
         if zone and ":" in text and not is_exact(text):
-            zoned = f"{text} {zone if '/' in zone else zone.upper()}"
-            is_whole = not says_more(zoned) and self._ns_of(zoned) is not None
-            text = zoned if is_whole else text
-        time_ns = self._ns_of(text)
-        if time_ns and is_whole and time_ns <= time.time_ns():
+            text += f" {zone if '/' in zone or ' ' in zone else zone.upper()}"
+        time_ns = self._timestamps.of_value(text, EARLIEST_NS)
+        if time_ns and not says_more(text) and time_ns <= time.time_ns():
             for column in columns:
                 del values[column]
         return time_ns
-
-    def _ns_of(self, text: str) -> int | None:
-        time_ns = self._timestamps.leading(text)
-        if time_ns is None:
-            with suppress(ValueError, OverflowError):
-                time_ns = times.ns_of_text(text, self._timestamps.zone)
-        return time_ns if time_ns and time_ns >= EARLIEST_NS else None
 
 
 def _key(name: str) -> str:

@@ -319,10 +319,16 @@ def test_nested_members_join_those_of_the_shipper(http):
             "a",
             {"t.$date": AT, "s": "E", "c": "-", "ctx": "m"},
         ),
+        ({"message": (line := "a='x b=1' n=1.50 n=2")}, line, {"a": "'x", "b": "1'", "n": 1.5}),
+        (
+            {"message": (line := f"<11>{AT} a b: host=c msg=d")},
+            line,
+            {"host": "c", "program": "b", "syslog.severity": "3"},
+        ),
         ({"MESSAGE": [27, 97]}, '{"MESSAGE":[27,97]}', {"MESSAGE": "[27,97]"}),
     ],
 )
-def test_a_retry_of_a_document_that_4a33425_stored_is_replayed(document, text, fields):
+def test_a_retry_of_a_document_that_an_earlier_release_stored_is_replayed(document, text, fields):
     """That release stored this text and these fields. Another document with the same `_id` remains a conflict."""
     system = MemorySystem()
     key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
@@ -456,3 +462,22 @@ def test_a_doubtful_time_does_not_replace_that_of_syslog(http):
     _by_file(http, [_syslog(f"msg=a {pair}", READ_AT) for pair in (f"date={AT}", f"ts={AT[:-1]}")])
 
     assert [READ_AT] * 2 == [time for _, time, _ in stored(http)]
+
+
+@pytest.mark.parametrize("written", ["2099-11-24T08:00:00Z", "2025-13-45T08:00:00Z", "24-Nov-2025 08:00:00 CST"])
+def test_a_time_that_is_not_used_is_kept_and_counted(http, written):
+    """That holds in every format."""
+    record = json.dumps({"time": written, "msg": "a"})
+    lines = (f"{written} a", f'ts="{written}" msg=a', record, f'::1 - - [{written}] "GET /" 200 5')
+    bodies = [*(f"{line}\n" * 30 for line in lines), f"[{','.join([record] * 30)}]"]
+    for body in (*bodies, "time,msg\n" + f"{written},a\n" * 30):
+        assert {"stored": 30, "undated": 30} == http.simulate_post("/v1/ingest", body=body).json, body
+
+    assert all(written in f"{text}{fields}" for text, _, fields in stored(http))
+
+
+def test_the_lines_of_different_containers_stay_apart(http):
+    """Also above the first line with a time."""
+    _by_file(http, ["db-1   | starting", "web-1  | starting", f"db-1   | {AT} up", "db-1   | a=1 b=2"])
+
+    assert ["db-1", "web-1", "db-1", "db-1"] == [fields["container"] for _, _, fields in stored(http)]
