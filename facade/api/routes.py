@@ -58,8 +58,9 @@ from facade.api.schema import (
     Text,
     TopicList,
 )
-from facade.api.write import elastic, ingest, loki, messages, otlp, upload
+from facade.api.write import collect, elastic, ingest, loki, messages, otlp, upload
 from facade.coding import JSON, NDJSON, PROTOBUF, TEXT
+from facade.ingest.formats.chunks import CollectRequest
 from facade.status.schema import ClusterStatus, RequestRateHistory
 
 _Key = Annotated[
@@ -439,6 +440,25 @@ ROUTES: Mapping[str, Route] = {
             response_headers=_NODE,
         ),
         get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
+    ),
+    "/v1/collect": Route(
+        in_history=True,
+        offers_basic=True,
+        post=Operation(
+            collect.post,
+            Scope.WRITE,
+            "collect",
+            "Store chunks of growing files exactly once, for `threefold collect`",
+            {200: {JSON: collect.CollectResult}},
+            _WRITE_FAILS,
+            {JSON: CollectRequest},
+            query={
+                "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
+                "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                **_INTO_TOPIC,
+            },
+            headers=_TENANT,
+        ),
     ),
     "/loki/api/v1/push": Route(
         in_history=True,

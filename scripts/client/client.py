@@ -599,6 +599,11 @@ def _position_field(value: Value) -> Value:
     return value
 
 
+def connection_of(client: Client) -> Connection:
+    """The connection of a client, for the collector, whose requests are not part of the client's interface."""
+    return client._connection
+
+
 def _topic_parameter(topic: str | Sequence[str]) -> dict[str, str]:
     names = [topic] if isinstance(topic, str) else list(topic)
     if not names or not all(names):

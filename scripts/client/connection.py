@@ -161,6 +161,14 @@ class Connection:
             except exceptions.HTTPError as error:
                 raise BrokenStreamError(f"the response is incomplete: {_failure(error)}") from error
 
+    @property
+    def facades(self) -> int:
+        return len(self._endpoints)
+
+    def skip_facade(self) -> None:
+        """Start the next request at the next facade."""
+        self._current = (self._current + 1) % self.facades
+
     def pause(self) -> None:
         """Wait before reconnecting."""
         self._sleep(self._pause_s)

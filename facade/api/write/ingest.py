@@ -45,14 +45,11 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
         raise RequestError(
             "/v1/ingest has no Idempotency-Key; use /v1/messages or `threefold send --parse --retry 60s`"
         )
-    try:
-        timestamps = Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
-    except ValueError as error:
-        raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
+    timestamps = timestamps_of(params)
     shape = RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
     counts = LineCounts()
     options = FormatOptions(
-        request.content_type, reads_lines(request), _added_fields(request), timestamps, shape, counts=counts
+        request.content_type, reads_lines(request), added_fields(request), timestamps, shape, counts=counts
     )
     _respond(request, response, store_batch(services, request, response, table.DETECTED, options), counts)
 
@@ -66,7 +63,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response) 
     params = _without_topic(request) if any(services.topics) else request.params
     form = {name: value for name, value in query.single(params).items() if not name.startswith("field.")}
     record = Inference().of_object(urlencoded.record_in(form))
-    options = FormatOptions(default_fields=_added_fields(request), reads_lines=reads_lines(request))
+    options = FormatOptions(default_fields=added_fields(request), reads_lines=reads_lines(request))
     batch = store_batch(services, request, response, Format(lambda *_: [record]), options)
     _respond(request, response, batch, LineCounts())
 
@@ -86,7 +83,15 @@ def _without_topic(request: falcon.Request) -> query.Parameters:
     return others
 
 
-def _added_fields(request: falcon.Request) -> dict[str, object]:
+def timestamps_of(params: dict[str, str]) -> Timestamps:
+    """Reads times in the zone of the parameter `tz`; raises RequestError."""
+    try:
+        return Timestamps(zone_of(params["tz"]) if "tz" in params else UTC)
+    except ValueError as error:
+        raise RequestError(f"tz must be a time zone like Europe/Berlin or -05:00, not {params['tz'][:40]!r}") from error
+
+
+def added_fields(request: falcon.Request) -> dict[str, object]:
     """The fields that the query and the headers give to each record that lacks them."""
     fields: dict[str, object] = {name: value for name in SYSLOG_NG if (value := request.get_header(f"X-Syslog-{name}"))}
     if "field." in request.params:

@@ -34,6 +34,14 @@ def store_batch(
     return batch
 
 
+def store_with_random_keys(
+    services: Services, request: falcon.Request, body_format: Format[Iterable[Item]], options: FormatOptions
+) -> BatchOutcome:
+    """`Sink.store` with keys that all tokens share, so that a retry with a new token is still a replay."""
+    producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
+    return services.sink.store(body_format, _body(request), producer, options)
+
+
 def open_upload(
     services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
 ) -> AbstractContextManager[tuple[Upload, T]]:

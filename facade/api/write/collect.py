@@ -1,0 +1,43 @@
+"""`/v1/collect`: the keyed chunks of `threefold collect`."""
+
+from typing import Annotated
+
+import falcon
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import KeyConflictError, ServiceError
+from facade.api import query
+from facade.api.services import Services
+from facade.api.write.ingest import added_fields, timestamps_of
+from facade.api.write.upload import other_parameters, store_with_random_keys
+from facade.ingest.formats.chunks import ChunkReader, ChunkResult
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.table import Format, FormatOptions
+
+
+class CollectResult(Struct, frozen=True):
+    """The response to `POST /v1/collect`."""
+
+    stored: Annotated[int, Meta(description="Number of records that this attempt or an earlier one has stored")]
+    chunks: list[ChunkResult]
+    differing: Annotated[int, Meta(description="Those that were stored in another form")] | UnsetType = UNSET
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Store the complete entries of each chunk. After a 503, the same request stores the rest."""
+    params = other_parameters(services.topics, request)
+    query.refuse_unknown(params, ("field.NAME", "tz"))
+    options = FormatOptions(default_fields=added_fields(request), timestamps=timestamps_of(params))
+    reader = ChunkReader(Inference(options.timestamps))
+    chunks = Format(lambda body, _, limits: reader.records(body, limits.message_bytes))
+    batch = store_with_random_keys(services, request, chunks, options)
+    if isinstance(error := batch.error, ServiceError):
+        raise error
+    differing = 0
+    for index, reason in batch.refused.items():
+        if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was still in the future then
+            differing += 1
+        else:
+            reader.reject(index, reason)
+    response.data = msgspec.json.encode(CollectResult(batch.stored + differing, reader.results, differing or UNSET))

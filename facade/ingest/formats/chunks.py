@@ -1,0 +1,246 @@
+"""The requests of `threefold collect`: chunks of files that are still being written, and single entries.
+
+A chunk is cut before its last entry, which may be unfinished, and the collector sends the rest again. The cut and the
+keys of the records depend only on the request, so each facade treats a repeat in the same way.
+"""
+
+import codecs
+import hashlib
+import re
+from bisect import bisect
+from collections.abc import Iterable, Iterator
+from itertools import accumulate, chain
+from typing import Annotated, Literal
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from common.errors import RequestError, TooLargeError
+from common.formats.decoding import text_lines
+from common.formats.traces import ENTRY_BYTES, LogEntry
+from facade.ingest.formats.delimited import Table
+from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.logfile import LineCounts, LogFile
+from facade.ingest.jsontext import json_in
+from facade.ingest.records import Item, LogRecord, RecordRun
+from facade.ingest.turns import checkpoint
+
+BODY_BYTES = 2_097_152  # a request is decoded in one step
+STEP_LINES = 250  # are parsed between two checkpoints
+LAST_LINES = 8  # the last entry usually starts among these
+CUTS = 8  # limit on the places that are tried as the start of the last entry
+KEY_TIME = 12  # characters at the start of a key, which make keys ascend
+
+_UTF_16 = {  # by a byte order mark, or by four Latin characters
+    "utf-16-le": re.compile(rb"\xff\xfe|(?:[^\0]\0){4}"),
+    "utf-16-be": re.compile(rb"\xfe\xff|(?:\0[^\0]){4}"),
+}
+
+
+class FileChunk(Struct, frozen=True):
+    """Consecutive bytes of a file, or entries that are complete."""
+
+    data: Annotated[bytes, Meta(description="Bytes of a file, from the start of an entry")] = b""
+    head: Annotated[bytes, Meta(description="The start of the file, for its encoding and its columns")] = b""
+    is_first: Annotated[bool, Meta(description="The data is the start of the file")] = True
+    end: Annotated[
+        Literal["open", "limit", "pause", "close"],
+        Meta(
+            description="open: the last entry is left. limit: the same, unless it is the only one. "
+            "pause: only a line without an end is left. close: all is taken."
+        ),
+    ] = "close"
+    entries: Annotated[tuple[bytes, ...], Meta(description="Messages of syslog, or JSON objects")] = ()
+    fields: Annotated[dict[str, str], Meta(description="Fields of each record", max_length=32)] = {}
+
+
+class CollectRequest(Struct, frozen=True):
+    """The body of `POST /v1/collect`."""
+
+    key: Annotated[str, Meta(pattern="^[0-9a-f]{32,64}$", description="Random; the same only in an exact repeat")]
+    chunks: Annotated[list[FileChunk], Meta(max_length=10_000)]
+
+
+class ChunkResult(Struct):
+    """What became of a chunk."""
+
+    taken: Annotated[int, Meta(description="Number of bytes of its data that need not be sent again")] = 0
+    refused: Annotated[str, Meta(description="Why the whole file is no log")] | UnsetType = UNSET
+    rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
+    message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
+
+
+class ChunkReader:
+    """Reads one request. `results` has an item for each chunk when all records have been taken."""
+
+    def __init__(self, inference: Inference) -> None:
+        self._inference = inference
+        self.results: list[ChunkResult] = []
+        self._ends: list[int] = []  # the number of items up to the end of each chunk
+
+    def records(self, body: bytes, message_bytes: int) -> Iterator[Item]:
+        """The records of all chunks, with keys of one series. Raises RequestError."""
+        if len(body) > BODY_BYTES:
+            raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
+        try:
+            request = msgspec.json.decode(body, type=CollectRequest)
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
+            raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
+        # The hash keeps a reader of stored keys from using their series.
+        series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
+        key, count = f"{series}{{:08x}}".format, 0
+        for chunk in request.chunks:
+            checkpoint()
+            self.results.append(result := ChunkResult())
+            for item in _within(self._of_chunk(chunk, result), message_bytes):
+                size = 1
+                if isinstance(item, RecordRun):
+                    size = len(item.texts)
+                    item.keys = list(map(key, range(count, count + size)))
+                elif isinstance(item, LogRecord):
+                    item.key = key(count)
+                if isinstance(item, LogRecord | RecordRun):
+                    item.shared = {**chunk.fields, **item.shared} if item.shared else chunk.fields
+                count += size
+                yield item
+            self._ends.append(count)
+
+    def reject(self, index: int, reason: str) -> None:
+        """Count an item that is not stored in the result of its chunk."""
+        result = self.results[bisect(self._ends, index)]
+        result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
+
+    def _of_chunk(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
+        for entry in chunk.entries:
+            checkpoint()
+            if (text := "\n".join(_decoded(entry.rstrip(b"\0\r\n")))).strip():
+                yield from self._inference.of_entries([LogEntry(text)])
+        if chunk.data:
+            try:
+                file = _GrowingFile(chunk, self._inference)
+            except RequestError as error:
+                result.refused = str(error)
+                return
+            result.taken = file.complete_bytes()
+            yield from file.records(chunk.data[: result.taken])
+
+
+class _GrowingFile:
+    """Parses a chunk as a part of its file. Raises RequestError if the file is no text."""
+
+    def __init__(self, chunk: FileChunk, inference: Inference) -> None:
+        self._chunk, self._inference = chunk, inference
+        head = (chunk.head or chunk.data)[:ENTRY_BYTES]
+        self._utf_16 = next((name for name, start in _UTF_16.items() if start.match(head)), "")
+        if not self._utf_16:
+            next(text_lines([head]), None)
+            if bytes(4) in head.lstrip(b"\0").partition(b"\n")[0]:  # such as wtmp
+                raise RequestError("the input is a binary file")
+        self._ends_with_cr = not self._utf_16 and b"\r" in head[:-1] and b"\n" not in head
+        lines = [] if chunk.is_first or not chunk.head else self._lines(head)
+        self._table_head = lines if lines and Table.find(lines, inference.timestamps, ("", "")) else []
+
+    def complete_bytes(self) -> int:
+        """The length of the part that can be stored now."""
+        data, end = self._chunk.data, self._chunk.end
+        if end == "close":
+            return len(data)
+        offsets = self._line_offsets()
+        if end == "pause":
+            return offsets[-1]
+        # A container's wrappers make an entry longer than its text, so it may start before this window.
+        near, count = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1), len(offsets) - 1
+        start = 0 if self._table_head or b'"stream":' in data[-ENTRY_BYTES:] else near
+        cut = self._last_entry(offsets, start, max(start, count - LAST_LINES))
+        if not cut and count > LAST_LINES:
+            cut = self._last_entry(offsets, 0, 0)
+        if cut or end == "open":
+            return cut
+        return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else _word_end(data))
+
+    def records(self, data: bytes) -> Iterator[Item]:
+        file = self._new_file()
+        yield from self._add(file, data)
+        yield from file.end()
+
+    def _line_offsets(self) -> list[int]:
+        """Zero, and the offset after each line end."""
+        data = self._chunk.data
+        if self._utf_16:
+            return [0, *(end.end() for end in re.finditer("\n".encode(self._utf_16), data) if end.end() % 2 == 0)]
+        lines = (data.replace(b"\r", b"\n") if self._ends_with_cr else data).split(b"\n")
+        return [0, *accumulate(len(line) + 1 for line in lines[:-1])]
+
+    def _last_entry(self, offsets: list[int], start: int, first: int) -> int:
+        """The offset of the entries that wait for further lines; 0 if it is not that of line `first` or a later one.
+
+        The lines from `start` on are parsed. One that completes a record is likely to start the next. It is the place
+        to cut if the lines from there give all the waiting entries.
+        """
+        data, file, cuts = self._chunk.data, self._new_file(), []
+        _texts(self._add(file, data[offsets[start] : offsets[first]]))
+        for index in range(first, len(offsets) - 1):
+            if _texts(self._add(file, data[offsets[index] : offsets[index + 1]])):
+                cuts += [offsets[index + 1 if self._table_head else index]]
+        if not (waiting := _texts(file.end())):
+            return offsets[-1]
+        return next((cut for cut in cuts[: -CUTS - 1 : -1] if waiting <= self._texts_from(cut, offsets[-1])), 0)
+
+    def _texts_from(self, start: int, end: int) -> set[str]:
+        return _texts(self.records(self._chunk.data[start:end]))
+
+    def _new_file(self) -> LogFile:
+        file = LogFile(self._inference, LineCounts())
+        if self._table_head:
+            _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
+        return file
+
+    def _add(self, file: LogFile, data: bytes) -> Iterator[Item]:
+        lines = self._lines(data)
+        for start in range(0, len(lines), STEP_LINES):
+            checkpoint()
+            yield from file.add(lines[start : start + STEP_LINES])
+
+    def _lines(self, data: bytes) -> list[str]:
+        if self._utf_16:
+            data = data.decode(self._utf_16, "replace").encode()
+        lines = _decoded(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
+        if max(map(len, lines), default=0) > ENTRY_BYTES:  # a long fragment of JSON would be rejected
+            return [piece for line in lines for piece in (_pieces(line, ENTRY_BYTES) if line[:1] in "{[" else [line])]
+        return lines
+
+
+def _decoded(data: bytes) -> list[str]:
+    """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
+    return [*chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
+
+
+def _texts(items: Iterable[Item]) -> set[str]:
+    return {item.text if isinstance(item, LogRecord) else "" for item in items}
+
+
+def _within(items: Iterable[Item], message_bytes: int) -> Iterator[Item]:
+    """The same items, with several records in place of one whose text would be truncated."""
+    for item in items:
+        if isinstance(item, LogRecord) and 4 * len(item.text) > message_bytes:
+            yield from (msgspec.structs.replace(item, text=text) for text in _pieces(item.text, message_bytes))
+        else:
+            yield item
+
+
+def _pieces(text: str, most_bytes: int) -> Iterator[str]:
+    """Split a long text between words. JSON stays whole, because it is yet to be parsed."""
+    data, start = text.encode(errors="replace"), 0
+    if len(data) <= most_bytes or json_in(text) is not None:
+        yield text
+        return
+    while piece := data[start : start + most_bytes]:
+        size = _word_end(piece) if start + most_bytes < len(data) else len(piece)
+        yield piece[:size].decode(errors="replace")
+        start += size
+
+
+def _word_end(data: bytes) -> int:
+    """Where to cut UTF-8 that continues: after a separator in its second half, or else before its last character."""
+    separator = max(data.rfind(mark, len(data) // 2) for mark in b" ,\n")
+    return separator + 1 or max(1, len(data) - 4, len(data.rstrip(bytes(range(0x80, 0xC0)))) - 1)

@@ -1,0 +1,159 @@
+"""Reads a log file at any offset, whether or not it is compressed."""
+
+import bz2
+import fcntl
+import gzip
+import lzma
+import os
+import re
+import subprocess
+import time
+import zlib
+from collections.abc import Callable, Generator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from .listing import Name
+
+SAMPLE_BYTES = 1_024  # of each place at which contents are compared
+BLOCK_BYTES = 65_536
+HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
+_GET_GENERATION = 0x80087601  # Linux's FS_IOC_GETVERSION, which tells a reused inode from its predecessor
+_COMPRESSED = re.compile(rb"(?P<gz>\x1f\x8b)|(?P<bz2>BZh\d[1\x17])|(?P<xz>\xfd7zXZ)|(?P<zst>\x28\xb5\x2f\xfd)")
+_OPENERS: dict[str, Callable[..., Any]] = {"gz": gzip.open, "bz2": bz2.open, "xz": lzma.open}
+
+
+class OpenFile:
+    """A file that stays readable when it is renamed or deleted. All methods may raise OSError.
+
+    Attributes:
+        name: under which it was last listed.
+        identity: its inode and the generation of that. Device numbers may change at a reboot.
+        version: its size on disk and its modification time in nanoseconds, at the last `refresh`.
+        changed_s: when it was last written, on the clock of `refresh`.
+        damage: why decompression ended early, or "".
+    """
+
+    def __init__(self, descriptor: int, name: Name, now_s: float) -> None:
+        self._descriptor, self.name = descriptor, name
+        status, generation = os.fstat(descriptor), b""
+        with suppress(OSError):
+            generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
+        self.identity = [status.st_ino, int.from_bytes(generation)]
+        self.version = [status.st_size, status.st_mtime_ns]
+        self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
+        self.key, self.is_listed = (status.st_dev, status.st_ino), True
+        self._blocks: Generator[bytes, None, None] | None = None
+        self._reset()
+
+    def refresh(self, now_s: float) -> bool:
+        """True if the file has changed."""
+        status = os.fstat(self._descriptor)
+        if (version := [status.st_size, status.st_mtime_ns]) == self.version:
+            return False
+        self.version, self.changed_s = version, now_s
+        self._reset()
+        return True
+
+    def is_deleted(self) -> bool:
+        with suppress(OSError):
+            return not os.fstat(self._descriptor).st_nlink
+        return True
+
+    def length(self) -> int:
+        """The bytes of its content. A compressed file is read once to count them."""
+        if not self.compression:
+            return self.version[0]
+        if self._length is None:
+            self.release()
+            length, tail = 0, b""
+            for block in self._decompressed():
+                length, tail = length + len(block), (tail + block)[-SAMPLE_BYTES:]
+            self._length, self._tail = length, tail
+        return self._length
+
+    def head(self) -> tuple[int, bytes]:
+        """The offset of the first text, and a sample of it. A writer without O_APPEND leaves a hole before it."""
+        if self._head is None:
+            start = 0
+            if self.read(0, len(HOLE)) == HOLE:
+                if not self.compression:
+                    with suppress(OSError):
+                        start = os.lseek(self._descriptor, 0, os.SEEK_DATA)
+                while (block := self.read(start, BLOCK_BYTES)).startswith(b"\0"):
+                    start += len(block) - len(block.lstrip(b"\0"))
+            self._head = start, self.read(start, SAMPLE_BYTES).partition(HOLE)[0]
+            self.release()
+        return self._head
+
+    def read(self, offset: int, count: int) -> bytes:
+        """In a compressed file, an offset below that of the previous call starts the decompression again."""
+        if not self.compression:
+            return os.pread(self._descriptor, count, offset)
+        if self._length is not None and (in_tail := offset - self._length + len(self._tail)) >= 0:
+            return self._tail[in_tail : in_tail + count]
+        if self._blocks is None or offset < self._offset:
+            self.release()
+            self._blocks = self._decompressed()
+        while True:
+            skipped = min(offset - self._offset, len(self._buffer))
+            del self._buffer[:skipped]
+            self._offset += skipped
+            if len(self._buffer) >= count or not (block := next(self._blocks, b"")):
+                return bytes(self._buffer[:count])
+            self._buffer += block
+
+    def is_prefix_of(self, other: "OpenFile") -> bool:
+        """True if the other file has the first and the last bytes of this one, at the same offsets."""
+        (start, head), (other_start, other_head) = self.head(), other.head()
+        if start != other_start or not (head.startswith(other_head) or other_head.startswith(head)):
+            return False
+        count = min(self.length(), SAMPLE_BYTES)
+        try:
+            return self.read(self.length() - count, count) == other.read(self.length() - count, count)
+        finally:
+            other.release()
+
+    def release(self) -> None:
+        """Free the memory of the decompressor."""
+        if self._blocks:
+            self._blocks.close()
+        self._blocks, self._buffer, self._offset = None, bytearray(), 0
+
+    def close(self) -> None:
+        self.release()
+        os.close(self._descriptor)
+
+    def _reset(self) -> None:
+        self.release()
+        signature = _COMPRESSED.match(os.pread(self._descriptor, 8, 0))
+        self.compression = (signature and signature.lastgroup) or ""
+        self._length: int | None = None
+        self._head: tuple[int, bytes] | None = None
+        self._tail, self.damage = b"", ""
+
+    def _decompressed(self) -> Generator[bytes, None, None]:
+        os.lseek(self._descriptor, 0, os.SEEK_SET)
+        if self.compression == "zst":
+            yield from self._from_zstd()
+            return
+        try:
+            with os.fdopen(self._descriptor, "rb", closefd=False) as raw, _OPENERS[self.compression](raw) as file:
+                yield from iter(partial(file.read1, BLOCK_BYTES), b"")
+        except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
+            self.damage = str(error)
+
+    def _from_zstd(self) -> Generator[bytes, None, None]:
+        """Python has no zstd before 3.14, but a machine that compresses its logs with it has the program."""
+        command = ["zstd", "--decompress", "--stdout"]
+        try:
+            process: Any = subprocess.Popen(
+                command, stdin=self._descriptor, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+            )
+        except FileNotFoundError:
+            raise OSError("the program zstd is not installed") from None
+        with process:
+            yield from iter(partial(process.stdout.read, BLOCK_BYTES), b"")
+        if process.returncode:
+            self.damage = "zstd cannot decompress all of it"

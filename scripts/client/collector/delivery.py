@@ -1,0 +1,118 @@
+"""Stores the batches of all sources exactly once.
+
+A request is saved with its idempotency key before it is sent. It is repeated unchanged, also by the next run, until a
+facade acknowledges it. One commit then moves the position and deletes the request.
+"""
+
+import json
+import time
+from collections import deque
+from collections.abc import Callable, Mapping
+from http import HTTPStatus
+from typing import Any
+
+from ..errors import RefusedError, UnavailableError
+from ..keys import new_key
+from .reports import Reports
+from .source import Batch, Source
+from .state import State
+
+REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
+FEWEST_BYTES = 256
+GROW_AFTER = 1_000  # requests, after which a size that a 413 has halved is doubled again
+KEYS_S = 23 * 3_600  # nodes remember a key for 24 hours
+
+Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body; raises as `Connection.answer`
+
+
+class Delivery:
+    """Sends one request at a time, taking the sources in turns. `query` has the topic, the zone and further fields."""
+
+    def __init__(self, sources: Mapping[str, Source], state: State, reports: Reports, query: str) -> None:
+        self._sources, self._state, self._reports, self._query = sources, state, reports, query
+        self._turns = deque(sources)
+        self._pending: dict[str, Any] | None = state.load("pending")
+        self._may_be_stored = self._pending is not None
+        self._most_bytes, self._requests = REQUEST_BYTES, 0
+        self.stored = 0
+
+    @property
+    def is_sending(self) -> bool:
+        return self._pending is not None
+
+    def poll(self) -> None:
+        for source in self._sources.values():
+            source.poll(is_sending=self.is_sending)
+
+    def is_drained(self) -> bool:
+        return not self.is_sending and all(source.is_drained() for source in self._sources.values())
+
+    def step(self, post: Post) -> bool:
+        """Make one attempt to store the next batch; False if none is due. Raises StateError, and as `post`."""
+        pending = self._pending = self._pending or self._next_request()
+        self._state.commit()
+        if not pending:
+            return False
+        try:
+            answer = post(pending["query"], json.dumps({"key": pending["key"], "chunks": pending["chunks"]}).encode())
+        except UnavailableError:
+            self._may_be_stored = True
+            raise
+        except RefusedError as error:
+            self._may_be_stored |= error.may_be_stored
+            if not self._amend(pending, error.status):
+                raise
+            return True
+        if len(answer.get("chunks", ())) != len(pending["chunks"]):
+            raise UnavailableError("the response is not that of a Threefold facade")
+        self._sources[pending["source"]].acknowledge(Batch(pending["chunks"], pending["position"]), answer["chunks"])
+        self._report(pending, answer)
+        self._forget()
+        self.stored += answer["stored"]
+        self._requests += 1
+        if self._requests % GROW_AFTER == 0:
+            self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)
+        self._state.commit()
+        return True
+
+    def _next_request(self) -> dict[str, Any] | None:
+        for _ in self._sources:
+            self._turns.rotate(-1)
+            if batch := self._sources[name := self._turns[-1]].read(self._most_bytes):
+                request = {"source": name, "key": new_key(), "query": self._query, "at": time.time(), **batch._asdict()}
+                self._state.set("pending", request)
+                return request
+        return None
+
+    def _amend(self, pending: dict[str, Any], status: int) -> bool:
+        """Change a refused request so that it may pass; False if there is no way."""
+        if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
+            self._most_bytes //= 2
+            self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
+            if self._may_be_stored:
+                self._reports.warn("the refused request was tried before, so its lines may be stored twice")
+            self._forget()
+            return True
+        if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != self._query:
+            pending["query"] = self._query  # the options of the previous run were wrong
+            self._state.set("pending", pending)
+            return True
+        return False
+
+    def _forget(self) -> None:
+        self._pending, self._may_be_stored = None, False
+        self._state.set("pending", None)
+
+    def _report(self, pending: dict[str, Any], answer: dict[str, Any]) -> None:
+        if pending["source"] == "reports":  # a report about a report could loop
+            return
+        for chunk, result in zip(pending["chunks"], answer["chunks"], strict=True):
+            if result.get("rejected"):
+                origin = next(iter(chunk["fields"].values()))
+                self._reports.loss(
+                    f"a facade rejected {result['rejected']} of the records of {origin}: {result['message']}"
+                )
+        if differing := answer.get("differing"):
+            self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")
+        if self._may_be_stored and time.time() - pending["at"] > KEYS_S:
+            self._reports.loss(f"{answer['stored']} records may be stored twice: their request has outlived its key")

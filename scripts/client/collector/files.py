@@ -1,0 +1,125 @@
+"""Cuts the streams of files into chunks. A facade answers how many bytes of each were complete entries."""
+
+import base64
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from .content import OpenFile
+from .labels import fields_of
+from .reports import Reports
+from .rotation import DELETED_S, Tracker
+from .source import Batch, Chunk, Source, encoded
+from .streams import Stream
+
+PAUSE_S = 1.0  # without a write, after which an entry is complete
+MID_LINE_S = 5.0  # the same if the last line is unfinished, because the writer's buffer may hold more of the entry
+UNFINISHED_S = 300.0  # without a write, after which a line needs no line end
+HEAD_BYTES, HEAD_LINES = 8_192, 12  # of a file's start, which tells a facade its encoding and its columns
+LINE_COST, CHUNK_COST = 16, 300  # the least bytes that a line counts for, and those of a chunk's fields
+
+
+class Files(Source):
+    """Reads the files in turns, and the rotated copies of each from the oldest to the newest."""
+
+    def __init__(self, tracker: Tracker, reports: Reports, clock: Callable[[], float], *, follows: bool = True) -> None:
+        self._tracker, self._reports, self._clock = tracker, reports, clock
+        self._follows = follows
+        self._goals = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
+        self._offered = WeakKeyDictionary[Stream, list[Any]]()  # the end of its last chunk: offset and kind
+        self._heads = WeakKeyDictionary[OpenFile, bytes]()  # of compressed files, which cannot seek back
+        self._turns: dict[str, int] = {}  # when each family with a backlog was last read
+        self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
+        self._updated_s = clock()
+
+    def poll(self, *, is_sending: bool) -> None:
+        if is_sending:
+            self._tracker.watch()
+        else:
+            self._updated_s = self._clock()
+            self._tracker.update()
+
+    def read(self, most_bytes: int) -> Batch | None:
+        unread = self._unread()
+        turns = self._turns = {stream.family: self._turns.get(stream.family, 0) for stream in unread.values()}
+        batch, room, turn = Batch([], []), most_bytes, max(turns.values(), default=0) + 1
+        for file in sorted(unread, key=lambda file: (turns[unread[file].family], file.version[1])):
+            stream = unread[file]
+            if file.compression and self._decompressing in unread and self._decompressing is not file:
+                continue
+            if batch.chunks and stream.length - stream.offset > room:
+                break
+            try:
+                data, chunk = self._chunk(file, stream, most_bytes)
+            except OSError as error:
+                self._reports.unreadable(file.name.path, error)
+                self._decompressing, self._goals[stream] = None, 0
+                continue
+            if data:
+                batch.chunks.append(chunk)
+                batch.position.append(stream.id)
+                room -= _cost(data) + len(chunk["head"]) + CHUNK_COST
+                turns[stream.family] = turn
+        return batch if batch.chunks else None
+
+    def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
+        for stream_id, chunk, result in zip(batch.position, batch.chunks, results, strict=True):
+            stream, data = self._tracker.streams[stream_id], base64.b64decode(chunk["data"])
+            self._offered[stream] = [stream.offset + len(data), chunk["end"]]
+            stream.advance(data[: result["taken"]])
+            if "refused" in result:
+                stream.is_refused = True
+                self._reports.unreadable(stream.path, result["refused"])
+            self._tracker.save(stream)
+
+    def is_drained(self) -> bool:
+        """Later writes do not count, or a busy file would never be drained."""
+        missing = [self._goals.setdefault(stream, stream.length) - stream.offset for stream in self._unread().values()]
+        return max(missing, default=0) <= 0 and self._tracker.is_settled()
+
+    def close(self) -> None:
+        self._tracker.close()
+
+    def _unread(self) -> dict[OpenFile, Stream]:
+        homes = self._tracker.homes.items()
+        return {file: stream for file, stream in homes if stream.offset < stream.length and not stream.is_refused}
+
+    def _chunk(self, file: OpenFile, stream: Stream, most_bytes: int) -> tuple[bytes, Chunk]:
+        """The next bytes of a stream and their chunk; no bytes if a facade would take none."""
+        end = self._end(file, stream)
+        if self._offered.get(stream) == [stream.length, end]:
+            return b"", {}
+        head = self._heads.get(file) or file.read(stream.start, min(HEAD_BYTES, most_bytes))
+        if file.compression:
+            if self._decompressing and self._decompressing is not file:
+                self._decompressing.release()
+                self._heads.clear()
+            self._heads[file], self._decompressing = head, file
+        data = file.read(stream.offset, min(most_bytes, stream.length - stream.offset))
+        if not self._tracker.verify(file):
+            return b"", {}
+        while _cost(data) > most_bytes:
+            data = data[: len(data) // 2]
+        if "container_id" in stream.fields:  # it may have been renamed
+            stream.fields |= fields_of(stream.label)
+        return data, {
+            "data": encoded(data),
+            "head": encoded(b"".join(head.splitlines(keepends=True)[:HEAD_LINES])),
+            "is_first": stream.offset == stream.start,
+            "end": "limit" if stream.offset + len(data) < stream.length else end,
+            "fields": stream.fields,
+        }
+
+    def _end(self, file: OpenFile, stream: Stream) -> str:
+        """What the end of a file means: see `FileChunk.end` in the facade."""
+        quiet_s = self._updated_s - file.changed_s
+        is_retired = not (self._follows and file.is_listed and file.name.is_matched)
+        if file.compression or quiet_s >= (DELETED_S if is_retired else UNFINISHED_S):
+            return "close"
+        if quiet_s >= MID_LINE_S or (quiet_s >= PAUSE_S and b"\n" in file.read(max(0, stream.length - 2), 2)):
+            return "pause"
+        return "open"
+
+
+def _cost(data: bytes) -> int:
+    return max(len(data), LINE_COST * data.count(b"\n"))

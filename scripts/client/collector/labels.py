@@ -1,0 +1,48 @@
+"""The fields that say which file or container a record comes from."""
+
+import json
+import re
+from contextlib import suppress
+from pathlib import Path
+
+from .listing import unrotated
+from .reports import printable
+from .source import SERVICE
+
+_DOCKER = re.compile(r"(\w+)-json\.log")
+_KUBERNETES = (
+    re.compile(r".*/containers/(?P<pod>[^_/]+)_(?P<namespace>[^_/]+)_(?P<container>[^/]+)-[0-9a-f]{64}\.log"),
+    re.compile(r".*/pods/(?P<namespace>[^_/]+)_(?P<pod>[^_/]+)_[^/]+/(?P<container>[^/]+)/\d+\.log"),
+)
+_GENERIC = re.compile(r"(?i)access|errors?|err|out(put)?|std(out|err)|debug|current|production|logs?|var|\d*")
+
+
+def fields_of(label: str) -> dict[str, str]:
+    path = Path(printable(label))
+    if (match := _DOCKER.match(path.name)) and match[1] == path.parent.name:
+        return {"container_id": match[1][:12], SERVICE: match[1][:12], **_of_container(path.parent)}
+    fields = {"log.file.path": str(path), SERVICE: _service(path)}
+    for pattern in _KUBERNETES:
+        if match := pattern.match(str(path)):
+            fields |= {f"k8s.{kind}.name": name for kind, name in match.groupdict().items()}
+            fields[SERVICE] = match["container"]
+    return fields
+
+
+def _service(path: Path) -> str:
+    """The folder below /var/log; else the name of the file, or of the nearest folder if that says nothing."""
+    if match := re.search("/var/log/([^/]+)/", str(path)):
+        return match[1]
+    stem = Path(unrotated(path.name)).stem
+    return next((name for name in (stem, *path.parent.parts[:0:-1]) if not _GENERIC.fullmatch(name)), stem)
+
+
+def _of_container(folder: Path) -> dict[str, str]:
+    """Docker keeps a container's settings beside its log, so its socket is not needed."""
+    fields = {}
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+        settings = json.loads((folder / "config.v2.json").read_bytes())
+        fields["container_name"] = settings["Name"].removeprefix("/")
+        fields["container_image"] = str(settings["Config"]["Image"])
+        fields["compose_service"] = str(settings["Config"]["Labels"]["com.docker.compose.service"])
+    return fields

@@ -1,0 +1,96 @@
+"""What the collector needs from each source of logs, and the queue of the sources that have a thread."""
+
+import base64
+import itertools
+import threading
+from collections import deque
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+SERVICE, HOST = "collector.service", "collector.host"  # `@service` and `@host` of records that name none
+ENTRY_OVERHEAD = 150  # bytes of memory for a queued entry, in addition to its content
+
+Chunk = dict[str, Any]  # as in `POST /v1/collect`
+
+
+class Batch(NamedTuple):
+    """The chunks of one request, and a JSON value that tells their source where they came from."""
+
+    chunks: list[Chunk]
+    position: Any = None
+
+
+class Source:
+    """A source has at most one batch under way. Until that is acknowledged, `read` starts at the same position."""
+
+    def poll(self, *, is_sending: bool) -> None:
+        """Look for new input. It is also called during an outage; `is_sending` if a batch is under way."""
+
+    def read(self, most_bytes: int) -> Batch | None:
+        """The next batch, if one is due."""
+        raise NotImplementedError
+
+    def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
+        """Move the position past a stored batch, which may be that of the previous run."""
+        raise NotImplementedError
+
+    def is_drained(self) -> bool:
+        """True if all input so far is stored."""
+        raise NotImplementedError
+
+    def close(self) -> None:
+        """Release files, sockets and processes."""
+
+
+class QueuedSource(Source):
+    """A source whose thread queues entries, each with a label, until they take `capacity` bytes."""
+
+    def __init__(self, capacity: int) -> None:
+        self._capacity = capacity
+        self._entries: deque[tuple[bytes, str]] = deque()
+        self._changed = threading.Condition()
+        self._bytes = 0
+        self._due = 0  # entries that were there at the last poll; later ones wait, so that batches are not tiny
+        self._sent = 0
+
+    def poll(self, *, is_sending: bool) -> None:  # noqa: ARG002
+        self._due = len(self._entries)
+
+    def read(self, most_bytes: int) -> Batch | None:
+        if self._due <= 0 and self._bytes < most_bytes:
+            return None
+        with self._changed:
+            sizes = itertools.accumulate(len(entry) + ENTRY_OVERHEAD for entry, _ in self._entries)
+            self._sent = max(1, sum(1 for _ in itertools.takewhile(most_bytes.__ge__, sizes)))
+            entries = list(itertools.islice(self._entries, self._sent))
+        return self._batch(entries, most_bytes)
+
+    def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:  # noqa: ARG002
+        with self._changed:
+            for _ in range(self._sent):
+                self._bytes -= len(self._entries.popleft()[0]) + ENTRY_OVERHEAD
+            self._due, self._sent = self._due - self._sent, 0
+            self._changed.notify()
+
+    def is_drained(self) -> bool:
+        return not self._entries
+
+    def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
+        raise NotImplementedError
+
+    def _put(self, entry: bytes, label: str) -> None:
+        with self._changed:
+            self._entries.append((entry, label))
+            self._bytes += len(entry) + ENTRY_OVERHEAD
+
+    def _has_room(self, wait_s: float = 0.0) -> bool:
+        with self._changed:
+            return self._changed.wait_for(lambda: self._bytes < self._capacity, wait_s)
+
+
+def entries_chunk(entries: Iterable[bytes], fields: dict[str, str]) -> Chunk:
+    return {"entries": list(map(encoded, entries)), "fields": fields}
+
+
+def encoded(data: bytes) -> str:
+    return base64.b64encode(data).decode()

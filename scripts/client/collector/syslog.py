@@ -1,0 +1,185 @@
+"""Receives syslog on TCP and UDP. It only finds where messages end (RFC 6587); a facade parses them."""
+
+import re
+import selectors
+import socket
+import sys
+import threading
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from ..errors import Error
+from .reports import Reports
+from .source import HOST, SERVICE, Batch, QueuedSource, entries_chunk
+
+QUEUE_BYTES = 16_777_216
+MESSAGE_BYTES = 65_536  # a longer message is split
+CONNECTIONS = 256  # one more closes the connection that has been silent for longest
+KERNEL_BYTES = 4_194_304  # for bursts of datagrams; net.core.rmem_max may allow less
+READS = 200  # of one socket, before the others get a turn
+WAIT_S = 0.25
+REPORT_S = 10.0  # between two reports of dropped datagrams
+
+_COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<)")
+_END = re.compile(rb"[\n\0]")  # Python's SysLogHandler ends a message with NUL
+_SO_MEMINFO, _DROPS = 55, slice(32, 36)  # Linux's counters of a socket, and the place of its dropped packets
+
+
+class Framer:
+    """Splits the bytes of one connection into messages, each of which has a length before it or an end mark."""
+
+    def __init__(self) -> None:
+        self._buffer = bytearray()
+        self._counted = 0  # bytes that the current message still has
+
+    def add(self, data: bytes) -> Iterator[bytes]:
+        """Yield the messages that are complete. No data means that the connection has ended."""
+        buffer = self._buffer
+        buffer += data
+        while buffer:
+            if not self._counted and (count := _COUNT.match(buffer)):
+                self._counted = int(count[1])
+                del buffer[: count.end()]
+            if self._counted:
+                size = min(self._counted, MESSAGE_BYTES)
+            else:
+                size = end.end() if (end := _END.search(buffer, 0, MESSAGE_BYTES)) else MESSAGE_BYTES
+            if data and len(buffer) < size:
+                return
+            yield bytes(buffer[:size])
+            del buffer[:size]
+            self._counted = max(0, self._counted - size)
+
+
+class Syslog(QueuedSource):
+    """Listens at (host, port) addresses. While its queue is full, TCP senders wait and the kernel drops datagrams.
+
+    Raises:
+        Error: an address cannot be bound.
+    """
+
+    def __init__(self, addresses: Sequence[tuple[str, int]], reports: Reports, capacity: int = QUEUE_BYTES) -> None:
+        super().__init__(capacity)
+        self._reports = reports
+        self._selector = selectors.DefaultSelector()
+        self._listeners: list[socket.socket] = []
+        self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # the one that was active last is the last
+        self._dropped, self._report_at_s = 0, 0.0
+        self._is_stopping = False
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        for host, port in addresses:
+            try:
+                self._listen(host, port)
+            except (OSError, UnicodeError) as error:
+                self.close()
+                raise Error(f"cannot listen for syslog at {host}:{port}: {error}") from error
+        if addresses:
+            self._thread.start()
+
+    def poll(self, *, is_sending: bool) -> None:
+        super().poll(is_sending=is_sending)
+        if time.monotonic() >= self._report_at_s:
+            self._report_drops()
+
+    def stop(self) -> None:
+        """Queue what has arrived, and close the sockets."""
+        self._is_stopping = True
+        if self._thread.is_alive():
+            self._thread.join()
+        self._report_drops()
+        for connection in list(self._connections):
+            self._disconnect(connection)
+        while self._listeners:
+            self._listeners.pop().close()
+        self._selector.close()
+
+    def close(self) -> None:
+        self.stop()
+        if unsent := len(self._entries) - self._sent:  # those under way are in the state
+            self._reports.loss(f"at least {unsent} syslog messages are lost: no facade took them before the stop")
+
+    def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
+        by_peer: dict[str, list[bytes]] = {}
+        for entry, peer in entries:
+            if len(entry) > most_bytes:
+                self._reports.loss(f"a syslog message is cut to the {most_bytes} bytes that a facade takes")
+            by_peer.setdefault(peer, []).append(entry[:most_bytes])
+        return Batch([entries_chunk(messages, _fields(peer)) for peer, messages in by_peer.items()])
+
+    def _listen(self, host: str, port: int) -> None:
+        for kind, option, value in (
+            (socket.SOCK_DGRAM, socket.SO_RCVBUF, KERNEL_BYTES),
+            (socket.SOCK_STREAM, socket.SO_REUSEADDR, 1),
+        ):
+            self._listeners.append(listener := socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET, kind))
+            listener.setsockopt(socket.SOL_SOCKET, option, value)
+            listener.setblocking(False)
+            listener.bind((host, port))
+            if kind == socket.SOCK_STREAM:
+                listener.listen(CONNECTIONS)
+            handler = self._accept if kind == socket.SOCK_STREAM else self._receive_datagrams
+            self._selector.register(listener, selectors.EVENT_READ, handler)
+
+    def _run(self) -> None:
+        last_rounds = READS
+        while last_rounds:
+            is_stopping = self._is_stopping
+            ready = self._selector.select(0 if is_stopping else WAIT_S) if self._has_room(WAIT_S) else []
+            for key, _ in ready:
+                with suppress(OSError):  # nothing more has arrived, or the peer has left
+                    if self._has_room():
+                        key.data(key.fileobj)
+            if is_stopping:
+                last_rounds = last_rounds - 1 if ready else 0
+
+    def _accept(self, listener: socket.socket) -> None:
+        connection, address = listener.accept()
+        if len(self._connections) >= CONNECTIONS:
+            self._reports.warn(f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines")
+            self._disconnect(next(iter(self._connections)))
+        connection.setblocking(False)
+        self._connections[connection] = Framer(), address[0]
+        self._selector.register(connection, selectors.EVENT_READ, self._receive)
+
+    def _receive_datagrams(self, listener: socket.socket) -> None:
+        for _ in range(READS):
+            message, address = listener.recvfrom(MESSAGE_BYTES)
+            self._put(message, sys.intern(address[0]))
+            if not self._has_room():
+                return
+
+    def _receive(self, connection: socket.socket) -> None:
+        try:
+            data = connection.recv(MESSAGE_BYTES)
+        except (ConnectionError, TimeoutError):
+            data = b""
+        if not data:
+            self._disconnect(connection)
+            return
+        framer, peer = self._connections[connection] = self._connections.pop(connection)
+        for message in framer.add(data):
+            self._put(message, peer)
+
+    def _disconnect(self, connection: socket.socket) -> None:
+        framer, peer = self._connections.pop(connection)
+        for message in framer.add(b""):
+            self._put(message, peer)
+        self._selector.unregister(connection)
+        connection.close()
+
+    def _report_drops(self) -> None:
+        dropped = 0
+        for listener in self._listeners:
+            with suppress(OSError):
+                if listener.type == socket.SOCK_DGRAM:
+                    counters = listener.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DROPS.stop)
+                    dropped += int.from_bytes(counters[_DROPS], sys.byteorder)
+        if dropped > self._dropped:
+            self._reports.loss(f"{dropped - self._dropped} syslog datagrams are lost: the queue was full")
+            self._dropped, self._report_at_s = dropped, time.monotonic() + REPORT_S
+
+
+def _fields(peer: str) -> dict[str, str]:
+    peer = peer.removeprefix("::ffff:")
+    return {SERVICE: "syslog"} if peer in ("127.0.0.1", "::1") else {SERVICE: "syslog", HOST: peer}

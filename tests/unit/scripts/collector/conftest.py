@@ -1,0 +1,86 @@
+"""A collector on real files, with a facade in memory and a clock that the test moves."""
+
+import json
+from contextlib import suppress
+
+import pytest
+
+from scripts.client import RefusedError, UnavailableError
+from scripts.client.collector.delivery import Delivery
+from scripts.client.collector.files import Files
+from scripts.client.collector.options import Settings
+from scripts.client.collector.reports import Reports
+from scripts.client.collector.rotation import Tracker
+from scripts.client.collector.state import State
+from tests.support.facade import MemorySystem
+
+
+class Machine:
+    """Its `fault` is "outage", "lost answer", or None."""
+
+    def __init__(self, folder):
+        self.logs, self._folder = folder / "logs", folder
+        self.logs.mkdir()
+        self.system = MemorySystem()
+        self.http = self.system.http()
+        self.now_s, self.fault, self.state = 0.0, None, None
+
+    def write(self, data, name="app.log"):
+        (path := self.logs / name).parent.mkdir(parents=True, exist_ok=True)
+        with path.open("ab") as file:
+            file.write(data if isinstance(data, bytes) else data.encode())
+        return path
+
+    def start(self, *patterns, **options):
+        """Start a collector, after killing the previous one."""
+        self.kill()
+        settings = Settings([str(self.logs / pattern) for pattern in patterns or ["*.log"]], **options)
+        self.state = State(self._folder / "state")
+        reports = Reports(self.state, self.clock)
+        tracker = Tracker(settings.file_patterns(), settings.excluded(), self.state, reports, self.clock)
+        self._files = Files(tracker, reports, self.clock)
+        self.delivery = Delivery({"files": self._files, "reports": reports}, self.state, reports, settings.query())
+
+    def kill(self):
+        if self.state:
+            self._files.close()
+            self.state.close()
+        self.state = None
+
+    def clock(self):
+        return self.now_s
+
+    def run(self, polls=8, each_s=3.0):
+        for _ in range(polls if self.state else 0):
+            self.now_s += each_s
+            self.delivery.poll()
+            with suppress(UnavailableError):
+                while self.delivery.step(self.post):
+                    pass
+
+    def post(self, query, body):
+        if self.fault == "outage":
+            raise UnavailableError(self.fault)
+        response = self.http.simulate_post("/v1/collect", query_string=query, body=body)
+        if response.status_code != 200:
+            raise RefusedError(response.status_code, response.text)
+        if self.fault:
+            raise UnavailableError(self.fault)
+        return response.json
+
+    def messages(self, query="-@service=threefold-collect"):
+        headers = {"Accept": "application/x-ndjson"}
+        response = self.http.simulate_get("/v1/messages", params={"q": query}, headers=headers)
+        return list(map(json.loads, response.content.splitlines()))
+
+    def texts(self, *query):
+        return sorted(message["msg"] for message in self.messages(*query))
+
+    def losses(self):
+        return self.texts("@service=threefold-collect @level=error")
+
+
+@pytest.fixture
+def machine(tmp_path):
+    yield (machine := Machine(tmp_path))
+    machine.kill()

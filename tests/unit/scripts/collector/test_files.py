@@ -1,0 +1,164 @@
+"""Entries stay whole wherever a write or a request ends, and get the fields of their source."""
+
+import gzip
+import json
+import random
+
+import pytest
+
+from common.config import Limits
+from facade.ingest.maker import MessageMaker
+from scripts.client import RefusedError
+from scripts.client.collector.labels import fields_of
+from scripts.client.collector.source import SERVICE
+from scripts.client.collector.state import State, StateError
+
+TIME = "2025-11-24T08:00:00Z"
+PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g()\nValueError: Grüße'
+JAVA = "java.lang.IllegalStateException: no\nsecond line" + "\n\tat a.B.c(B.java:1)" * 12
+DATED = [f"{TIME} INFO up", f"{TIME} ERROR failed\n{PYTHON}", f"{TIME} INFO query\nSELECT 1\n\nFROM t", f"{TIME} end"]
+UNDATED = ["up", PYTHON, "INFO next", JAVA, "INFO end"]
+LONG = "x" * 16_383 + " "
+
+
+def docker(*texts, stream="stdout"):
+    values = ({"log": text, "stream": stream, "time": TIME} for text in texts)
+    return "".join(json.dumps(value, separators=(",", ":")) + "\n" for value in values)
+
+
+SAMPLES = {
+    "dated": ("\n".join([*DATED, ""]), DATED),
+    "undated": ("\n".join([*UNDATED, ""]), UNDATED),
+    "csv": (
+        f'time,level,message\n{TIME},info,a\n{TIME},error,"b\nc, d\ne"\n{TIME},info,f\n{TIME},info,g\n',
+        ["a", "b\nc, d\ne", "f", "g"],
+    ),
+    "docker": (
+        docker("a\n", LONG) + docker("b\n", "c\n", stream="stderr") + docker(LONG, *f"z\n{PYTHON}\n".splitlines(True)),
+        ["a", "b", "c", f"{LONG}{LONG}z", PYTHON],
+    ),
+}
+
+
+@pytest.mark.parametrize(
+    ("encoding", "newline"),
+    [
+        ("utf-8", "\n"),
+        *(pytest.param(name, "\r\n", marks=pytest.mark.slow) for name in ("utf-8-sig", "utf-16", "cp1252")),
+    ],
+)
+@pytest.mark.parametrize("sample", SAMPLES)
+def test_entries_stay_whole(machine, sample, encoding, newline):
+    text, expected = SAMPLES[sample]
+    data, chance = text.replace("\n", newline).encode(encoding), random.Random(1)
+    machine.start()
+    while data:
+        size = chance.randint(1, max(30, len(data) // 5))
+        machine.write(data[:size])
+        data = data[size:]
+        machine.run(1, 0.5)
+    machine.run()
+
+    assert sorted(expected) == machine.texts()
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress])
+def test_requests_shrink_to_the_limit_of_the_facade(machine, compress):
+    machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000)))
+    machine.write(compress(SAMPLES["dated"][0].encode() * 30))
+    machine.start()
+    machine.run()
+
+    assert sorted(DATED * 30) == machine.texts()
+
+
+def test_an_unfinished_line_waits_for_minutes(machine):
+    machine.write("a\nb")
+    machine.start()
+    machine.run()
+    assert ["a"] == machine.texts()
+    machine.write("c")
+    machine.run(2, 300)
+    assert ["a", "bc"] == machine.texts()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start", ["", '{"msg":"'])
+def test_a_giant_line_keeps_all_its_words(machine, start):
+    text = f"before\n{start}{' '.join(f'wört{number}' for number in range(110_000))}\nafter\n"
+    machine.write(text)
+    machine.start()
+    machine.run()
+
+    assert sorted(text.split()) == sorted(" ".join(machine.texts()).split())
+
+
+def test_a_rejected_line_is_reported_and_blocks_nothing(machine):
+    machine.http = machine.system.http(maker=MessageMaker(retention_days=1))
+    machine.write("a\n", "a.log")
+    machine.write('{"msg":"old","time":"2020-01-01T00:00:00Z"}\n{"msg":"b"}\n', "b.log")
+    machine.start()
+    machine.run()
+
+    (loss,) = machine.losses()
+    assert ["a", "b"] == machine.texts()
+    assert "b.log" in loss
+    assert "retention" in loss
+
+
+def test_a_replay_needs_neither_the_file_nor_the_same_options_or_limits(machine):
+    path = machine.write('{"msg":"a","x":1,"y":2}\n')
+    machine.start(field=["env=old"])
+    machine.fault = "lost answer"
+    machine.run()
+    path.unlink()
+    machine.fault, machine.http = None, machine.system.http(maker=MessageMaker(Limits(fields=2)))
+    machine.start("other", field=["env=new"], tz="Asia/Tokyo")
+    machine.run()
+
+    assert ["a"] == machine.texts("env=old") == machine.texts()
+    assert machine.delivery.is_drained()
+
+
+def test_a_saved_request_with_a_wrong_option_takes_the_corrected_one(machine):
+    machine.write("a\n")
+    machine.start(topic="typo")
+    with pytest.raises(RefusedError):
+        machine.run()
+    machine.start()
+    machine.run()
+
+    assert ["a"] == machine.texts()
+
+
+def test_a_state_has_one_collector(machine):
+    machine.start()
+    machine.run(1)
+    machine.start()
+    with pytest.raises(StateError, match="another collector"):
+        State(machine.state.folder, lock_s=0)
+
+
+def test_a_line_names_its_service_and_host_before_its_file_does(machine):
+    machine.write('plain\n{"msg":"json","service":"billing"}\nNov 24 08:00:00 db-1 cron[1]: ran\n', "shop.log")
+    machine.write(docker("hello\n"), "containers/ab12/ab12-json.log")
+    machine.write('{"Name":"/web","Config":{"Image":"nginx","Labels":null}}', "containers/ab12/config.v2.json")
+    machine.start(docker_dir=str(machine.logs))
+    machine.run()
+
+    for query in ("plain @service=shop @host=*", "@service=billing", "@service=cron @host=db-1", "hello @service=web"):
+        assert 1 == len(machine.texts(query)), query
+
+
+@pytest.mark.parametrize(
+    ("path", "service"),
+    [
+        ("/var/log/nginx/example.org.log", "nginx"),
+        ("/var/log/dpkg.log.1", "dpkg"),
+        ("/srv/shop/log/production.log", "shop"),
+        ("/opt/nginx/logs/access-2026-11-24.log", "nginx"),
+        ("/var/log/pods/prod_web-1_0a1b/proxy/0.log", "proxy"),
+    ],
+)
+def test_the_service_of_a_path(path, service):
+    assert service == fields_of(path)[SERVICE]
