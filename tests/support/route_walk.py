@@ -85,6 +85,7 @@ _BODIES = {
     "/facade": ['{"msg":"new"}'],
     "/v1/messages": ['{"msg":"new"}'],
     "/v1/logs": ['{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"new"}}]}]}]}'],
+    "/v1/collect": [json.dumps({"key": "0" * 32, "chunks": [{"data": "aGkK"}]})],
     "/v1/ingest": ["new"],
     "/loki/api/v1/push": ['{"streams":[{"values":[["0","new"]]}]}'],
     "/elastic/_bulk": [_BULK],

@@ -45,6 +45,8 @@ class OpenFile:
         self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
         self.key, self.is_listed = (status.st_dev, status.st_ino), True
         self._blocks: Generator[bytes, None, None] | None = None
+        self._length: int | None = None
+        self._head: tuple[int, bytes] | None = None
         self._reset()
 
     def refresh(self, now_s: float) -> bool:
@@ -129,8 +131,7 @@ class OpenFile:
         self.release()
         signature = _COMPRESSED.match(os.pread(self._descriptor, 8, 0))
         self.compression = (signature and signature.lastgroup) or ""
-        self._length: int | None = None
-        self._head: tuple[int, bytes] | None = None
+        self._length = self._head = None
         self._tail, self.damage = b"", ""
 
     def _decompressed(self) -> Generator[bytes, None, None]:

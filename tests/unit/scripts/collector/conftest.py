@@ -77,7 +77,7 @@ class Machine:
         return sorted(message["msg"] for message in self.messages(*query))
 
     def losses(self):
-        return self.texts("@service=threefold-collect @level=error")
+        return self.texts("@service=threefold-collect level=error")
 
 
 @pytest.fixture

@@ -1,0 +1,26 @@
+"""Real processes of `threefold collect`."""
+
+import sys
+from contextlib import contextmanager
+
+from scripts.launcher.processes import ROOT
+from tests.support.served import Foreground
+from tests.support.waiting import eventually
+
+LIGHT, FULL = "scripts.client", "scripts.cli"  # the command lines of the two installations
+
+
+def command(folder, *arguments, program=LIGHT):
+    return [sys.executable, "-m", program, "collect", "--state", folder / "state", *arguments]
+
+
+@contextmanager
+def collecting(folder, *arguments, program=LIGHT):
+    """A collector that has started, with its state and output in a folder. It gets SIGKILL after the block."""
+    collector = Foreground(command(folder, *arguments, program=program), folder / "output", cwd=ROOT)
+    try:
+        eventually(lambda: "sending to" in collector.log.read_text() or collector.process.poll() is not None)
+        assert "sending to" in collector.log.read_text(), collector.log.read_text()
+        yield collector
+    finally:
+        collector.kill()
