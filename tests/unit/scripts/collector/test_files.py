@@ -116,7 +116,7 @@ def test_a_replay_needs_neither_the_file_nor_the_same_options_or_limits(machine)
     machine.start("other", field=["env=new"], tz="Asia/Tokyo")
     machine.run()
 
-    assert ["a"] == machine.texts("env=old") == machine.texts()
+    assert ["a"] == machine.texts("env=old") == machine.texts("-lost")
     assert machine.delivery.is_drained()
 
 
