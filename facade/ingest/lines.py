@@ -28,6 +28,7 @@ from common.formats.wrappers import (
 )
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels
+from common.query.level_fields import stated_by
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.maker import ns_of
@@ -38,6 +39,7 @@ ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
+SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
 
 _MAY_HAVE_FIELDS = re.compile(
     r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
@@ -119,7 +121,7 @@ class LineReader:
             leading = self._timestamps.leading
             time = (text is not record.text and leading(record.text)) or leading(text) or record.nearby_time
             record.time = time or record.time
-        if _may_have_level(record.fields) and (level := _level_in(record, text)):
+        if (_may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
         return record
 
@@ -216,7 +218,7 @@ def _is_plain(run: RecordRun) -> bool:
     """True if reading would change no record."""
     if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
         return False
-    return not any(map(_may_have_level, run.fields))
+    return SERILOG_TIME not in run.time_fields and not any(map(_may_have_level, run.fields))
 
 
 def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
@@ -258,6 +260,7 @@ def _level_in(record: LogRecord, text: str) -> str:
     elif "record" in fields and (of_loguru := pop_member(dict(fields), "record.level.name")):
         level = levels.NAMES.get(str(of_loguru).lower(), "")
     elif fields.get("PRIORITY") == "6":  # the journal gives it to all that a service prints
-        fields = {name: value for name, value in fields.items() if name != "PRIORITY"}
         level = levels.level_of(text, {}).replace(levels.INFO, "")
-    return level if level and "level" not in fields and not levels.level_of("", {**record.shared, **fields}) else ""
+    elif record.time_field == SERILOG_TIME and "@l" not in fields and not levels.level_of(text, {}):
+        level = levels.INFO
+    return level if level and "level" not in fields and not stated_by({**record.shared, **fields}).is_final else ""

@@ -15,7 +15,7 @@ from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.times import SINCE_S
 from facade.ingest.fields import CUT, DROPPED, GAP, REST, FieldEncoder
-from facade.ingest.lines import LineReader
+from facade.ingest.lines import SERILOG_TIME, LineReader
 from facade.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
@@ -80,8 +80,8 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         if "MESSAGE" not in kept or unwrapped(stored.msg)[0] != unwrapped(retry.msg)[0]:
             return same_record(retry, stored)
         del kept["MESSAGE"]  # it was an array of bytes, so the whole record became the text
-    for reading in (Reading.KEEP, Reading.VERBATIM):
-        record = LineReader().read(LogRecord(retry.msg, kept, reading=reading))
+    for reading, time_field in ((Reading.KEEP, "time"), (Reading.VERBATIM, "time"), (Reading.KEEP, SERILOG_TIME)):
+        record = LineReader().read(LogRecord(retry.msg, kept, time_field=time_field, reading=reading))
         if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
             return retry._replace(msg=stored.msg, fields=stored.fields)
     if _is_crowded_version(retry.fields, json.loads(stored.fields or "{}")) or _is_misread(retry, stored, encoder):

@@ -481,3 +481,20 @@ def test_the_lines_of_different_containers_stay_apart(http):
     _by_file(http, ["db-1   | starting", "web-1  | starting", f"db-1   | {AT} up", "db-1   | a=1 b=2"])
 
     assert ["db-1", "web-1", "db-1", "db-1"] == [fields["container"] for _, _, fields in stored(http)]
+
+
+@pytest.mark.parametrize("send", [_by_file, _by_loki, _by_command])
+def test_the_level_that_serilog_leaves_out_is_info(http, send):
+    """Also in a long run of plain records."""
+    send(http, [json.dumps({"@t": AT, "@m": "up", **more}) for more in [*[{}] * 40, {"@l": "Error"}]])
+
+    assert sorted(level for _, _, level, _ in meanings(http)) == ["error", *["info"] * 40]
+
+
+def test_a_retry_of_serilog_is_replayed_although_it_now_has_a_level():
+    """0.3.0 stored none."""
+    system = MemorySystem()
+    key = hashlib.blake2b(msgspec.json.encode(("logs", "7")), digest_size=16).hexdigest()
+    system.client.append(Message(ids.new_id(), "up", canonical({"_index": "logs"}), key=key))
+
+    assert system.http().simulate_put("/elastic/logs/_doc/7", json={"@t": AT, "@m": "up"}).status_code == 200
