@@ -2,6 +2,9 @@
 
 import re
 
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.values import unique
+
 _TIME = r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,9})?(?:Z|[+-]\d\d:\d\d)"
 _SYSLOG_TIME = r"[A-Z][a-z]{2} [ \d]?\d \d\d:\d\d:\d\d(?:\.\d+)?|\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-][\d:]+)"
 _NAME, _VALUE = r'[^ \]="]{1,64}', r'[^"\\]*(?:\\.[^"\\]*)*'  # in the structured data of RFC 5424
@@ -38,7 +41,7 @@ _REPLICA = re.compile(r"[a-z][\w.-]*[-_]\d{1,3}")
 
 def split_prefix(line: str) -> tuple[str, dict[str, str]]:
     """A line without its PREFIX, and the fields of that. A level, as in `ERROR | x`, is part of no prefix."""
-    if line[:1] == "{" or not (match := PREFIX.match(line)) or not match.end():
+    if line[:1] == "{" or not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not match.end():
         return line, {}
     priority, hostname, app, msgid, data, tag, _, process, host, program, pid, container, time, stream = match.groups()
     if not priority and (program or container):
@@ -55,7 +58,7 @@ def split_prefix(line: str) -> tuple[str, dict[str, str]]:
         fields["syslog.severity"] = str(severity)
         if facility or app or program:  # a service of systemd prints only the severity
             fields["syslog.facility"] = _FACILITIES[facility]
-    return line[match.end() :], _structured_data(data) | fields if data else fields
+    return line[match.end() :], unique([*fields.items(), *_structured_data(data)]) if data else fields
 
 
 def is_unmistakable(line: str) -> bool:
@@ -64,7 +67,7 @@ def is_unmistakable(line: str) -> bool:
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
     read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is no table.
     """
-    if not (match := PREFIX.match(line)):
+    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)):
         return False
     if match["priority"] or match["process"]:
         return True
@@ -82,11 +85,11 @@ def is_unmistakable(line: str) -> bool:
     )
 
 
-def _structured_data(data: str) -> dict[str, str]:
-    """The parameters of `[origin ip="192.0.2.1"]` as `origin.ip`. The first of equal names counts."""
-    fields, element = dict[str, str](), ""
+def _structured_data(data: str) -> list[tuple[str, str]]:
+    """The parameters of `[origin ip="192.0.2.1"]` as `origin.ip`."""
+    fields, element = [], ""
     for start, name, value in _ELEMENT.findall(data):
         element = start or element
         if name:
-            fields.setdefault(f"{element}.{name}", re.sub(r'\\([]"\\])', r"\1", value) if "\\" in value else value)
+            fields.append((f"{element}.{name}", re.sub(r'\\([]"\\])', r"\1", value) if "\\" in value else value))
     return fields

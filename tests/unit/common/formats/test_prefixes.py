@@ -23,8 +23,8 @@ PREFIXES = {
     "<11>shop[7]: ": {"program": "shop"} | ERROR,
     "<3>": {"syslog.severity": "3"},
     "<11>1 - - - - - - \ufeff": ERROR,
-    rf'<11>1 {ISO} box shop 7 PAY [a@1 b="\"[x\] y"][c][d e=""] ': (
-        SHOP | ERROR | {"syslog.msgid": "PAY", "a@1.b": '"[x] y', "d.e": ""}
+    rf'<11>1 {ISO} box shop 7 PAY [a@1 b="\"[x\] y"][c][d e="1" e="2"] ': (
+        SHOP | ERROR | {"syslog.msgid": "PAY", "a@1.b": '"[x] y', "d.e": "1", "d.e_2": "2"}
     ),
     f"{ISO} app[web.1]: ": {"process": "web.1"},
     "web-1 | ": {"container": "web-1"},
