@@ -17,6 +17,7 @@ from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.security import keyring
 from common.security.tokens import Tokens
+from common.telemetry import logs
 from facade import workers as worker_processes
 from facade.assembly import Assembly
 from facade.scheduler import Scheduler
@@ -35,6 +36,7 @@ SENDING_S = 2.0  # added to the deadline of a request when the facade stops: tim
 def main(port: int | None, workers: int | None, path: Path) -> None:
     """Store and read messages over HTTP."""
     settings = config.load(path, os.environ)
+    logs.set_shows_writes(shown=settings.logs_writes)
     connections = process.connections_for_clients(settings.limits.connections)  # no more than there are descriptors
     settings = replace(settings, limits=replace(settings.limits, connections=connections))
     host, configured = hostport.split(settings.facade.address)

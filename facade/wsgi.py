@@ -150,6 +150,7 @@ class _Facade:
             facade.subscriptions.stop()
             scheduler.loop.call_later(2 * settings.facade.deadline_s, facade.pools.close)  # after the last request
 
+        logs.set_shows_writes(shown=settings.logs_writes)
         facade = Assembly(scheduler, settings, stop, own=None, tokens=tokens, keys=keys, warnings=warnings, hosts=hosts)
         server = WaitressHost(settings.facade.streams, settings.limits.stalled_s, on_address=warn_if_open)
         self._retire()

@@ -21,6 +21,7 @@ from common.cluster.identity import IdFollower
 from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError
+from common.telemetry import logs
 
 log = structlog.get_logger()
 
@@ -44,6 +45,7 @@ def run_messages(port: int, host: str, path: Path) -> None:
     from nodes.run import messages_node
 
     settings = config.load(path, os.environ)
+    logs.set_shows_writes(shown=settings.logs_writes)
     address = _reachable(host, port)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
@@ -68,6 +70,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
 
     processor.check()
     settings, address = config.load(path, os.environ), _reachable(host, port)
+    logs.set_shows_writes(shown=settings.logs_writes)
     keys = process.keyring_of(settings, path.parent, address)
     for warning in hostport.server_warnings(address, keys=keys is not None):
         log.warning(warning)

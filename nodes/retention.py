@@ -18,6 +18,7 @@ from common.protocol.admin import Excess, FindExcess
 from common.protocol.messages import Code
 from common.protocol.replication import Member, Record
 from common.rpc.client import Network, expected
+from common.telemetry import logs
 from nodes.agreed_clock import AgreedClock
 from nodes.agreement import Agreement
 from nodes.replication.runtime import Replicator
@@ -292,6 +293,6 @@ async def expire(
             with contextlib.suppress(StoreError):  # the compactor reports it
                 await journal.compactor.expire()
             break
-    if last:
+    if last and logs.shows_writes():  # if this line is shipped, it expires, too
         log.info("expired", until=ids.time_text(last[0].id), **({"topic": topic} if topic else {}))
     return bool(last)

@@ -370,6 +370,9 @@ def _settings(
         tables["hazelcast"]["hazelcast-clients"] = [listeners.member]
     if not config.is_set(path, os.environ, "facade", "address"):
         tables["facade"]["address"] = listeners.facade
+    if given.logs.texts and not config.is_set(path, os.environ, "logs", "writes"):
+        # Texts are in the lines about writes. The config.toml of a checkout asks for them only for the README's walk.
+        tables["logs"]["writes"] = path.resolve() != config.CHECKOUT or "THREEFOLD_LOGS__TEXTS" in os.environ
     for keys in (tables["alerts"], *tables["notify"].values()):
         keys |= {key: str(path.parent.resolve() / file) for key, file in keys.items() if key.endswith("_file") and file}
     security = {name: str(path.parent.resolve() / file) for name, file in tables["security"].items() if file}

@@ -14,7 +14,7 @@ from common.errors import DisconnectedError, PeerError, RefusedError, TimedOutEr
 from common.protocol.codec import Request
 from common.protocol.messages import Code, Lookup, LookupResult, Ping, State, Status, WireMessage
 from common.rpc.client import AsyncTransport, expected
-from common.telemetry import tracing
+from common.telemetry import logs, tracing
 
 log = structlog.get_logger()
 
@@ -71,9 +71,14 @@ class Discovery:
                 answer = await self.call(registry, Lookup(name=service), LookupResult, ANSWER_S)
             except PeerError as error:
                 errors.append(error)
-                log.log(
-                    self.log_level, "registry does not answer", service=service, registry=registry, reason=error.reason
-                )
+                if logs.shows_failure("registry", registry):
+                    log.log(
+                        self.log_level,
+                        "registry does not answer",
+                        service=service,
+                        registry=registry,
+                        reason=error.reason,
+                    )
             if answer and answer.values:
                 break
         lookups = self.statistics.lookups

@@ -32,6 +32,7 @@ from common.protocol.codec import Request
 from common.protocol.content import Message
 from common.protocol.messages import PENDING_S, Append, Code, Page, Read, Tail
 from common.protocol.search import TOO_COSTLY
+from common.telemetry import logs
 from common.telemetry.metrics import Timing
 from common.topics import Topics
 
@@ -227,9 +228,14 @@ class LogClient:
             discovery.statistics.record(address, timing.clock() - began_s, error.kind)
             if isinstance(error, RefusedError) and error.code == Code.AHEAD:
                 self._refused_ends_s[address] = self._clock() + REFUSAL_S
-            log.log(
-                discovery.log_level, "trying the next node", service=exchange.service, node=address, reason=error.reason
-            )
+            if logs.shows_failure("node", address, error.kind):
+                log.log(
+                    discovery.log_level,
+                    "trying the next node",
+                    service=exchange.service,
+                    node=address,
+                    reason=error.reason,
+                )
             return None
         finally:
             timing.add("node", took_s := timing.clock() - began_s)

@@ -274,6 +274,7 @@ class Logs(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     texts: Annotated[bool, Meta(description="true: nodes log the start of each text, where no erasure reaches it")] = (
         False
     )
+    writes: Annotated[bool, Meta(description="true: `threefold serve` logs each write, as other clusters do")] = False
 
 
 class Limits(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -354,6 +355,11 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     alerts: AlertSettings = AlertSettings()
     topics: dict[str, TopicSettings] = {}
     notify: dict[str, NotifySettings] = {}
+
+    @property
+    def logs_writes(self) -> bool:
+        """True if the processes log each write."""
+        return self.logs.writes or not self.serve.host
 
     @property
     def all_topics(self) -> dict[str, TopicSettings]:

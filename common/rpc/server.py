@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import socket
+import sys
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -20,7 +21,7 @@ from common.protocol.replication import Admit, Bootstrap, Fence, Heartbeat, Join
 from common.rpc import sockets
 from common.rpc.sockets import HANDSHAKE_FAILED, PEER_IN_FLIGHT, endpoint, limited, readable
 from common.security.keyring import Keyring
-from common.telemetry import request_context, tracing
+from common.telemetry import logs, request_context, tracing
 from common.telemetry.request_context import RequestContext
 
 log = structlog.get_logger()
@@ -77,7 +78,8 @@ async def answer_request(handler: Handler, request: Request, source: RequestCont
 
 def defect() -> Failure:
     """Log the exception that is being handled, a defect in our code; the reply does not contain the traceback."""
-    log.exception("unexpected exception in a handler")  # noqa: LOG004 (its callers handle an exception)
+    if logs.shows_failure("handler", sys.exc_info()[0]):
+        log.exception("unexpected exception in a handler")  # noqa: LOG004 (its callers handle an exception)
     return Failure(code=Code.FAILED, reason="internal error")
 
 

@@ -10,6 +10,7 @@ import socket
 import stat
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from typing import TextIO
 
@@ -18,6 +19,8 @@ import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
 from common.telemetry import request_context
+
+FAILURE_INTERVAL_S = 60.0  # far above the time in which a shipper sends a line back
 
 
 def configure(service: str, stream: TextIO | None = None) -> None:
@@ -63,6 +66,33 @@ def configure(service: str, stream: TextIO | None = None) -> None:
         )
     )
     logging.basicConfig(level=logging.INFO, handlers=[handler], force=True)
+
+
+def set_shows_writes(*, shown: bool) -> None:
+    """Decide whether this process logs each write. If it does, a shipper that sends its log back never finishes."""
+    global _shows_writes  # noqa: PLW0603 (as in `configure`)
+    _shows_writes = shown
+    _failures_due_s.clear()
+    # Waitress warns about each request that waits for a thread.
+    logging.getLogger("waitress.queue").filters = [lambda _: shows_failure("waitress.queue")]
+
+
+def shows_writes() -> bool:
+    """True if lines that successful writes cause are wanted."""
+    return _shows_writes
+
+
+def shows_failure(*kind: object, clock: Callable[[], float] = time.monotonic) -> bool:
+    """True if a failure that each write may cause is to be logged: unless `shows_writes`, one of its kind a minute.
+
+    Clients must not be able to choose `kind` freely, because each one is remembered.
+    """
+    if _shows_writes:
+        return True
+    if (now_s := clock()) < _failures_due_s.get(kind, now_s):
+        return False
+    _failures_due_s[kind] = now_s + FAILURE_INTERVAL_S
+    return True
 
 
 def in_one_write() -> contextlib.AbstractContextManager[None]:
@@ -158,6 +188,8 @@ def _non_blocking_write(stream: TextIO) -> Callable[[bytes], int] | None:
 
 # The writer of this process; None before `configure`. Standard error belongs to the process, and so does its writer.
 _writer: _LineWriter | None = None
+_shows_writes = True
+_failures_due_s: dict[tuple[object, ...], float] = {}
 _LEADING_FIELDS = ("time", "level", "service", "event")
 _encoder = msgspec.json.Encoder(enc_hook=str)
 

@@ -66,9 +66,11 @@ def facade_documents(
         limits: the limits that clients can read.
         draining: returns True when this facade is stopping.
     """
+    readiness = _readiness(client, draining)
     return {
         "/livez": lambda _: Document(msgspec.json.encode({"status": "alive"}), headers=NO_STORE),
-        "/readyz": _readiness(client, draining),
+        "/readyz": readiness,
+        "/ready": lambda _: readiness({}),
         "/v1/cluster": lambda _: Document(msgspec.json.encode(collector.status()), headers=REVALIDATE),
         "/v1/history": lambda _: Document(
             msgspec.json.encode(RequestRateHistory(samples=collector.request_rate.samples())), headers=NO_STORE

@@ -22,7 +22,7 @@ from common.errors import (
     UnauthenticatedError,
 )
 from common.security.tokens import Scope
-from common.telemetry import request_context, tracing
+from common.telemetry import logs, request_context, tracing
 from common.telemetry.metrics import Timing
 from facade import problem
 from facade.api.route import Route
@@ -132,10 +132,12 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
     more: dict[str, object] = {"uuid": error.message_id} if isinstance(error, OutcomeUnknownError) else {}
     if isinstance(error, QueryError):
         more["position"] = error.position
-    if (status := problem.status_of(error)) >= HTTPStatus.INTERNAL_SERVER_ERROR:
-        log.error("request failed", status=status, reason=error)
-    else:
-        log.info("request refused", status=status, reason=error)
+    status = problem.status_of(error)
+    if _is_logged(request, error):
+        if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            log.error("request failed", status=status, reason=error)
+        else:
+            log.info("request refused", status=status, reason=error)
     set_error(request, response, error, **more)
     match error:
         case RateError():
@@ -150,8 +152,16 @@ def on_error(request: falcon.Request, response: falcon.Response, error: Threefol
 
 def on_defect(request: falcon.Request, response: falcon.Response, error: Exception, _params: Any) -> None:
     """Log an unexpected exception, and answer 500 without its details."""
-    log.error("unexpected exception in a request", exc_info=error)
+    if _is_logged(request, error):
+        log.error("unexpected exception in a request", exc_info=error)
     set_problem(request, response, 500, "internal error")
+
+
+def _is_logged(request: falcon.Request, error: Exception) -> bool:
+    """False for most errors of writes, also of those to a wrong path; see `logs.shows_failure`."""
+    route = request.context.route
+    may_be_write = route is _NO_ROUTE or route.scope(request.method) is Scope.WRITE
+    return not may_be_write or logs.shows_failure(type(error))
 
 
 def on_http_error(

@@ -70,6 +70,7 @@ class Route:
         unqueued: it is answered at once under any load. Only for paths without parameters.
         any_host: it is answered for every `Host`, because probes use names of their own.
         offers_basic: its 401 also offers Basic authentication, without which some clients withhold their password.
+        for_shippers: its clients are log shippers; or the parameter that only they use. See `serves_shipper`.
         errors: the format of its errors; None for problem documents.
         operations: by method in lower case; `get` also serves HEAD.
     """
@@ -81,6 +82,7 @@ class Route:
         unqueued: bool = False,
         any_host: bool = False,
         offers_basic: bool = False,
+        for_shippers: bool | str = False,
         errors: ErrorFormat | None = None,
         **operations: Operation,
     ) -> None:
@@ -88,8 +90,13 @@ class Route:
         self.unqueued = unqueued
         self.any_host = any_host
         self.offers_basic = offers_basic
+        self.for_shippers = for_shippers
         self.errors = errors
         self.operations = operations
+
+    def serves_shipper(self, query: str) -> bool:
+        """True if a request with this query gets a 503 instead of a 408, and its repeat is recognised."""
+        return f"&{self.for_shippers}=" in f"&{query}" if isinstance(self.for_shippers, str) else self.for_shippers
 
     def operation(self, method: str) -> Operation:
         """The operation whose permission a request needs: for an undeclared method GET, or else the first one."""

@@ -118,7 +118,9 @@ IN_PATHS: Named = {
     "name": (Annotated[str, Meta(pattern=f"^{RULE_NAME}$", examples=["many-5xx"])], "Name of an alert rule"),
 }
 
-_elastic_route = partial(Route, offers_basic=True, errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]}))
+_elastic_route = partial(
+    Route, offers_basic=True, for_shippers=True, errors=ErrorFormat(elastic.failure, {JSON: dict[str, Any]})
+)
 _HANDSHAKE = Operation(
     elastic.handshake, Scope.WRITE, "", "The version handshake of Elasticsearch", {200: {JSON: dict[str, Any]}}
 )
@@ -165,6 +167,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/messages": Route(
         in_history=True,
+        for_shippers="msg_field",
         post=Operation(
             messages.post,
             Scope.WRITE,
@@ -403,6 +406,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/logs": Route(
         in_history=True,
+        for_shippers=True,
         errors=ErrorFormat(otlp.failure, {JSON: OtlpStatus, PROTOBUF: bytes}),
         post=Operation(
             otlp.post,
@@ -419,6 +423,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/v1/ingest": Route(
         in_history=True,
+        for_shippers=True,
         offers_basic=True,
         post=Operation(
             ingest.post,
@@ -462,6 +467,7 @@ ROUTES: Mapping[str, Route] = {
     ),
     "/loki/api/v1/push": Route(
         in_history=True,
+        for_shippers=True,
         offers_basic=True,
         post=Operation(
             loki.push,
@@ -533,6 +539,13 @@ ROUTES: Mapping[str, Route] = {
             query={"verbose": (str, "If given, report the state of each logging node")},
         ),
     ),
+    "/ready": Route(
+        unqueued=True,
+        any_host=True,
+        get=Operation(
+            documents.get_document, None, "lokiReady", "Readiness at Loki's path", {200: {JSON: HealthStatus}}, (503,)
+        ),
+    ),
     "/metrics": Route(
         unqueued=True,
         any_host=True,
@@ -553,12 +566,17 @@ ROUTES: Mapping[str, Route] = {
 }
 
 
+def route_of(path: str) -> Route:
+    """The route by whose rules a server rejects a request that it has not routed; an empty one for other paths."""
+    path = f"/{path.lstrip('/')}"
+    return ROUTES.get("/elastic/" if path.startswith("/elastic/") else path) or Route()  # an index is a template
+
+
 def error_response(
     path: str, content_type: str | None, status: int, message: str
 ) -> tuple[list[tuple[str, str]], bytes]:
     """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
     headers, body = dict(problem.headers(status)), problem.body(status, message, path=path)
-    route = ROUTES.get("/elastic/" if path.startswith("/elastic/") else path)  # those with an index are templates
-    if route and (errors := route.errors):
+    if errors := route_of(path).errors:
         headers["Content-Type"], body = errors.encode(content_type, status, message)
     return list(headers.items()), body

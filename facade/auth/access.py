@@ -113,11 +113,15 @@ def _find_token(tokens: Tokens, authorization: str | None) -> Token:
 
 
 def _secret(authorization: str) -> str:
-    """The bearer token or the Basic password in an Authorization header; "" if it has neither."""
+    """The bearer token, Basic password or API key in an Authorization header; "" if it has none."""
     scheme, _, credentials = authorization.partition(" ")
     if scheme.lower() == "basic":
         with suppress(ValueError):
             return base64.b64decode(credentials).decode().partition(":")[2].strip()
+    if scheme.lower() == "apikey":  # Beats encode `ID:KEY`; Elasticsearch's clients send a single text as it is
+        with suppress(ValueError):
+            credentials = base64.b64decode(credentials.strip(), validate=True).decode("ascii")
+        return credentials.rpartition(":")[2].strip()
     return credentials.strip() if scheme.lower() == "bearer" else ""
 
 

@@ -4,7 +4,7 @@ A request costs three nodes about 3 ms of work, and each message in it another 0
 block. So single posts share requests, and so do small batches, also those of different topics.
 
 After a failure it is safe to send a message to the next node, because a node ignores a message whose id it already has.
-It looks for a `fresh` id only among recent arrivals. Only `append_all` takes ids that this process has not just made.
+It looks for a `fresh` id only among recent arrivals. The ids of imports and of repeated uploads are not fresh.
 """
 
 from collections import Counter
@@ -30,6 +30,7 @@ from common.errors import (
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Append, Appended
 from common.protocol.packed import WORTH_PACKING, Packed, ids_of, wire_fields
+from common.telemetry import logs
 from common.telemetry.metrics import Timing
 from common.telemetry.request_context import RequestContext
 from facade.client.batcher import Batcher, BatchLimits, Submission
@@ -154,7 +155,7 @@ class Posts:
             except TimeoutError as error:
                 raise OutcomeUnknownError(entry.id, "its batch was not confirmed before its deadline") from error
         (outcome,) = self.outcomes_of([entry], timing, fresh=True)
-        if isinstance(outcome, Acknowledgement):
+        if isinstance(outcome, Acknowledgement) and logs.shows_writes():
             log.info("stored", node=outcome.node, ids=[outcome.id])
         return outcome
 
@@ -212,7 +213,7 @@ class Posts:
         ordered = sorted(posts, key=lambda post: topics.index(post.item.topic))
         joined = _joined([post.item for post in ordered])
         outcomes = self.outcomes_of(joined, timing, fresh=True)
-        if len(posts) > 1:  # the node knows only the first request
+        if len(posts) > 1 and logs.shows_writes():  # the node knows only the first request
             log.info("sent together", messages=len(joined), **_log_fields([post.context for post in posts]))
         starts = dict(zip(ordered, accumulate((len(post.item) for post in ordered), initial=0), strict=False))
         return [_outcomes_from(starts[post], post.item, outcomes) for post in posts]
@@ -280,7 +281,7 @@ class Posts:
             self._flood_ends_s[topic] = self._clock() + FLOOD_S
         if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(request.messages))) < CLOCKS_MS:
             self._refusal = ""  # not for old records, which say nothing about the clock
-        if request.contexts:  # it has the messages of several clients
+        if request.contexts and logs.shows_writes():  # it has the messages of several clients
             log.info("stored", node=appended.node, ids=ids_of(request.entries), **_log_fields(request.contexts))
         return appended
 

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from operator import add
 
-from common.errors import RequestError, ServiceError, ThreefoldError
+from common.errors import OutcomeUnknownError, RequestError, ServiceError, ThreefoldError
 from common.protocol.content import Message, text_bytes
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
@@ -25,11 +25,13 @@ class PreparedBatch:
     Attributes:
         columns: all messages, with the topic of the first.
         skipped: the items that are not stored, by their index among all items.
+        is_fresh: its ids are new, so nodes need not look for them in their history.
     """
 
     def __init__(self) -> None:
         self.columns = MessageRun([], [], [], [])
         self.skipped: dict[int, RequestError | None] = {}
+        self.is_fresh = True
         self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
         self._topics: list[str] = []  # of each run
 
@@ -59,6 +61,20 @@ class PreparedBatch:
                 run.__traceback__ = run.__cause__ = run.__context__ = None
             self.skipped[self.count] = run
 
+    def item_ids(self) -> str:
+        """The id of each item, separated by commas; an empty one for an item that is not stored."""
+        message_ids = iter(self.columns.ids)
+        return ",".join(["" if index in self.skipped else next(message_ids) for index in range(self.count)])
+
+    def reuse_ids(self, item_ids: str) -> bool:
+        """Take the `item_ids` of an earlier batch of the same body; True if each message has got one."""
+        if len(of_items := item_ids.split(",")) != self.count:
+            return False
+        earlier = [message_id for index, message_id in enumerate(of_items) if index not in self.skipped]
+        self.columns.ids[:] = [old or new for old, new in zip(earlier, self.columns.ids, strict=True)]
+        self.is_fresh = False
+        return all(earlier)
+
     @property
     def size_bytes(self) -> int:
         """An upper bound on the bytes of all texts, fields and keys."""
@@ -76,6 +92,7 @@ class PreparedBatch:
             message_ids, texts, fields, keys, _ = self.columns
             rows = slice(start, stop)
             batches[topic].add(MessageRun(message_ids[rows], texts[rows], fields[rows], keys[rows], topic=topic))
+            batches[topic].is_fresh = self.is_fresh
             checkpoint()
         return batches
 
@@ -87,19 +104,20 @@ class PreparedBatch:
     @property
     def is_small(self) -> bool:
         """True if it is a single chunk that can share its request to a node with other uploads."""
-        return 0 < len(self.columns.ids) <= PAGE_MESSAGES and self.size_bytes <= LIST_BYTES
+        return self.is_fresh and 0 < len(self.columns.ids) <= PAGE_MESSAGES and self.size_bytes <= LIST_BYTES
 
     def chunk(self, start: int, share: float) -> Sequence[Message]:
         """The messages from index `start` on that fill this share of a request to a node; at least one.
 
-        They are `Packed`, unless only some of them have keys.
+        They are `Packed`, unless only some of them have keys or their ids are not fresh.
         """
         message_ids, texts, fields, keys, topic = self.columns
         stop = start if keys[start] else self._end(start, int(CHUNK_MESSAGES * share), int(CHUNK_BYTES * share))
-        if stop - start < WORTH_PACKING or any(keys[start:stop]):  # they may travel as a list, which has lower limits
+        may_become_list = stop - start < WORTH_PACKING or any(keys[start:stop]) or not self.is_fresh
+        if may_become_list:  # which has lower limits
             stop = self._end(start, int(PAGE_MESSAGES * share), int(LIST_BYTES * share))
         rows = slice(start, stop)
-        if any(keys[rows]) != all(keys[rows]):
+        if any(keys[rows]) != all(keys[rows]) or not self.is_fresh:
             return self.columns.messages(start, stop)
         return Packed.of(message_ids[rows], texts[rows], fields[rows], keys[rows] if keys[start] else (), topic=topic)
 
@@ -159,6 +177,11 @@ class BatchOutcome:
         if not skipped:
             return list(sent)
         return [skipped[index] if index in skipped else next(sent) for index in range(self.count)]
+
+    @property
+    def may_have_stored(self) -> bool:
+        """False if certainly no message is stored."""
+        return bool(self.stored) or any(isinstance(outcome, OutcomeUnknownError) for outcome in self.outcomes)
 
     @property
     def error(self) -> ThreefoldError | None:

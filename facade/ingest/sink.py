@@ -17,6 +17,7 @@ from typing import Self, TypeVar
 
 from msgspec import Struct, field
 
+from common import ids
 from common.errors import RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
 from common.protocol.packed import Packed
@@ -32,7 +33,9 @@ from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageMaker, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
+from facade.ingest.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
+from facade.peer import Peer
 
 CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
 TOPICS_AT_ONCE = 4  # of one upload
@@ -66,11 +69,14 @@ class Producer(Struct, frozen=True):
         token: the name of its token, or "". Each token has its own idempotency keys.
         topic_of: returns the stored name of the topic for records with an Elasticsearch index, or with "" for none.
         timing: collects the time that the upload waits for nodes.
+        peer, source: of a shipper whose repeated requests are to be recognised; see `Attempt`.
     """
 
     token: str = ""
     topic_of: Callable[[str], str] = lambda _index: ""
     timing: Timing = field(default_factory=Timing)
+    peer: Peer | None = None
+    source: tuple[object, ...] = ()
 
 
 class Sink:
@@ -79,6 +85,7 @@ class Sink:
     def __init__(self, client: Client, maker: MessageMaker) -> None:
         self._client, self._maker = client, maker
         self._budget = MemoryBudget(client.scheduler, maker.limits.batch_bytes)
+        self._repeats = Repeats(client.scheduler)
 
     def store(
         self, body_format: Format[Iterable[Item]], body: Body, producer: Producer, options: FormatOptions
@@ -101,7 +108,11 @@ class Sink:
         limit_bytes = limits.body_bytes if body_format.is_single else limits.batch_bytes
         try:
             data = _read(body, memory, limit_bytes, is_snappy=body_format.is_snappy)
-            upload = Upload(client, self._maker, producer, options, lambda size: memory.grow_to(len(data) + size))
+            attempt = producer.peer and Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
+            deliver = partial(self._repeats.store, attempt) if attempt else None
+            upload = Upload(
+                client, self._maker, producer, options, lambda size: memory.grow_to(len(data) + size), deliver=deliver
+            )
             with Turns(client.scheduler, client.posts.has_single_posts):
                 yield upload, body_format.parse(data, options, limits)
         finally:
@@ -109,7 +120,12 @@ class Sink:
 
 
 class Upload:
-    """Turns the records of one body into messages, and sends them. `reserve` waits for bytes of memory for them."""
+    """Turns the records of one body into messages, and sends them.
+
+    Args:
+        reserve: waits for bytes of memory for them.
+        deliver: `Repeats.store` for this request, if it may be a repeat.
+    """
 
     def __init__(
         self,
@@ -118,10 +134,12 @@ class Upload:
         producer: Producer,
         options: FormatOptions,
         reserve: Callable[[int], None],
+        *,
+        deliver: Callable[[PreparedBatch, Callable[[PreparedBatch], BatchOutcome]], BatchOutcome] | None = None,
     ) -> None:
         self._client, self._maker = client, maker
         self._producer, self._options = producer, options
-        self._reserve = reserve
+        self._reserve, self._deliver = reserve, deliver
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
 
     def store_one(self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None) -> Acknowledgement:
@@ -162,6 +180,11 @@ class Upload:
         return batch
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
+        if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves
+            return self._deliver(batch, self._send_topics)
+        return self._send_topics(batch)
+
+    def _send_topics(self, batch: PreparedBatch) -> BatchOutcome:
         """Send the topics of a batch side by side, and `default` last: it gets nothing if another topic fails."""
         if not batch.has_several_topics:
             return BatchOutcome(batch, self._send_topic(batch))
@@ -210,7 +233,7 @@ class Upload:
         if batch.is_small and isinstance(chunk, Packed):
             outcomes = posts.outcomes_of_small(chunk, batch.size_bytes, timing)
         else:
-            outcomes = posts.outcomes_of(chunk, timing, fresh=True)
+            outcomes = posts.outcomes_of(chunk, timing, fresh=batch.is_fresh)
         if isinstance(outcomes, Acknowledgements):
             return outcomes
         self._has_failed |= all(isinstance(outcome, ServiceError) for outcome in outcomes)

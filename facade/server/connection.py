@@ -20,9 +20,10 @@ from waitress.task import WSGITask
 from waitress.utilities import build_http_date
 
 from common.config import Limits
-from common.telemetry import request_context
+from common.telemetry import logs, request_context
 from facade import problem
-from facade.api.routes import error_response
+from facade.api.routes import error_response, route_of
+from facade.peer import PEER, Peer
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
 
@@ -60,6 +61,10 @@ def _date(second: int) -> str:
     return str(build_http_date(second))
 
 
+def _fileno(transport: asyncio.BaseTransport) -> int:
+    return -1 if transport.is_closing() else int(transport.get_extra_info("socket").fileno())
+
+
 class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
     """Runs the application and sends its response."""
 
@@ -89,6 +94,7 @@ class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
             "wsgi.input": request.get_body_stream(),
             "wsgi.url_scheme": connection.scheme,
             CONNECTION_CLOSED: connection.closed,
+            PEER: connection.peer,
         }
         for name, value in request.headers.items():
             environ[name if name in _PLAIN_HEADERS else f"HTTP_{name}"] = value
@@ -142,9 +148,13 @@ class ProblemTask(ResponseTask):
             headers.get("X_REQUEST_ID"), headers.get("TRACEPARENT"), headers.get("TRACESTATE")
         )
         request_context.set_current(source)
-        if error.code != HTTPStatus.SERVICE_UNAVAILABLE:  # under overload these lines would flood the log
+        # Under overload these lines would flood the log.
+        if error.code != HTTPStatus.SERVICE_UNAVAILABLE and logs.shows_failure("status", error.code):
             log.info("request refused", status=error.code, reason=error.body)
         message = error.message(self.channel.limits)
+        path, query = self.request.target
+        if error.code == HTTPStatus.REQUEST_TIMEOUT and route_of(path).serves_shipper(query):
+            error = Rejection(HTTPStatus.SERVICE_UNAVAILABLE)  # many shippers drop a batch after any 4xx but 429
         body_headers, body = error_response(self.request.path, headers.get("CONTENT_TYPE"), error.code, message)
         self.status = f"{error.code} {error.reason}"
         self.response_headers.extend(body_headers)
@@ -183,6 +193,7 @@ class Connection(asyncio.BufferedProtocol):
         requests: complete requests; the first one is answered.
         spare: the connection exceeds the limit, and may only request health and status.
         closed: an event that is set when the client has left, or will send nothing more (`nc -N` reads on then).
+        peer: tells these two cases apart.
     """
 
     scheme = "http"
@@ -194,6 +205,7 @@ class Connection(asyncio.BufferedProtocol):
         self.requests: deque[Parser] = deque()
         self.spare = False
         self.closed = server.scheduler.event()
+        self.peer: Peer
         self.server = server
         self._transport: asyncio.Transport
         self._request: Parser | None = None  # arrives now
@@ -209,6 +221,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(0)  # what the kernel does not take makes the writer wait
         self.client = (transport.get_extra_info("peername") or self.client)[:2]
+        self.peer = Peer(functools.partial(_fileno, transport))
         self.spare = self.server.opened(self)
 
     def get_buffer(self, _size: int) -> memoryview:
@@ -311,7 +324,8 @@ class Connection(asyncio.BufferedProtocol):
             if self.unread and self.server.unread_is_large():
                 self._room.wait()
         except ClientDisconnected:
-            log.info("the client has left", path=request.path)
+            if logs.shows_failure("client left"):
+                log.info("the client has left", path=request.path)
             task.close_on_finish = True
         except Exception:
             log.exception("unexpected exception in a response", path=request.path)

@@ -166,6 +166,12 @@ class Parser:
         """The bytes that are certain to follow in the body, or in its current chunk."""
         return self._chunk_left if self._chunked else self._length - self._received
 
+    @property
+    def target(self) -> tuple[str, str]:
+        """The path and the query, as far as they have arrived."""
+        path, _, query = self._url.decode("latin-1").partition("?")
+        return self.path or path, query
+
     def get_body_stream(self) -> Any:
         return self._body.getfile() if self._body else BytesIO()
 

@@ -16,6 +16,7 @@ from http import HTTPStatus
 import structlog
 
 from common.config import Limits
+from common.telemetry import logs
 from facade.scheduler import PACE_S
 from facade.server.connection import Connection, ConnectionOwner
 from facade.server.parser import Parser, Rejection
@@ -154,7 +155,8 @@ class TlsConnection(Connection):
 
     def _fail(self, event: str, error: ssl.SSLError) -> None:
         """Send OpenSSL's alert, which tells the client what is wrong, and close the connection."""
-        log.info(event, client=self.client[0], reason=error.reason)
+        if logs.shows_failure(event):
+            log.info(event, client=self.client[0], reason=error.reason)
         self._flush()
         self._transport.close()
 

@@ -6,9 +6,11 @@ import threading
 from collections.abc import Callable
 from functools import partial
 from typing import Any
+from weakref import WeakKeyDictionary
 from wsgiref.types import WSGIEnvironment
 
 from common import hostport
+from facade.peer import PEER, Peer
 
 
 class WaitressHost:
@@ -25,16 +27,19 @@ class WaitressHost:
         self._stalled_ms = round(1_000 * stalled_s)
         self._on_address = on_address
         self._servers: set[Any] = set()  # one for each address; they share their threads
+        self._peers = WeakKeyDictionary[Any, Peer]()  # by channel
         self._lock = threading.Lock()
 
     def watch_client(self, environ: WSGIEnvironment) -> Callable[[], bool]:
-        """Prepare the connection of a request, and return a function that tells whether its client has left."""
+        """Give a request its PEER, and return a function that tells whether its client has left."""
         channel = getattr(environ.get("waitress.client_disconnected"), "__self__", None)
         if channel is None:
             return lambda: False
         self._adopt(channel.server)
         if (connection := channel.socket) is None:
+            environ[PEER] = Peer(lambda: -1)
             return lambda: True
+        environ[PEER] = self._peers.setdefault(channel, Peer(connection.fileno))
         with contextlib.suppress(OSError, AttributeError):  # a Unix socket, or another system
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._stalled_ms)
         return partial(_has_left, connection)

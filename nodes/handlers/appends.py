@@ -113,7 +113,8 @@ class AppendHandler:
         reply = appended(self._address, entries, results)
         if reply.conflicts:  # the facade may read the messages that own these keys, from any node
             await self._replicator.may_be_shown(dict(self._replicator.core.replica.pending))
-        self._log_stored(request, reply)
+        if logs.shows_writes():
+            self._log_stored(request, reply)
         # A forwarded message is put by the node that forwarded it. After a slow append there is no time to wait.
         if self.map and not request.forwarded and time.perf_counter() - began_s < STEP_S / 2:
             if reply.stored_as:  # the original of a replayed message may have left the log

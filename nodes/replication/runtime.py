@@ -23,6 +23,7 @@ from common.protocol.packed import WORTH_PACKING, Packed, wire_fields
 from common.protocol.replication import Fence, InSyncSet, Record
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
+from common.telemetry import logs
 from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
@@ -454,7 +455,8 @@ class Replicator:
         return [member.incarnation for member in self.core.in_sync.listed] if is_ready else []
 
     async def _commit_failed(self, error: StoreError) -> None:
-        log.warning("a commit failed", reason=str(error))
+        if logs.shows_failure("commit"):
+            log.warning("a commit failed", reason=str(error))
         self.core.commit_failed(str(error), self._loop.time())
 
     async def _load(self, effect: LoadRecords) -> None:

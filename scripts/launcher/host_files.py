@@ -56,6 +56,8 @@ def write_config(folder: Path, settings: config.Config, source: Path | None = No
         del tables["alerts"]
     if settings.storage.allow_rollback:  # the default; 0.2.0 refuses the key
         del tables["storage"]["allow_rollback"]
+    if not settings.logs.writes:  # the default; 0.3.0 refuses the key
+        del tables["logs"]["writes"]
     for table, keys in tables.items():
         lines += [
             "",

@@ -1,12 +1,13 @@
 """The part of Elasticsearch's API that shippers use: bulk requests, single documents, and the checks before them.
 
-Most clients read the result of each action, and send the unconfirmed ones again. Three do not, so the response to a
+Most clients read the result of each action, and send the unconfirmed ones again. Four differ, so the response to a
 bulk request depends on its User-Agent:
 
 - Fluent Bit sends everything again if the response exceeds 512,000 bytes or has no successful item, and otherwise
   nothing. It gets one item of each status, and a 503 if anything is unconfirmed.
 - Vector by default sends nothing again after a 200. It gets a 503 if anything is unconfirmed.
 - rsyslog, which has no User-Agent, ignores the HTTP status and retries only items. Its 503 has them, too.
+- Fluentd repeats an `index` for ever after any error but 400. It gets that status for a conflict.
 """
 
 import io
@@ -59,9 +60,10 @@ _ERROR_TYPES = {
     403: "security_exception",
     404: "resource_not_found_exception",
     409: "version_conflict_engine_exception",
-    429: "es_rejected_execution_exception",
+    429: "circuit_breaking_exception",  # Fluentd gives up on all items after one es_rejected_execution_exception
     503: "unavailable_shards_exception",
 }
+_FLUENTD = re.compile("fluent(d|-plugin)|ruby|faraday|excon|typhoeus")  # it has the User-Agent of its Ruby library
 _SHARDS = {"total": 1, "successful": 1, "failed": 0}  # typed clients require it
 # Before version 7 the name of a type stood in the place of `_doc`, and rsyslog still sends one.
 _OTHER_API = "_(?:m?search|count|mappings?|mget|(?:delete|update)_by_query)$"  # other ids may start with an underscore
@@ -93,7 +95,7 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
         fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
         if error and fails and agent:
             raise error
-        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch))
+        has_errors, items = _items(_samples(actions, batch) if is_fluent_bit else _results(actions, batch, agent))
         body = {"errors": has_errors, "took": round(1_000 * (time.monotonic() - began_s)), "items": items}
         if error and fails:
             middleware.set_error(request, response, error)
@@ -167,10 +169,14 @@ def _items(results: Iterable[tuple[str, dict[str, Any]]]) -> tuple[bool, msgspec
     return has_errors, msgspec.Raw(items.getbuffer())
 
 
-def _results(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterator[tuple[str, dict[str, Any]]]:
+def _results(actions: Iterable[BulkAction], batch: BatchOutcome, agent: str) -> Iterator[tuple[str, dict[str, Any]]]:
+    is_fluentd = _FLUENTD.search(agent)
     for action, outcome in zip(actions, batch.outcomes, strict=True):
         checkpoint()
-        yield action.name, _result(action, outcome)
+        result = _result(action, outcome)
+        if is_fluentd and action.name == "index" and isinstance(outcome, KeyConflictError):
+            result["status"] = 400
+        yield action.name, result
 
 
 def _samples(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterable[tuple[str, dict[str, Any]]]:

@@ -14,7 +14,7 @@ from common.times import zone_of
 from facade import problem
 from facade.api import middleware, query
 from facade.api.services import Services
-from facade.api.write.upload import other_parameters, reads_lines, store_batch
+from facade.api.write.upload import SYSLOG_NG, other_parameters, reads_lines, store_batch
 from facade.auth.access import is_of_browser
 from facade.ingest.batch import BatchOutcome
 from facade.ingest.formats import table, urlencoded
@@ -24,7 +24,6 @@ from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.records import RecordShape
 
 PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse")
-SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
 
 
 class IngestCount(Struct, frozen=True):

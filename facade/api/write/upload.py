@@ -14,8 +14,16 @@ from facade.ingest.batch import BatchOutcome
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.records import Item
 from facade.ingest.sink import Body, Producer, Upload
+from facade.peer import PEER
 
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
+SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
+# The WSGI keys in which a repeat equals its original. Request ids and traces differ between attempts.
+_SOURCE = (
+    *("REMOTE_ADDR", "HTTP_X_FORWARDED_FOR", "HTTP_USER_AGENT"),
+    *("PATH_INFO", "QUERY_STRING", "CONTENT_TYPE", "HTTP_X_SCOPE_ORGID"),
+    *(f"HTTP_X_SYSLOG_{name.upper()}" for name in SYSLOG_NG),
+)
 
 T = TypeVar("T")
 
@@ -77,7 +85,11 @@ def _body(request: falcon.Request) -> Body:
 
 
 def _producer(services: Services, request: falcon.Request) -> Producer:
-    return Producer(request.context.client, _TopicChoice(services.topics, request).topic, request.context.timing)
+    context, topic_of = request.context, _TopicChoice(services.topics, request).topic
+    if not context.route.serves_shipper(request.query_string):
+        return Producer(context.client, topic_of, context.timing)
+    source = (context.topics, *map(request.env.get, _SOURCE))
+    return Producer(context.client, topic_of, context.timing, request.env.get(PEER), source)
 
 
 class _TopicChoice:

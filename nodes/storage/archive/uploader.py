@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from common.errors import DamagedError
 from common.protocol.replication import Record
+from common.telemetry import logs
 from common.topics import is_internal
 from nodes.storage.archive import copies, manifest, slots, spool, uploads
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
@@ -419,5 +420,6 @@ class Uploader:
                 return False
             self.head, self._sent_twins = new.head, twins
         self._unlisted.difference_update([new.head.spool, *(slot.name for slot in changed)])
-        logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
+        if logs.shows_writes():  # if this line is shipped, it is archived, too
+            logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
         return True

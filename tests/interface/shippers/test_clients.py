@@ -154,7 +154,7 @@ def test_the_manuals_rsyslog_survives_a_503(host, url, text, tmp_path):
     with daemon("rsyslogd", "-n", "-iNONE", "-f", tmp_path / "conf", "-M", modules):
         eventually(lambda: refusals() != before)
         host.start([1], print)
-        assert_arrives(url, text, {"facility": "user"})
+        assert_arrives(url, text, {"facility": "user", "program": "shop", "host": "web-1", "pid": "7"})
 
 
 @pytest.mark.needs("shippers/usr/sbin/syslog-ng")

@@ -10,6 +10,7 @@ import sys
 
 import pytest
 
+from common.telemetry import logs
 from scripts.launcher.processes import ROOT
 from tests.support.waiting import eventually
 
@@ -172,3 +173,14 @@ for _ in sys.stdin:
         assert logged_lines == dropped + sum(
             b'"service"' in line and line.endswith(b"}") for line in received.splitlines()
         )
+
+
+@pytest.mark.parametrize(("shown", "expected"), [(False, [True, False, True, True]), (True, [True] * 4)])
+def test_failures_of_writes_are_logged_once_a_minute_unless_writes_are(shown, expected):
+    """Each kind has its own minute."""
+    logs.set_shows_writes(shown=shown)
+    try:
+        clock = iter([0, 59, 59, 60]).__next__
+        assert expected == [logs.shows_failure(kind, clock=clock) for kind in "aaba"]
+    finally:
+        logs.set_shows_writes(shown=True)

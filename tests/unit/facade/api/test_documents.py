@@ -21,14 +21,14 @@ def test_a_facade_is_ready_while_any_node_is_ready(system):
     """One ready node suffices, also without the registries; without a ready node the facade is not ready."""
     ready = probe(system, "/readyz?verbose")
     assert (200, dict.fromkeys(NODES, "ready")) == (ready.status_code, ready.json["logging_nodes"])
-    assert {"status": "ready"} == probe(system, "/readyz").json
+    assert {"status": "ready"} == probe(system, "/readyz").json == probe(system, "/ready?verbose").json
     for address in (*NODES[:2], REGISTRY, OTHER_REGISTRY):
         system.transport.kill(address)
     one_left = probe(system, "/readyz?verbose")
     assert (200, "ready") == (one_left.status_code, one_left.json["logging_nodes"][NODES[2]])
     assert "ready" not in [one_left.json["logging_nodes"][address] for address in NODES[:2]]
     system.transport.kill(NODES[2])
-    assert 503 == probe(system, "/readyz").status_code
+    assert 503 == probe(system, "/readyz").status_code == probe(system, "/ready").status_code
 
 
 def test_a_facade_that_stops_is_not_ready(system):

@@ -44,6 +44,7 @@ def file(tmp_path):
         ("GET", "/v1/history", {"boss"}),
         ("GET", "/readyz?verbose", {"boss"}),
         ("GET", "/readyz", {*SCOPES, None}),
+        ("GET", "/ready", {*SCOPES, None}),
         ("GET", "/livez", {*SCOPES, None}),
         ("GET", "/", {*SCOPES, None}),
     ],
@@ -97,6 +98,17 @@ def test_a_token_is_the_password_of_basic_authentication(system, file, credentia
     response = system.http(access=Access(Tokens(file))).simulate_post("/facade", json={"msg": "a"}, headers=headers)
 
     assert status == response.status_code
+
+
+@pytest.mark.parametrize("encode", [bytes, base64.b64encode])
+@pytest.mark.parametrize(
+    ("key", "status"), [(b"id:writer", 200), (b"writer", 200), (b"id:reader", 403), (b"writer:", 401), (b"", 401)]
+)
+def test_a_token_is_an_api_key_of_elasticsearch(system, file, encode, key, status):
+    """Its id is ignored, and the scope applies."""
+    headers = {"Authorization": f"ApiKey {encode(key).decode()}"}
+
+    assert status == system.http(access=Access(Tokens(file))).simulate_get("/elastic", headers=headers).status_code
 
 
 def test_a_stream_is_not_allowed_any_more_when_its_token_loses_the_scope(file):

@@ -157,6 +157,15 @@ def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
     assert len(response.content) < 1_000
 
 
+@pytest.mark.parametrize("agent", ["elastic-transport-ruby/8.3.0 (RUBY_VERSION: 3.2.2)", "Faraday v0.17.3"])
+def test_fluentd_gets_a_final_status_for_a_conflict(http, agent):
+    """It accepts a 409 only for `create`."""
+    bulk(http, {"index": {"_id": "1"}}, A)
+    response = bulk(http, {"index": {"_id": "1"}}, B, {"create": {"_id": "1"}}, A, agent=agent)
+
+    assert [("index", 400), ("create", 409)] == statuses(response)
+
+
 def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
     """It would retry for ever if all items were 409."""
     responses = [bulk(http, {"create": {"_id": "1"}}, A, agent="Fluent-Bit") for _ in range(2)]

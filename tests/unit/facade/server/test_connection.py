@@ -253,6 +253,20 @@ def test_a_request_that_is_not_complete_in_time_is_408(sent):
     assert b"within 0.2 s, and the body at 1024 bytes per second" in received
 
 
+@pytest.mark.parametrize("rest", [b"Ho", b"Host: x\r\nContent-Length: 9\r\n\r\nhalf"])
+@pytest.mark.parametrize(
+    "path", [b"/loki/api/v1/push", b"/v1/ingest?tz=UTC", b"/v1/logs", b"/elastic/a/_bulk", b"/v1/messages?msg_field=a"]
+)
+def test_a_late_request_of_a_shipper_is_503(path, rest):
+    """Alloy, Docker's driver and Vector would drop their batch after a 408."""
+    with serving_http(hello, Limits(receive_s=0.05)) as running:
+        received = exchange(running.address, b"POST %b HTTP/1.1\r\n%b" % (path, rest))
+
+    assert b"503" == received.split()[1]
+    assert b"Retry-After" in received
+    assert b"timed out" in received
+
+
 @contextlib.contextmanager
 def in_virtual_time(application, limits, scheduler=None):
     """A client's socket, and a function that advances the server's clock and has it check its deadlines."""

@@ -1,0 +1,168 @@
+"""Recognises a request that a shipper repeats because it has received no confirmation.
+
+Requests with the same source and the same bytes are attempts at one *delivery*, as long as at most one of them can
+receive a confirmation. The attempts run in turn and give their messages the same ids, which nodes store once. So no
+request is discarded, and there are at least as many copies as confirmations.
+
+A delivery is remembered only if it ends unconfirmed, so other requests are neither hashed nor kept.
+"""
+
+import hashlib
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from common import ids
+from common.errors import OverloadError
+from facade.client.posts import Acknowledgement
+from facade.ingest.batch import BatchOutcome, PreparedBatch
+from facade.peer import Peer
+from facade.scheduler import Scheduler, Semaphore
+
+REMEMBER_S = 900.0  # after the last attempt; Alloy pauses for up to 5 minutes
+MEMORY_BYTES = 32 * 2**20  # of all remembered deliveries: about 900,000 ids
+DELIVERY_BYTES = 2_000  # memory of a delivery without its ids
+WAIT_S, WAITING = 30.0, 8  # limits on the attempts that wait for an earlier one
+SAMPLE_BYTES = 256  # of a body, evenly spread; they rule out nearly all other deliveries
+CANDIDATES = 8  # running deliveries with the same sample that a request looks at, the oldest first
+
+
+class Attempt(Struct, frozen=True):
+    """One request of a shipper.
+
+    Attributes:
+        source: who has sent it, and everything besides the body that decides what is stored where.
+        began_ms: since 1970. A message with an earlier id has a time of its own.
+    """
+
+    source: tuple[object, ...]
+    body: bytes
+    peer: Peer
+    began_ms: int
+
+    def sample(self) -> int:
+        return hash((self.source, len(self.body), self.body[:: len(self.body) // SAMPLE_BYTES + 1]))
+
+    def digest(self) -> bytes:
+        digest = hashlib.sha256(ascii(self.source).encode())
+        digest.update(self.body)
+        return digest.digest()
+
+
+class _Delivery:
+    """What the attempts with one body share."""
+
+    def __init__(self, scheduler: Scheduler, sample: int) -> None:
+        self.sample = sample
+        self.attempts: list[Attempt] = []  # that run or wait
+        self.turn = Semaphore(scheduler, 1, queue=WAITING)
+        self.item_ids = ""  # see `PreparedBatch.item_ids`; empty while nothing can have been stored
+        self.node = ""  # set once all messages are stored under these ids
+        self.is_confirmed = False  # to a client
+        self.digest, self.expires_s = b"", 0.0  # while it is remembered
+
+
+class Repeats:
+    """The deliveries of one process that run, or that have ended without a confirmation."""
+
+    def __init__(self, scheduler: Scheduler, memory_bytes: int = MEMORY_BYTES) -> None:
+        self._scheduler = scheduler
+        self._free_bytes = memory_bytes
+        self._running: dict[int, list[_Delivery]] = {}  # by sample
+        self._remembered: dict[int, list[_Delivery]] = {}
+        self._by_age: dict[_Delivery, None] = {}  # the remembered ones
+
+    def store(
+        self, attempt: Attempt, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
+    ) -> BatchOutcome:
+        """Store a batch with `send`, under the ids of earlier attempts if there were any.
+
+        Raises:
+            OverloadError: an earlier attempt runs for too long.
+        """
+        self._trim()
+        sample = attempt.sample()
+        delivery = self._find(attempt, sample, batch) or _Delivery(self._scheduler, sample)
+        if delivery in self._by_age:
+            self._forget(delivery)
+        if not delivery.attempts:
+            self._running.setdefault(sample, []).append(delivery)
+        delivery.attempts.append(attempt)
+        try:
+            return self._store_in_turn(delivery, attempt.peer, batch, send)
+        finally:
+            delivery.attempts.remove(attempt)
+            if not delivery.attempts:
+                _remove(self._running, delivery)
+                if delivery.item_ids and not delivery.is_confirmed:
+                    self._remember(delivery, attempt.digest())
+
+    def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
+        """The delivery that a request belongs to. After a pause of the facade, a repeat may overtake its original."""
+        peers = [other.peer for delivery in self._running.get(sample, ())[:CANDIDATES] for other in delivery.attempts]
+        closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()] if peers else []
+        if not closed and sample not in self._remembered:
+            return None
+        # A client that never waits for a response does not retry: its equal lines without a time are new events.
+        is_dated = ids.time_ms(min(batch.columns.ids)) < attempt.began_ms
+        if not is_dated and not attempt.peer.is_patient(self._scheduler.sleep):
+            return None
+        for peer in closed:
+            peer.probe(self._scheduler.sleep)
+        # Nothing waits from here on, so no other request can take the same delivery.
+        for delivery in self._running.get(sample, ()):
+            first = delivery.attempts[0]
+            is_abandoned = not delivery.is_confirmed and all(other.peer.is_gone() for other in delivery.attempts)
+            if (is_abandoned or attempt.peer.is_gone()) and (first.source, first.body) == (
+                attempt.source,
+                attempt.body,
+            ):
+                return delivery
+        digest = attempt.digest()
+        return next((delivery for delivery in self._remembered.get(sample, ()) if delivery.digest == digest), None)
+
+    def _store_in_turn(
+        self, delivery: _Delivery, peer: Peer, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
+    ) -> BatchOutcome:
+        if not delivery.turn.acquire(WAIT_S):
+            raise OverloadError("an earlier attempt of this request is still being stored; send it again")
+        try:
+            has_same_ids = bool(delivery.item_ids) and batch.reuse_ids(delivery.item_ids)
+            if has_same_ids and delivery.node:
+                stored = [Acknowledgement(message_id, delivery.node) for message_id in batch.columns.ids]
+                outcome = BatchOutcome(batch, [stored])
+            else:
+                outcome = send(batch)
+            if not outcome.unconfirmed and not peer.probe(self._scheduler.sleep):
+                delivery.is_confirmed = True
+            if (not delivery.is_confirmed or len(delivery.attempts) > 1) and outcome.may_have_stored:
+                delivery.item_ids = batch.item_ids()
+                is_stored = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
+                delivery.node = next(iter(outcome.nodes)) if is_stored else ""
+            return outcome
+        finally:
+            delivery.turn.release()
+
+    def _remember(self, delivery: _Delivery, digest: bytes) -> None:
+        delivery.digest, delivery.expires_s = digest, self._scheduler.time() + REMEMBER_S
+        self._remembered.setdefault(delivery.sample, []).append(delivery)
+        self._by_age[delivery] = None
+        self._free_bytes -= DELIVERY_BYTES + len(delivery.item_ids)
+        self._trim()
+
+    def _forget(self, delivery: _Delivery) -> None:
+        _remove(self._remembered, delivery)
+        del self._by_age[delivery]
+        self._free_bytes += DELIVERY_BYTES + len(delivery.item_ids)
+
+    def _trim(self) -> None:
+        while oldest := next(iter(self._by_age), None):
+            if self._free_bytes >= 0 and self._scheduler.time() < oldest.expires_s:
+                return
+            self._forget(oldest)
+
+
+def _remove(by_sample: dict[int, list[_Delivery]], delivery: _Delivery) -> None:
+    by_sample[delivery.sample].remove(delivery)
+    if not by_sample[delivery.sample]:
+        del by_sample[delivery.sample]

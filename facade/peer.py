@@ -1,0 +1,80 @@
+"""Finds out from its socket whether a client can still receive a response.
+
+A client that has given up and one that has only finished sending (`nc -N`) both send a FIN. Only data tells them apart:
+the first answers it with a reset. So a client that has sent a FIN gets one urgent byte, which is not part of the stream
+that it reads. This needs Linux; elsewhere a client counts as present until its connection breaks.
+"""
+
+import fcntl
+import os
+import select
+import socket
+import struct
+import termios
+from collections.abc import Callable
+from contextlib import suppress
+
+PEER = "threefold.peer"  # WSGI key of the Peer of a request
+PROBE_PAUSES_S = (0.001, 0.004, 0.015, 0.03, 0.05, 0.1, 0.3, 0.5)  # between looks for the answer to the urgent byte
+PATIENCE_S = 0.05  # a client that closes sooner after its request has not waited for a response
+
+_FINISHED = getattr(select, "POLLRDHUP", 0)
+_BROKEN = select.POLLERR | select.POLLHUP if _FINISHED else select.POLLERR
+_SILENCES_MS = struct.Struct("52xII")  # tcpi_last_data_recv and tcpi_last_ack_recv of `struct tcp_info`
+
+
+class Peer:
+    """The client of one connection. `fileno` returns the descriptor of its socket, or -1 once that is closed."""
+
+    def __init__(self, fileno: Callable[[], int]) -> None:
+        self._fileno = fileno
+        self._is_probed = False  # a second urgent byte would turn the first into ordinary data
+
+    def has_closed(self) -> bool:
+        """True if the client will send nothing more. It may still read."""
+        return bool(self._events())
+
+    def is_gone(self) -> bool:
+        """True if the connection is known to be broken."""
+        return bool(self._events() & _BROKEN)
+
+    def probe(self, sleep: Callable[[float], None]) -> bool:
+        """Like `is_gone`, but if the client has closed, wait up to a second to learn whether it still reads."""
+        if not self.has_closed():
+            return False
+        with suppress(OSError), self._duplicate() as connection:
+            if not self._is_probed and connection.family != socket.AF_UNIX:
+                self._is_probed = True
+                connection.send(b"\n", socket.MSG_OOB | socket.MSG_DONTWAIT)
+            for pause_s in PROBE_PAUSES_S:
+                if self.is_gone() or not any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))):
+                    break
+                sleep(pause_s)
+        return self.is_gone()
+
+    def is_patient(self, sleep: Callable[[float], None]) -> bool:
+        """True if the client has kept its connection open for PATIENCE_S after its request. May wait that long."""
+        if not self.has_closed():
+            sleep(PATIENCE_S)
+        if not self.has_closed():
+            return True
+        with suppress(OSError, AttributeError), self._duplicate() as connection:
+            info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SILENCES_MS.size)
+            since_data_ms, since_fin_ms = _SILENCES_MS.unpack(info)
+            return bool(since_data_ms - since_fin_ms >= 1_000 * PATIENCE_S)
+        return False
+
+    def _events(self) -> int:
+        if (descriptor := self._fileno()) < 0:
+            return _BROKEN
+        poll = select.poll()
+        poll.register(descriptor, _FINISHED)
+        return events[0][1] if (events := poll.poll(0)) else 0
+
+    def _duplicate(self) -> socket.socket:
+        """A socket that stays valid when the server closes its own. Raises OSError if that has happened."""
+        connection = socket.socket(fileno=os.dup(self._fileno()))
+        if self._fileno() < 0:  # another thread has closed it meanwhile, so the descriptor may be another client's
+            connection.close()
+            raise ConnectionAbortedError
+        return connection

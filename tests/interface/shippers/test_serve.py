@@ -1,0 +1,104 @@
+"""A real `threefold serve` and waitress beside it: abandoned requests on real sockets, and the host's own log."""
+
+import http.client
+import json
+import os
+import signal
+import socket
+import sys
+import time
+import uuid
+from contextlib import closing
+
+import pytest
+
+from facade.peer import PATIENCE_S
+from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
+from tests.support.pushes import PUSHES
+from tests.support.served import Foreground
+from tests.support.servers import facade_on
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    """The address and the command of a host with the config.toml of the checkout."""
+    folder = tmp_path_factory.mktemp("served")
+    address = f"127.78.{os.getpid() % 250}.1:{free_addresses(1)[0].partition(':')[2]}"
+    options = ("--host", address, "--engine", "embedded", "--data", folder, "--config", ROOT / "config.toml")
+    command, environ = [sys.executable, "-m", "scripts.cli", "serve", *options], {"XDG_STATE_HOME": str(folder)}
+    serve = Foreground(command, folder / "serve.log", cwd=ROOT, env=os.environ | environ)
+    try:
+        serve.wait_for("ready")
+        yield address, serve
+    finally:
+        serve.kill()
+
+
+@pytest.fixture(scope="module", params=["built-in", "waitress"])
+def facade(request, served):
+    """The address and the process of a facade."""
+    address, serve = served
+    if request.param == "built-in":
+        yield address, next(child for child in serve.descendants() if "facade" in child.cmdline())
+    else:
+        with facade_on("waitress", serve.log.with_name("serve.toml")) as running:
+            yield running
+
+
+def send(address, path, body=None):
+    connection = http.client.HTTPConnection(address, timeout=60)
+    connection.request("POST" if body else "GET", path, body, {"Content-Type": "application/json"})
+    return connection
+
+
+def answer(connection):
+    with closing(connection), connection.getresponse() as response:
+        return response.status, response.read()
+
+
+def copies(address, text):
+    return len(json.loads(answer(send(address, f"/v1/messages?contains={text}"))[1])["messages"])
+
+
+def test_writes_add_nothing_to_the_log_of_serve(served):
+    """So shipping that log comes to an end. Of many refusals, one is logged."""
+    address, serve = served
+    writes = {path: push(["a", "b"]) for path, push in PUSHES.items()}
+    writes |= {"/facade": '{"msg":"a"}', "/v1/messages": '{"msg":"a","key":"k"}'}
+    for path, body in writes.items():
+        assert all(answer(connection)[0] < 300 for connection in [send(address, path, body) for _ in range(3)])
+        assert 400 == answer(send(address, "/v1/ingest?tz=nowhere", body))[0]
+
+    assert [] == serve.events("stored") + serve.events("sent together")
+    assert ["request refused"] == [line["event"] for line in serve.events("request")]
+
+
+@pytest.mark.parametrize("path", PUSHES)
+def test_a_paused_facade_finds_all_attempts_in_its_sockets(facade, path):
+    """It stores them once."""
+    (address, process), text = facade, uuid.uuid4().hex
+    body = PUSHES[path]([text] * 2)
+    process.send_signal(signal.SIGSTOP)
+    try:
+        for _ in range(2):
+            with closing(send(address, path, body)):
+                time.sleep(2 * PATIENCE_S)  # the timeout of this shipper
+        last = send(address, path, body)
+    finally:
+        process.send_signal(signal.SIGCONT)
+
+    assert answer(last)[0] < 300
+    assert 2 == copies(address, text)
+
+
+def test_a_client_that_has_only_finished_sending_has_abandoned_nothing(facade):
+    """It reads an intact response, so each of its requests counts."""
+    address, text, path = facade[0], uuid.uuid4().hex, "/loki/api/v1/push"
+    for concurrent in (1, 2):
+        connections = [send(address, path, PUSHES[path]([text])) for _ in range(concurrent)]
+        for connection in connections:
+            connection.sock.shutdown(socket.SHUT_WR)
+        assert {(204, b"")} == set(map(answer, connections))
+
+    assert 3 == copies(address, text)

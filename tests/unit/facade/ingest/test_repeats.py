@@ -1,0 +1,137 @@
+"""Tests of facade.ingest.repeats."""
+
+import json
+
+import pytest
+
+from common import ids
+from facade.client.posts import Acknowledgement
+from facade.ingest import repeats
+from facade.ingest.batch import BatchOutcome, PreparedBatch
+from facade.ingest.maker import MessageRun
+from facade.peer import PEER
+from tests.support.facade import NODES, ManualScheduler
+from tests.support.ingest import stored
+from tests.support.pushes import PUSHES
+
+
+class StubPeer:
+    def __init__(self, *, gone=False, patient=True):
+        self.has_closed = self.is_gone = self.probe = lambda *_: gone
+        self.is_patient = lambda _: patient
+
+
+WAITS, GONE = StubPeer(), StubPeer(gone=True)
+
+
+def post(http, peer, path="/v1/ingest", body="a\na\n", **options):
+    return http.simulate_post(path, body=body, content_type="application/json", extras={PEER: peer}, **options)
+
+
+@pytest.mark.parametrize("path", PUSHES)
+def test_there_is_one_copy_for_each_confirmation(http, path):
+    """Any number of abandoned attempts and their repeat are one request, and the next equal one is another."""
+    counts = []
+    for peer in (GONE, GONE, WAITS, WAITS, GONE, WAITS):
+        assert post(http, peer, path, PUSHES[path](["a"])).status_code < 300
+        counts.append(len(stored(http)))
+
+    assert [1, 1, 1, 2, 3, 3] == counts
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"body": "ab" + "a" * 2_000},
+        {"path": "/v1/ingest?topic=audit"},
+        {"path": "/v1/ingest?field.host=b"},
+        {"headers": {"X-Scope-OrgID": "audit"}},
+        {"headers": {"X-Syslog-Host": "b"}},
+        {"remote_addr": "127.0.0.2"},
+    ],
+)
+def test_a_request_that_differs_is_no_repeat(system, other):
+    """One byte is enough."""
+    http, first = system.http(topics=["audit"]), {"body": "aa" + "a" * 2_000}
+    post(http, GONE, **first)
+    post(http, WAITS, **first | other)
+
+    assert 2 == len(stored(http))
+
+
+@pytest.mark.parametrize("fault", ["cut", "kill"])
+@pytest.mark.parametrize("peer", [GONE, WAITS])
+def test_the_repeat_of_a_failed_request_stores_what_is_missing(system, http, fault, peer):
+    """Equal lines within a request stay apart."""
+    for node in NODES:
+        getattr(system.transport, fault)(node)
+    assert 503 == post(http, peer).status_code
+    for node in NODES:
+        system.transport.revive(node)
+
+    assert ({"stored": 2, "undated": 2}, 2) == (post(http, WAITS).json, len(stored(http)))
+
+
+@pytest.mark.parametrize(("record", "copies"), [({}, 3), ({"time": "2025-11-24T08:00:00Z"}, 1)])
+def test_a_client_that_never_waits_keeps_its_equal_lines(http, record, copies):
+    """Only their own time shows that they are the same event."""
+    for _ in range(3):
+        post(http, StubPeer(gone=True, patient=False), body=json.dumps({"msg": "alive"} | record))
+
+    assert copies == len(stored(http))
+
+
+class Deliveries:
+    """`Repeats` with room for two deliveries, in front of a node that takes a turn of the loop."""
+
+    def __init__(self):
+        self.scheduler = ManualScheduler()
+        self.repeats = repeats.Repeats(self.scheduler, 3 * repeats.DELIVERY_BYTES)
+        self.ids = set()
+
+    def store(self, peer, body=b"a", token=""):
+        batch = PreparedBatch()
+        batch.add(MessageRun([ids.new_id()], ["a"], [""], [""]))
+        self.repeats.store(repeats.Attempt((token,), body, peer, 0), batch, self.send)
+        return batch.columns.ids
+
+    def send(self, batch):
+        self.scheduler.sleep(0.0)
+        self.ids.update(batch.columns.ids)
+        return BatchOutcome(batch, [[Acknowledgement(batch.columns.ids[0], NODES[0])]])
+
+
+@pytest.fixture
+def deliveries():
+    deliveries = Deliveries()
+    yield deliveries
+    deliveries.scheduler.close()
+
+
+@pytest.mark.parametrize("order", ["gw", "wg", "ggw", "gwg", "ww", "gww", "wgw", "ggww"])
+def test_concurrent_attempts_may_run_in_any_order(deliveries, order):
+    """Each client that waits (w) has a copy of its own, and one that has gone (g) adds none."""
+    deliveries.scheduler.all([lambda kind=kind: deliveries.store(WAITS if kind == "w" else GONE) for kind in order])
+
+    assert order.count("w") == len(deliveries.ids)
+
+
+def test_memory_and_time_are_limited(deliveries):
+    """The oldest delivery is forgotten first. Another token never gets one."""
+    first, second, third = (deliveries.store(GONE, body) for body in (b"1", b"2", b"3"))
+
+    assert first != deliveries.store(WAITS, b"1")
+    assert second != deliveries.store(WAITS, b"2", "other")
+    assert second == deliveries.store(WAITS, b"2")
+    deliveries.scheduler.now_s += repeats.REMEMBER_S
+    assert third != deliveries.store(WAITS, b"3")
+
+
+def test_an_item_keeps_its_id_when_others_have_become_invalid():
+    """Retention may pass a record between two attempts."""
+    batch = PreparedBatch()
+    batch.add(None)
+    batch.add(MessageRun(["x", "y"], ["a", "b"], ["", ""], ["", ""]))
+
+    assert (False, ",x,y") == (batch.reuse_ids("1,2"), batch.item_ids())
+    assert (False, ",2,y") == (batch.reuse_ids("1,2,"), batch.item_ids())
