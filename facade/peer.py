@@ -14,7 +14,7 @@ import termios
 from collections.abc import Callable
 from contextlib import suppress
 
-PEER = "threefold.peer"  # WSGI key of the Peer of a request
+PEER = "threefold.peer"  # WSGI key of the HttpPeer of a request
 PROBE_PAUSES_S = (0.001, 0.004, 0.015, 0.03, 0.05, 0.1, 0.3, 0.5)  # between looks for the answer to the urgent byte
 PATIENCE_S = 0.05  # a client that closes sooner after its request has not waited for a response
 
@@ -23,7 +23,7 @@ _BROKEN = select.POLLERR | select.POLLHUP if _FINISHED else select.POLLERR
 _SILENCES_MS = struct.Struct("52xII")  # tcpi_last_data_recv and tcpi_last_ack_recv of `struct tcp_info`
 
 
-class Peer:
+class HttpPeer:
     """The client of one connection. `fileno` returns the descriptor of its socket, or -1 once that is closed."""
 
     def __init__(self, fileno: Callable[[], int]) -> None:

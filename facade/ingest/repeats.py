@@ -16,7 +16,7 @@ from common import ids
 from common.errors import OverloadError
 from facade.client.posts import Acknowledgement
 from facade.ingest.batch import BatchOutcome, PreparedBatch
-from facade.peer import Peer
+from facade.peer import HttpPeer
 from facade.scheduler import Scheduler, Semaphore
 
 REMEMBER_S = 900.0  # after the last attempt; Alloy pauses for up to 5 minutes
@@ -37,7 +37,7 @@ class Attempt(Struct, frozen=True):
 
     source: tuple[object, ...]
     body: bytes
-    peer: Peer
+    peer: HttpPeer
     began_ms: int
 
     def sample(self) -> int:
@@ -122,7 +122,7 @@ class Repeats:
         return next((delivery for delivery in self._remembered.get(sample, ()) if delivery.digest == digest), None)
 
     def _store_in_turn(
-        self, delivery: _Delivery, peer: Peer, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
+        self, delivery: _Delivery, peer: HttpPeer, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
     ) -> BatchOutcome:
         if not delivery.turn.acquire(WAIT_S):
             raise OverloadError("an earlier attempt of this request is still being stored; send it again")

@@ -35,7 +35,7 @@ from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reserv
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
 from facade.ingest.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
-from facade.peer import Peer
+from facade.peer import HttpPeer
 
 CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
 TOPICS_AT_ONCE = 4  # of one upload
@@ -75,7 +75,7 @@ class Producer(Struct, frozen=True):
     token: str = ""
     topic_of: Callable[[str], str] = lambda _index: ""
     timing: Timing = field(default_factory=Timing)
-    peer: Peer | None = None
+    peer: HttpPeer | None = None
     source: tuple[object, ...] = ()
 
 

@@ -23,7 +23,7 @@ from common.config import Limits
 from common.telemetry import logs, request_context
 from facade import problem
 from facade.api.routes import error_response, route_of
-from facade.peer import PEER, Peer
+from facade.peer import PEER, HttpPeer
 from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Parser, Rejection
 
@@ -205,7 +205,7 @@ class Connection(asyncio.BufferedProtocol):
         self.requests: deque[Parser] = deque()
         self.spare = False
         self.closed = server.scheduler.event()
-        self.peer: Peer
+        self.peer: HttpPeer
         self.server = server
         self._transport: asyncio.Transport
         self._request: Parser | None = None  # arrives now
@@ -221,7 +221,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(0)  # what the kernel does not take makes the writer wait
         self.client = (transport.get_extra_info("peername") or self.client)[:2]
-        self.peer = Peer(functools.partial(_fileno, transport))
+        self.peer = HttpPeer(functools.partial(_fileno, transport))
         self.spare = self.server.opened(self)
 
     def get_buffer(self, _size: int) -> memoryview:

@@ -10,7 +10,7 @@ from weakref import WeakKeyDictionary
 from wsgiref.types import WSGIEnvironment
 
 from common import hostport
-from facade.peer import PEER, Peer
+from facade.peer import PEER, HttpPeer
 
 
 class WaitressHost:
@@ -27,7 +27,7 @@ class WaitressHost:
         self._stalled_ms = round(1_000 * stalled_s)
         self._on_address = on_address
         self._servers: set[Any] = set()  # one for each address; they share their threads
-        self._peers = WeakKeyDictionary[Any, Peer]()  # by channel
+        self._peers = WeakKeyDictionary[Any, HttpPeer]()  # by channel
         self._lock = threading.Lock()
 
     def watch_client(self, environ: WSGIEnvironment) -> Callable[[], bool]:
@@ -37,9 +37,9 @@ class WaitressHost:
             return lambda: False
         self._adopt(channel.server)
         if (connection := channel.socket) is None:
-            environ[PEER] = Peer(lambda: -1)
+            environ[PEER] = HttpPeer(lambda: -1)
             return lambda: True
-        environ[PEER] = self._peers.setdefault(channel, Peer(connection.fileno))
+        environ[PEER] = self._peers.setdefault(channel, HttpPeer(connection.fileno))
         with contextlib.suppress(OSError, AttributeError):  # a Unix socket, or another system
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._stalled_ms)
         return partial(_has_left, connection)

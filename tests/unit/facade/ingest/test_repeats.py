@@ -16,6 +16,8 @@ from tests.support.pushes import PUSHES
 
 
 class StubPeer:
+    """A client whose state is known."""
+
     def __init__(self, *, gone=False, patient=True):
         self.has_closed = self.is_gone = self.probe = lambda *_: gone
         self.is_patient = lambda _: patient
