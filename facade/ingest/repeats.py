@@ -4,11 +4,13 @@ Requests with the same source and the same bytes are attempts at one *delivery*,
 receive a confirmation. The attempts run in turn and give their messages the same ids, which nodes store once. So no
 request is discarded, and there are at least as many copies as confirmations.
 
-A delivery is remembered only if it ends unconfirmed, so other requests are neither hashed nor kept.
+A delivery is remembered only if it ends unconfirmed, or may have overtaken an abandoned attempt that still waits for
+memory. Other requests are neither hashed nor kept.
 """
 
 import hashlib
-from collections.abc import Callable
+from collections.abc import Callable, Collection
+from weakref import WeakSet
 
 from msgspec import Struct
 
@@ -23,8 +25,10 @@ REMEMBER_S = 900.0  # after the last attempt; Alloy pauses for up to 5 minutes
 MEMORY_BYTES = 32 * 2**20  # of all remembered deliveries: about 900,000 ids
 DELIVERY_BYTES = 2_000  # memory of a delivery without its ids
 WAIT_S, WAITING = 30.0, 8  # limits on the attempts that wait for an earlier one
+BUFFERED_BYTES = 65_536  # the end of a larger body may arrive only with the FIN, however long its client has waited
 SAMPLE_BYTES = 256  # of a body, evenly spread; they rule out nearly all other deliveries
 CANDIDATES = 8  # running deliveries with the same sample that a request looks at, the oldest first
+SIMILAR = 256  # the same limit for remembered ones, the newest first
 
 
 class Attempt(Struct, frozen=True):
@@ -59,15 +63,21 @@ class _Delivery:
         self.item_ids = ""  # see `PreparedBatch.item_ids`; empty while nothing can have been stored
         self.node = ""  # set once all messages are stored under these ids
         self.is_confirmed = False  # to a client
+        self.overtaken: Collection[HttpPeer] = ()  # had closed by then, and their bodies were not prepared yet
         self.digest, self.expires_s = b"", 0.0  # while it is remembered
 
 
 class Repeats:
-    """The deliveries of one process that run, or that have ended without a confirmation."""
+    """The deliveries of one process that run, or that have ended without a confirmation.
+
+    Attributes:
+        preparing: the clients of the requests that have not reached `store` yet. The sink adds them.
+    """
 
     def __init__(self, scheduler: Scheduler, memory_bytes: int = MEMORY_BYTES) -> None:
         self._scheduler = scheduler
         self._free_bytes = memory_bytes
+        self.preparing: set[HttpPeer] = set()
         self._running: dict[int, list[_Delivery]] = {}  # by sample
         self._remembered: dict[int, list[_Delivery]] = {}
         self._by_age: dict[_Delivery, None] = {}  # the remembered ones
@@ -83,6 +93,7 @@ class Repeats:
         self._trim()
         sample = attempt.sample()
         delivery = self._find(attempt, sample, batch) or _Delivery(self._scheduler, sample)
+        self.preparing.discard(attempt.peer)
         if delivery in self._by_age:
             self._forget(delivery)
         if not delivery.attempts:
@@ -94,18 +105,20 @@ class Repeats:
             delivery.attempts.remove(attempt)
             if not delivery.attempts:
                 _remove(self._running, delivery)
-                if delivery.item_ids and not delivery.is_confirmed:
+                if delivery.item_ids and (delivery.overtaken or not delivery.is_confirmed):
                     self._remember(delivery, attempt.digest())
 
     def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
         """The delivery that a request belongs to. After a pause of the facade, a repeat may overtake its original."""
         peers = [other.peer for delivery in self._running.get(sample, ())[:CANDIDATES] for other in delivery.attempts]
-        closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()] if peers else []
-        if not closed and sample not in self._remembered:
+        if not peers and sample not in self._remembered:
+            return None
+        closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()]
+        if not (peers and closed) and not self._remembered_for(attempt, sample):
             return None
         # A client that never waits for a response does not retry: its equal lines without a time are new events.
         is_dated = ids.time_ms(min(batch.columns.ids)) < attempt.began_ms
-        if not is_dated and not attempt.peer.is_patient(self._scheduler.sleep):
+        if not is_dated and len(attempt.body) < BUFFERED_BYTES and not attempt.peer.is_patient(self._scheduler.sleep):
             return None
         for peer in closed:
             peer.probe(self._scheduler.sleep)
@@ -119,7 +132,14 @@ class Repeats:
             ):
                 return delivery
         digest = attempt.digest()
-        return next((delivery for delivery in self._remembered.get(sample, ()) if delivery.digest == digest), None)
+        for delivery in self._remembered_for(attempt, sample):
+            if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):
+                return delivery
+        return None
+
+    def _remembered_for(self, attempt: Attempt, sample: int) -> list[_Delivery]:
+        deliveries = self._remembered.get(sample, [])[-SIMILAR:]
+        return [delivery for delivery in deliveries if not delivery.is_confirmed or attempt.peer in delivery.overtaken]
 
     def _store_in_turn(
         self, delivery: _Delivery, peer: HttpPeer, batch: PreparedBatch, send: Callable[[PreparedBatch], BatchOutcome]
@@ -135,7 +155,10 @@ class Repeats:
                 outcome = send(batch)
             if not outcome.unconfirmed and not peer.probe(self._scheduler.sleep):
                 delivery.is_confirmed = True
-            if (not delivery.is_confirmed or len(delivery.attempts) > 1) and outcome.may_have_stored:
+                if closed := [other for other in self.preparing if other.has_closed()]:
+                    delivery.overtaken = WeakSet(closed)
+            may_be_repeated = not delivery.is_confirmed or delivery.overtaken or len(delivery.attempts) > 1
+            if may_be_repeated and outcome.may_have_stored:
                 delivery.item_ids = batch.item_ids()
                 is_stored = outcome.stored == len(batch.columns.ids) and not any(batch.columns.keys)
                 delivery.node = next(iter(outcome.nodes)) if is_stored else ""

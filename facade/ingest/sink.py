@@ -106,6 +106,8 @@ class Sink:
         """
         client, limits, memory = self._client, self._maker.limits, Reservation(self._budget)
         limit_bytes = limits.body_bytes if body_format.is_single else limits.batch_bytes
+        if producer.peer:
+            self._repeats.preparing.add(producer.peer)
         try:
             data = _read(body, memory, limit_bytes, is_snappy=body_format.is_snappy)
             attempt = producer.peer and Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
@@ -117,6 +119,8 @@ class Sink:
                 yield upload, body_format.parse(data, options, limits)
         finally:
             memory.release()
+            if producer.peer:
+                self._repeats.preparing.discard(producer.peer)
 
 
 class Upload:

@@ -118,6 +118,15 @@ def test_concurrent_attempts_may_run_in_any_order(deliveries, order):
     assert order.count("w") == len(deliveries.ids)
 
 
+def test_a_repeat_may_end_while_its_original_waits_for_memory(deliveries):
+    """A request that arrives after the confirmation is a new one."""
+    deliveries.repeats.preparing.add(GONE)
+    confirmed = deliveries.store(WAITS)
+
+    assert confirmed == deliveries.store(GONE)
+    assert confirmed != deliveries.store(StubPeer(gone=True))
+
+
 def test_memory_and_time_are_limited(deliveries):
     """The oldest delivery is forgotten first. Another token never gets one."""
     first, second, third = (deliveries.store(GONE, body) for body in (b"1", b"2", b"3"))
