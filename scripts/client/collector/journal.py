@@ -78,9 +78,9 @@ class Journal(QueuedSource):
 
     def _queue_entries(self) -> bool:
         """Run journalctl once; False if it was ended because the queue is full."""
-        # --after-cursor would hide that the entry is gone. With neither option, --follow shows only the current boot.
-        start, expected = f"--cursor={self._cursor}" if self._cursor else "--since=@1", self._cursor
-        with self._journalctl("--output=json", "--all", "--no-tail", start, *["--follow"] * self._follows) as process:
+        # --after-cursor would hide that the entry is gone.
+        start, expected = [f"--cursor={self._cursor}"] if self._cursor else [], self._cursor
+        with self._journalctl("--output=json", "--all", "--no-tail", *start, *["--follow"] * self._follows) as process:
             for entry, cursor in self._entries_of(process.stdout):
                 previous, expected = expected, ""
                 if previous and _entry_id(previous) == _entry_id(cursor):
@@ -122,7 +122,8 @@ class Journal(QueuedSource):
     @contextmanager
     def _journalctl(self, *options: str) -> Iterator[Any]:
         """A process, which is killed after the block. Its hints, such as about permissions, become warnings."""
-        command = ["journalctl", "--no-pager", *options, *([f"--directory={self._folder}"] if self._folder else [])]
+        # Without --merge, --follow shows only the latest boot in some versions, such as 252.
+        command = ["journalctl", "--merge", *options, *([f"--directory={self._folder}"] if self._folder else [])]
         with subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
         ) as process:

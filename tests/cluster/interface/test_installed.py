@@ -215,3 +215,5 @@ def test_the_client_is_a_distribution_of_its_own(tmp_path):
     with collecting() as facade:
         run([sys.executable, "-S", "-c", WITHOUT_UNIX, facade.url], site, {})
     assert ["installed"] == facade.texts()
+    assert "threefold = threefold.__main__:main" in (site / info / "entry_points.txt").read_text()
+    assert "--journal" in run([sys.executable, "-S", "-m", "threefold", "collect", "--help"], site, {})

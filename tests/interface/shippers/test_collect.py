@@ -1,0 +1,177 @@
+"""`threefold collect` with real nginx, rsyslog, logger and journalctl."""
+
+import os
+import shlex
+import socket
+import struct
+import subprocess
+import time
+import uuid
+from contextlib import suppress
+
+import pytest
+
+from common.hostport import split
+from scripts.client import Client
+from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
+from tests.interface.shippers.test_clients import daemon
+from tests.support import commands
+from tests.support.collecting import FULL, collecting, command
+from tests.support.selection.requirements import SHIPPERS
+from tests.support.waiting import eventually
+
+REMOTE = "lib/systemd/systemd-journal-remote"
+needs_journal = pytest.mark.needs("journalctl", f"shippers/{REMOTE}")
+
+
+class Run:
+    """The options of a collector, and the records that it has stored in the shared log."""
+
+    def __init__(self, url):
+        self._url, self._field = url, f"run={uuid.uuid4().hex}"
+        self.options = ["--url", url, "--field", self._field]
+
+    def texts(self, query=""):
+        with Client(self._url) as reader:
+            return [message.text for message in reader.read(f"{self._field} {query}")]
+
+    def wait_for(self, query):
+        return eventually(lambda: self.texts(query), timeout_s=8)
+
+
+@pytest.fixture
+def run(host):
+    return Run(commands.url(host))
+
+
+def write_journal(path, *messages, boot="1"):
+    """Append errors of the unit billing on the host db-1 to a real journal file."""
+    path.parent.mkdir(exist_ok=True)
+    export = b""
+    for now_us, message in enumerate(messages, time.time_ns() // 1_000):
+        export += f"__REALTIME_TIMESTAMP={now_us}\n__MONOTONIC_TIMESTAMP={now_us}\n_BOOT_ID={boot * 32}\n".encode()
+        export += b"_SYSTEMD_UNIT=billing.service\n_HOSTNAME=db-1\nPRIORITY=3\n"
+        export += b"MESSAGE\n" + struct.pack("<Q", len(message)) + message + b"\n\n"
+    environ = {
+        "LD_LIBRARY_PATH": ":".join(map(str, [*SHIPPERS.glob("usr/lib/*/systemd"), *SHIPPERS.glob("usr/lib/*")]))
+    }
+    subprocess.run([SHIPPERS / REMOTE, "--output", path, "-"], input=export, env=environ, check=True)
+
+
+@needs_journal
+@pytest.mark.needs("logger", "shippers/usr/sbin/nginx", "shippers/usr/sbin/rsyslogd")
+def test_a_machine_is_searchable_by_service_after_one_command(run, tmp_path):
+    web, syslog = free_addresses(2)
+    port, logs = str(split(syslog)[1]), tmp_path / "nginx"
+    logs.mkdir()
+    folders = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+    (logs / "conf").write_text(f"""
+        daemon off; master_process off; pid pid; error_log error.log; events {{}}
+        http {{ {folders} access_log access.log; access_log syslog:server={syslog},tag=edge;
+                server {{ listen {web}; root {logs}; }} }}""")
+    (tmp_path / "conf").write_text(f"""
+        module(load="imuxsock" SysSock.Use="off")
+        input(type="imuxsock" socket="{tmp_path}/s")
+        if $programname != "relayed" then stop
+        action(type="omfile" file="{tmp_path}/messages")
+        action(type="omfwd" target="127.0.0.1" port="{port}" protocol="udp")
+        action(type="omfwd" target="127.0.0.1" port="{port}" protocol="tcp")
+        action(type="omfwd" target="127.0.0.1" port="{port}" protocol="tcp" tcp_framing="octet-counted"
+               template="RSYSLOG_SyslogProtocol23Format")""")
+    write_journal(tmp_path / "journal/a.journal", b"card declined")
+    sources = [f"{logs}/*.log", tmp_path / "messages", "--journal-dir", tmp_path / "journal", "--syslog", syslog]
+    modules = next(SHIPPERS.glob("usr/lib/*/rsyslog"))
+
+    def visit():
+        with suppress(ConnectionRefusedError), socket.create_connection(split(web)) as connection:
+            connection.sendall(b"GET /missing HTTP/1.0\r\n\r\n")
+            return connection.recv(4_096)
+
+    with (
+        collecting(tmp_path, *run.options, *sources, program=FULL) as collector,
+        daemon("nginx", "-p", logs, "-c", "conf", "-e", "error.log"),
+        daemon("rsyslogd", "-n", "-f", tmp_path / "conf", "-i", "NONE", "-M", modules),
+    ):
+        eventually(visit)
+        eventually((tmp_path / "s").exists)
+        subprocess.run(["logger", "-u", tmp_path / "s", "-t", "relayed", "hello"], check=True)
+        logger = ["logger", "-n", "127.0.0.1", "-P", port, "-t", "backup", "-p", "user.err"]
+        for options in (["-d", "a\nb"], ["-d", "--rfc3164", "c"], ["-T", "d"], ["-T", "--octet-count", "e\nf"]):
+            subprocess.run([*logger, *options], check=True)
+        eventually(lambda: len(run.texts()) >= 12, timeout_s=8)
+        assert 0 == collector.stop()
+
+    expected = {
+        f"@service=nginx status=404 @host={socket.gethostname()}": 1,
+        "@service=nginx level=error failed": 1,
+        "@service=edge status=404": 1,
+        "@service=relayed hello": 4,
+        "@service=backup level=error": 4,
+        "@service=billing @host=db-1 level=error": 1,
+        "@host=*": 12,
+    }
+    assert expected == {query: len(run.texts(query)) for query in expected}
+
+
+@needs_journal
+def test_the_journal_is_stored_once_and_its_losses_are_reported(run, tmp_path):
+    """Entries may be of earlier boots, binary or huge. After a vacuum, the first entry that is left is not skipped."""
+    journal = tmp_path / "journal/a.journal"
+    options = [*run.options, "--journal-dir", journal.parent]
+    texts = ["first\n  second", "\x1b[31mred", "long" * 5_000, "followed", "while down", "after the vacuum"]
+    write_journal(journal, *map(str.encode, texts[:3]))
+    with collecting(tmp_path, *options):
+        run.wait_for("first")
+        write_journal(journal, b"followed", boot="2")
+        run.wait_for("followed")
+    write_journal(journal, b"while down", boot="2")
+    with collecting(tmp_path, *options, "--once") as collector:
+        assert 0 == collector.wait()
+    write_journal(journal, b"vacuumed", boot="2")
+    journal.unlink()
+    write_journal(journal, b"after the vacuum", b"huge " * 200_000, b"last", boot="3")
+    with collecting(tmp_path, *options):
+        run.wait_for("last")
+        run.wait_for("@service=threefold-collect cut")
+
+    *whole, huge, last = run.texts("@service=billing")
+    assert (texts, "huge huge", "last") == (whole, huge[:9], last)
+    assert 1 == len(run.texts("@service=threefold-collect vacuumed"))
+
+
+def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):
+    """Also past a URL that has no such route, as an earlier release, and one that does not answer."""
+    address, absent = free_addresses(2)
+    urls = ["--url", absent, "--url", f"{run.options[1]}/earlier"]
+    with collecting(tmp_path, *run.options, *urls, "--syslog", address) as collector:
+        with socket.create_connection(split(address)) as sender:
+            sender.sendall(b"<14>shop: same\n" * 100)
+        assert 0 == collector.stop()
+
+    assert 100 == len(run.texts())
+
+
+@pytest.mark.parametrize(("suffix", "options", "hint"), [("/earlier", [], "0.3.0"), ("", ["--topic", "typo"], "typo")])
+def test_a_refusal_at_the_start_ends_it(host, tmp_path, suffix, options, hint):
+    arguments = command(tmp_path, "--url", commands.url(host) + suffix, tmp_path / "*.log", *options)
+    ended = subprocess.run(arguments, cwd=ROOT, capture_output=True, text=True, check=False, timeout=60)
+
+    assert 1 == ended.returncode
+    assert hint in ended.stderr.splitlines()[-1]
+
+
+@pytest.mark.needs("root", "mount")
+def test_nothing_is_sent_while_the_state_cannot_be_saved(run, tmp_path):
+    (tmp_path / "app.log").write_text("".join(f"{number} {'x' * 1_000}\n" for number in range(200)))
+    (tmp_path / "state").mkdir()
+    collect = shlex.join(map(str, command(tmp_path, *run.options, "app.log", "--once")))
+    script = f"mount -t tmpfs -o size=2m none state && head -c 2000000 /dev/zero >state/filler && exec {collect}"
+    options = {"cwd": tmp_path, "env": os.environ | {"PYTHONPATH": str(ROOT)}, "stderr": subprocess.PIPE}
+    with subprocess.Popen(["unshare", "--mount", "sh", "-c", script], **options) as collector:
+        assert any(b"disk is full" in line for line in collector.stderr)
+        assert [] == run.texts()
+        os.truncate(f"/proc/{collector.pid}/cwd/state/filler", 0)
+        assert 0 == collector.wait()
+
+    assert 200 == len(run.texts())
