@@ -1,10 +1,11 @@
-"""The collector's rate into three nodes, its memory, also in an outage, and its CPU time while 100 files are idle.
+"""The collector's rate, its memory, also in an outage, and its CPU time while 100 files are idle.
 
-python -m tests.bench.collect
+python -m tests.bench.collect [NODES]
 """
 
 import re
 import socket
+import sys
 import tempfile
 import time
 from contextlib import suppress
@@ -78,7 +79,11 @@ def outage(_cluster, folder, program):
 
 
 if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as scratch, running_cluster(Path(scratch), engine="embedded") as running:
+    nodes = int(sys.argv[1]) if sys.argv[1:] else 3
+    with (
+        tempfile.TemporaryDirectory() as scratch,
+        running_cluster(Path(scratch), engine="embedded", nodes=nodes) as running,
+    ):
         for measure, variant in (*((rate, form) for form in FORMATS), (idle, LIGHT), (outage, FULL)):
             name = f"{measure.__name__} {variant}"
             click.echo(f"{name}: {measure(running, Path(scratch, name), variant)}")

@@ -21,6 +21,7 @@ from tests.support.collecting import FULL, collecting, command
 from tests.support.selection.requirements import SHIPPERS
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.filterwarnings("ignore::scripts.client.HintWarning")  # before the first record arrives
 REMOTE = "lib/systemd/systemd-journal-remote"
 needs_journal = pytest.mark.needs("journalctl", f"shippers/{REMOTE}")
 
@@ -37,7 +38,7 @@ class Run:
             return [message.text for message in reader.read(f"{self._field} {query}")]
 
     def wait_for(self, query):
-        return eventually(lambda: self.texts(query), timeout_s=8)
+        return eventually(lambda: self.texts(query))
 
 
 @pytest.fixture
@@ -95,11 +96,11 @@ def test_a_machine_is_searchable_by_service_after_one_command(run, tmp_path):
     ):
         eventually(visit)
         eventually((tmp_path / "s").exists)
-        subprocess.run(["logger", "-u", tmp_path / "s", "-t", "relayed", "hello"], check=True)
+        subprocess.run(["logger", "-u", tmp_path / "s", "-i", "-t", "relayed", "hello"], check=True)
         logger = ["logger", "-n", "127.0.0.1", "-P", port, "-t", "backup", "-p", "user.err"]
         for options in (["-d", "a\nb"], ["-d", "--rfc3164", "c"], ["-T", "d"], ["-T", "--octet-count", "e\nf"]):
             subprocess.run([*logger, *options], check=True)
-        eventually(lambda: len(run.texts()) >= 12, timeout_s=8)
+        eventually(lambda: len(run.texts()) >= 12)
         assert 0 == collector.stop()
 
     expected = {
@@ -111,7 +112,7 @@ def test_a_machine_is_searchable_by_service_after_one_command(run, tmp_path):
         "@service=billing @host=db-1 level=error": 1,
         "@host=*": 12,
     }
-    assert expected == {query: len(run.texts(query)) for query in expected}
+    assert expected == {query: len(run.texts(query)) for query in expected}, "\n".join(run.texts())
 
 
 @needs_journal
