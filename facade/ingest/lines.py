@@ -181,9 +181,10 @@ class LineReader:
         if not time or (record.time and record.dated is Dated.LOGGED):
             return False
         if record.time and record.dated is Dated.SHIPPED:
-            if not is_exact(written) or (time := ns_of(time)) not in self._storable_ns:
+            if not is_exact(written) or (time_ns := ns_of(time)) not in self._storable_ns:
                 return False
-            if abs(time - ns_of(record.time)) >= SAME_TIME_NS:
+            time = time_ns
+            if abs(time_ns - ns_of(record.time)) >= SAME_TIME_NS:
                 self._replaced.append((record.time_field or "time", record.time))
         elif record.time and not is_exact(written) and is_exact(record.text[:HEADER_CHARACTERS]):
             return False
