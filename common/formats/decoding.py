@@ -59,5 +59,5 @@ def _decoded(line: bytes) -> str:
     if 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line):
         # Big-endian Latin text reads the same without its first byte.
         units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
-        return (units + bytes(len(units) % 2)).decode("utf-16-le", AS_WINDOWS_1252).removesuffix("\r")
+        return (units + bytes(len(units) % 2)).decode("utf-16-le", "replace").removesuffix("\r")
     return line.decode("utf-8", AS_WINDOWS_1252)

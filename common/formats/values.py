@@ -4,10 +4,10 @@ import codecs
 from collections.abc import Mapping, Sequence
 from typing import Any, cast
 
-AS_WINDOWS_1252 = "threefold.windows-1252"  # for the `errors` of `bytes.decode`; unlike "replace", it loses no byte
+AS_WINDOWS_1252 = "threefold.windows-1252"  # the `errors` for decoding UTF-8; unlike "replace", it loses no byte
 EXACT_CHARACTERS = 16  # a float keeps any 15 digits, here with their point
 
-_WINDOWS_1252 = "".join(bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(256))
+_WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "ignore") or chr(byte) for byte in range(128, 256)}
 
 
 class Numeral(float):
@@ -64,8 +64,10 @@ def _is_same(first: object, second: object) -> bool:
 
 
 def _as_windows_1252(error: UnicodeError) -> tuple[str, int]:
-    invalid = cast("UnicodeDecodeError", error)
-    return invalid.object[invalid.start : invalid.end].decode("latin-1").translate(_WINDOWS_1252), invalid.end
+    """Decode all the rest of the line, because a call for each byte would be slow."""
+    data, start = cast("UnicodeDecodeError", error).object, cast("UnicodeDecodeError", error).start
+    end = data.find(b"\n", start) + 1 or len(data)
+    return data[start:end].decode(errors="surrogateescape").translate(_WINDOWS_1252), end
 
 
 codecs.register_error(AS_WINDOWS_1252, _as_windows_1252)

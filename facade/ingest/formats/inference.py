@@ -154,6 +154,7 @@ class Inference:
         return ()
 
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
+        is_dated = None  # not known until an array needs it
         for name, value in members.items():
             if type(value) is not list or name in DETAIL_NAMES:
                 continue
@@ -161,9 +162,11 @@ class Inference:
             has_text = isinstance(first, dict) and bool(self.text_name(first))
             if is_usual and has_text:
                 return name
-            if not (is_usual or has_text) or (is_strict := is_strict or bool(level_fields(tuple(members)))):
+            if (is_usual or has_text) and is_dated is None:
+                is_dated = any(map(members.get, (self.time_field, *wrappers.TIME_NAMES)))
+                is_strict = is_strict or bool(level_fields(tuple(members)))
+            if is_strict or not (is_usual or has_text):
                 continue
-            is_dated = any(map(members.get, (self.time_field, *wrappers.TIME_NAMES)))
             if isinstance(first, dict) and (not is_dated or self._time(first)[1]):
                 return name
             if (
