@@ -64,7 +64,8 @@ def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]
                 yield _record(time, line, {}, labels)
             case [time, str(line), dict(metadata)]:
                 yield _record(time, line, metadata, labels)
-            case {"line": str(line), **others}:
+            case {"line": str(line)}:
+                others = {name: value for name, value in entry.items() if name != "line"}
                 yield _record(others.pop("ts", None) or others.pop("timestamp", None), line, others, labels)
             case RequestError():
                 yield entry
