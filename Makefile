@@ -67,7 +67,7 @@ suite-quick: $(CHECKABLE)
 suite-rest: $(TESTABLE)
 	$(PYTEST) --suite rest --numprocesses $(PROCESSES) --costs 30
 
-# Virtual time does not mind waiting, so this suite takes the CPU time that real clusters leave over.
+# Simulations do not depend on wall-clock time, so they run at a low priority beside the real clusters.
 suite-simulated: $(CHECKABLE)
 	nice -n 10 $(PYTEST) --suite simulated --numprocesses 2 --timeout 1500
 
@@ -77,7 +77,7 @@ suite-alone: $(TESTABLE)
 # Branch coverage, with the threshold in pyproject.toml. CI leaves it out, because tracing doubles the time of the tests.
 coverage: $(TESTABLE)
 	$(BIN)/coverage erase
-	$(MAKE) --jobs 1 suite-quick suite-rest PYTEST='$(BIN)/coverage run -m pytest --quiet'
+	$(MAKE) --jobs 1 suite-quick suite-rest suite-simulated PYTEST='$(BIN)/coverage run -m pytest --quiet'
 	$(BIN)/coverage combine --quiet
 	$(BIN)/coverage report
 

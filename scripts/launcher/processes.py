@@ -76,7 +76,7 @@ def running() -> Iterator[tuple[tuple[str, ...], psutil.Process]]:
 
 
 def why_taken(address: str) -> str:
-    """A sentence with the `owner` of host:port; empty if the address is free within FREED_S."""
+    """Say which process uses host:port; returns "" if the address becomes free within FREED_S."""
     return "" if wait_until(lambda: ports.is_free(address), FREED_S) else f"{address} {owner(address)}"
 
 

@@ -8,9 +8,9 @@ LIGHT_RATE = 2_000  # messages a second with which the sealer keeps up although 
 REST = 3  # duration of a rest, as a multiple of the work before it
 LONGEST_S = 0.04  # limit on one rest, because steps take long on a busy machine
 MEASURE_S = 0.5  # interval in which the rate is measured
-# REST and LONGEST_S while clients read pages. Three nodes may share a host, and most pages should meet none that works.
+# These replace REST and LONGEST_S while clients read pages. They are long, because three nodes may seal on one host.
 READER_REST, LONGEST_READER_S = 24, 0.8
-READING_S, WRITING_S = 0.2, 0.05  # for which clients count as active after a page, or a message, was noticed
+READING_S, WRITING_S = 0.2, 0.05  # how long readers count as active after a page, and writers after a message
 URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave the files within minutes
 BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
 HELD_S = 120.0  # limit on the time for which rewrites are held back

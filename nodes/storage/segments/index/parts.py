@@ -127,7 +127,7 @@ class PartIndex:
         return self._derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
 
     def _derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
-        """Cache an array for the next windows of a scan. It goes with the decoded rows, so it evicts no index."""
+        """Cache an array for later scans. It uses the cache of decoded rows, so it evicts no index."""
 
         def load() -> tuple[pa.Array, int]:
             array = compute()
