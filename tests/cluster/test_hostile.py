@@ -2,40 +2,37 @@
 
 import contextlib
 
-import pytest
-
 from common.protocol.messages import PAGE_MESSAGES
 from tests.bench import hostile
 from tests.bench.hostile import Node
-from tests.support.clusters import fill
+from tests.support.clusters import fill, running_cluster
 
-GROWTH_MB = 30  # most growth of a node: 1,000 connections of libzmq take 18
-
-
-@pytest.fixture
-def node(embedded_cluster, transport):
-    """A node that has answered a ping."""
-    made = Node(embedded_cluster, transport)
-    made.ping_ms()
-    return made
+GROWTH_MB = 30
+CONNECTION_MB = 0.06  # twice what an idle connection of libzmq takes
+UNREAD_MB = 200  # the pages have 900 MB, and a node that has messages may load 60 MB of Arrow meanwhile
 
 
-@pytest.mark.parametrize("attack", hostile.ATTACKS[:-1])
-def test_attacks_leave_memory_flat(node, attack):
-    """While the attackers are connected, the node answers pings, and its memory does not grow."""
+def growth_mb(node, attack):
+    """How much more memory a node has while the attackers are connected. It must answer pings meanwhile."""
+    node.ping_ms()
     before_mb = node.memory_mb()
     with contextlib.ExitStack() as held:
         attack(node, held)
         node.ping_ms()
-        assert node.memory_mb() - before_mb < GROWTH_MB
+        return node.memory_mb() - before_mb
 
 
-def test_replies_that_nobody_reads_are_dropped(node, embedded_cluster):
+def test_attacks_leave_memory_flat(tmp_path, transport):
+    """The node is new and empty, because one with messages grows by its work in the background."""
+    with running_cluster(tmp_path, engine="embedded", nodes=1) as cluster:
+        node = Node(cluster, transport)
+        assert growth_mb(node, hostile.garbage) < GROWTH_MB
+        assert growth_mb(node, hostile.half_handshakes) < GROWTH_MB
+        assert growth_mb(node, hostile.announced_gigabytes) < GROWTH_MB
+        assert growth_mb(node, hostile.idle_connections) < hostile.IDLE * CONNECTION_MB
+
+
+def test_replies_that_nobody_reads_are_dropped(embedded_cluster, transport):
     """A peer requests thousands of pages and reads none: a few are queued, and the others are dropped."""
     fill(embedded_cluster, [f"{number} {'x' * 200}" for number in range(2 * PAGE_MESSAGES)])
-    node.ping_ms()
-    before_mb = node.memory_mb()
-    with contextlib.ExitStack() as held:
-        hostile.unread_pages(node, held)
-        node.ping_ms()
-        assert node.memory_mb() - before_mb < 3 * GROWTH_MB
+    assert growth_mb(Node(embedded_cluster, transport), hostile.unread_pages) < UNREAD_MB
