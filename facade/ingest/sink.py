@@ -20,6 +20,7 @@ from msgspec import Struct, field
 from common import ids
 from common.errors import RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
+from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.packed import Packed
 from common.telemetry import request_context
 from common.telemetry.metrics import Timing
@@ -32,7 +33,7 @@ from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageMaker, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
-from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord
+from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
 from facade.ingest.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
 from facade.peer import HttpPeer
@@ -163,6 +164,26 @@ class Upload:
         """
         return self._send(self._prepare([(self._producer.topic_of(""), items)]))
 
+    def store_keyed(self, items: Iterable[Item]) -> list[BatchOutcome]:
+        """As `store`, but in parts, which nodes store while the next is parsed. The list ends soon after a failure.
+
+        After an error some parts may be stored, so each record needs a key.
+        """
+        scheduler, context = self._client.scheduler, request_context.current()
+
+        def send(batch: PreparedBatch) -> BatchOutcome:
+            with request_context.use(context):
+                return self._send_topics(batch)
+
+        sent, size_bytes, topic = [], 0, self._producer.topic_of("")
+        for part in _parts(items):
+            batch = self._prepare([(topic, part)])
+            self._reserve(size_bytes := size_bytes + batch.memory_bytes)
+            sent.append(scheduler.started(partial(send, batch)))
+            if len(sent) > CHUNKS_AT_ONCE and scheduler.wait(sent[-CHUNKS_AT_ONCE - 1]).unconfirmed:
+                break
+        return [scheduler.wait(outcome) for outcome in sent]
+
     def store_indexed(self, documents: Iterable[tuple[str, Item]]) -> BatchOutcome:
         """As `store`, for records that each come with an Elasticsearch index, which may name their topic."""
         groups = itertools.groupby(documents, lambda document: self._producer.topic_of(document[0]))
@@ -261,6 +282,20 @@ class Upload:
                 outcome = error
             self._has_failed |= isinstance(outcome, ServiceError)
         return outcome
+
+
+def _parts(items: Iterable[Item]) -> Iterator[Iterator[Item]]:
+    """Consecutive items that fill one keyed request to a node. Each part must be used up before the next."""
+    number = records = 0
+
+    def part_of(item: Item) -> int:
+        nonlocal number, records
+        size = len(item.texts) if isinstance(item, RecordRun) else 1
+        if (records := records + size) > PAGE_MESSAGES:
+            number, records = number + 1, size
+        return number
+
+    return map(itemgetter(1), itertools.groupby(items, part_of))
 
 
 def _read(body: Body, memory: Reservation, limit_bytes: int, *, is_snappy: bool) -> bytes:

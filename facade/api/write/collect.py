@@ -31,13 +31,16 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     options = FormatOptions(default_fields=added_fields(request), timestamps=timestamps_of(params))
     reader = ChunkReader(Inference(options.timestamps))
     chunks = Format(lambda body, _, limits: reader.records(body, limits.message_bytes))
-    batch = store_with_random_keys(services, request, chunks, options)
-    if isinstance(error := batch.error, ServiceError):
-        raise error
-    differing = 0
-    for index, reason in batch.refused.items():
-        if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was still in the future then
-            differing += 1
-        else:
-            reader.reject(index, reason)
-    response.data = msgspec.json.encode(CollectResult(batch.stored + differing, reader.results, differing or UNSET))
+    count = stored = differing = 0
+    batches = store_with_random_keys(services, request, chunks, options)
+    for batch in batches:
+        if isinstance(error := batch.error, ServiceError):
+            raise error
+    for batch in batches:
+        for index, reason in batch.refused.items():
+            if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was still in the future then
+                differing += 1
+            else:
+                reader.reject(count + index, reason)
+        count, stored = count + batch.count, stored + batch.stored
+    response.data = msgspec.json.encode(CollectResult(stored + differing, reader.results, differing or UNSET))

@@ -44,10 +44,11 @@ def store_batch(
 
 def store_with_random_keys(
     services: Services, request: falcon.Request, body_format: Format[Iterable[Item]], options: FormatOptions
-) -> BatchOutcome:
-    """`Sink.store` with keys that all tokens share, so that a retry with a new token is still a replay."""
+) -> list[BatchOutcome]:
+    """`Upload.store_keyed` with keys that all tokens share, so that a retry with a new token is still a replay."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
-    return services.sink.store(body_format, _body(request), producer, options)
+    with services.sink.open(body_format, _body(request), producer, options) as (upload, items):
+        return upload.store_keyed(items)
 
 
 def open_upload(

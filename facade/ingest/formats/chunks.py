@@ -22,6 +22,7 @@ from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import json_in
+from facade.ingest.lines import LineReader
 from facade.ingest.records import Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint
 
@@ -31,6 +32,9 @@ LAST_LINES = 8  # the last entry usually starts among these
 CUTS = 8  # limit on the places that are tried as the start of the last entry
 KEY_TIME = 12  # characters at the start of a key, which make keys ascend
 
+_CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
+# A piece of a container's long line, or an indented line.
+_CONTINUED = re.compile(rb'"(?:log":"[ \\]|(?<!\\n"),"stream":|P")| std(?:out|err) (?:P|F \s)')
 _UTF_16 = {  # by a byte order mark, or by four Latin characters
     "utf-16-le": re.compile(rb"\xff\xfe|(?:[^\0]\0){4}"),
     "utf-16-be": re.compile(rb"\xfe\xff|(?:\0[^\0]){4}"),
@@ -148,9 +152,7 @@ class _GrowingFile:
         offsets = self._line_offsets()
         if end == "pause":
             return offsets[-1]
-        # A container's wrappers make an entry longer than its text, so it may start before this window.
-        near, count = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1), len(offsets) - 1
-        start = 0 if self._table_head or b'"stream":' in data[-ENTRY_BYTES:] else near
+        count, start = len(offsets) - 1, self._context_start(offsets)
         cut = self._last_entry(offsets, start, max(start, count - LAST_LINES))
         if not cut and count > LAST_LINES:
             cut = self._last_entry(offsets, 0, 0)
@@ -170,6 +172,20 @@ class _GrowingFile:
             return [0, *(end.end() for end in re.finditer("\n".encode(self._utf_16), data) if end.end() % 2 == 0)]
         lines = (data.replace(b"\r", b"\n") if self._ends_with_cr else data).split(b"\n")
         return [0, *accumulate(len(line) + 1 for line in lines[:-1])]
+
+    def _context_start(self, offsets: list[int]) -> int:
+        """The index of a line such that no earlier one decides where the last entry starts."""
+        data, reader = self._chunk.data, LineReader(self._inference.timestamps)
+        near = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)
+        if self._table_head:
+            return 0
+        if any(mark in data for mark in _CONTAINER):  # its wrappers make an entry longer than its text
+            return 0 if _CONTINUED.search(data) else near
+        for index in range(len(offsets) - 1)[-LAST_LINES : -2 * LAST_LINES : -1]:
+            line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
+            if line.startswith('{"') or (line[:1].strip() and reader.read(LogRecord(line, {})).time):
+                return index
+        return near
 
     def _last_entry(self, offsets: list[int], start: int, first: int) -> int:
         """The offset of the entries that wait for further lines; 0 if it is not that of line `first` or a later one.
