@@ -1,11 +1,13 @@
 """Reads a log file at any offset, whether or not it is compressed."""
 
 import bz2
+import ctypes
 import fcntl
 import gzip
 import lzma
 import os
 import re
+import struct
 import subprocess
 import time
 import zlib
@@ -20,6 +22,9 @@ SAMPLE_BYTES = 1_024  # of each place at which contents are compared
 BLOCK_BYTES = 65_536
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
 _GET_GENERATION = 0x80087601  # Linux's FS_IOC_GETVERSION, which tells a reused inode from its predecessor
+_AT_EMPTY_PATH, _STATX_BTIME = 0x1000, 0x800
+_STATX = struct.Struct("=I76xqI164x")  # Linux's struct statx: its mask, and the seconds and nanoseconds of creation
+_LIBC = ctypes.CDLL(None)
 _COMPRESSED = re.compile(rb"(?P<gz>\x1f\x8b)|(?P<bz2>BZh\d[1\x17])|(?P<xz>\xfd7zXZ)|(?P<zst>\x28\xb5\x2f\xfd)")
 _OPENERS: dict[str, Callable[..., Any]] = {"gz": gzip.open, "bz2": bz2.open, "xz": lzma.open}
 
@@ -31,6 +36,7 @@ class OpenFile:
         name: under which it was last listed.
         identity: its inode and the generation of that. Device numbers may change at a reboot.
         version: its size on disk and its modification time in nanoseconds, at the last `refresh`.
+        created_ns: when it was created, or last modified if that is earlier; 0 if the file system does not tell.
         changed_s: when it was last written, on the clock of `refresh`.
         damage: why decompression ended early, or "".
     """
@@ -42,6 +48,7 @@ class OpenFile:
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.version = [status.st_size, status.st_mtime_ns]
+        self.created_ns = min(_created_ns(descriptor), status.st_mtime_ns)
         self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
         self.key, self.is_listed = (status.st_dev, status.st_ino), True
         self._blocks: Generator[bytes, None, None] | None = None
@@ -117,6 +124,12 @@ class OpenFile:
         finally:
             other.release()
 
+    def repeats_itself(self) -> bool:
+        """True if most of its first and last lines are repeats, so that a file with the same ones proves nothing."""
+        tail = self.read(max(self.head()[0], self.length() - SAMPLE_BYTES), SAMPLE_BYTES)
+        lines = self.head()[1].split(b"\n")[:-1] + tail.split(b"\n")[1:-1]
+        return 2 * len(set(lines)) < len(lines)
+
     def release(self) -> None:
         """Free the memory of the decompressor."""
         if self._blocks:
@@ -158,3 +171,12 @@ class OpenFile:
             yield from iter(partial(process.stdout.read, BLOCK_BYTES), b"")
         if process.returncode:
             self.damage = "zstd cannot decompress all of it"
+
+
+def _created_ns(descriptor: int) -> int:
+    """`os.stat` lacks this time on Linux."""
+    status = ctypes.create_string_buffer(_STATX.size)
+    if not hasattr(_LIBC, "statx") or _LIBC.statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, status):
+        return 0
+    mask, seconds, nanoseconds = _STATX.unpack(status.raw)
+    return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME else 0

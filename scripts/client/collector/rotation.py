@@ -6,7 +6,7 @@ stream is homeless, as all are at a start. A file without a stream is, in this o
 1. the file of a homeless stream, if it has its inode and its content;
 2. the new home of one, if it has a rotated name and all its content, or has replaced its file and has more;
 3. a new stream, if its name is not a rotated one. So files with equal content do not hide each other;
-4. a copy, which waits, as long as it is a prefix of a file that has a stream;
+4. a copy, which waits, as long as it is a prefix of a file that has a stream, and `copies` has no doubt;
 5. the new home of a stream whose last bytes it lacks, because they were written after the copy was made;
 6. a new stream that was rotated before it was seen, unless it is older than the first use of its pattern.
 """
@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from . import copies
 from .content import SAMPLE_BYTES, OpenFile
 from .labels import fields_of
 from .listing import Listing, Name, uncompressed
@@ -28,6 +29,7 @@ from .streams import Stream
 
 LIST_S = 5.0  # between two listings while no known folder changes
 SEARCH_S = 2.0  # for the file of a homeless stream, before a loss is reported
+TRUNCATE_S = 5.0  # after a copy, within which a rotation truncates the original
 DELETED_S, MOVED_S = 5.0, 300.0  # without a write, after which a file that has left the patterns is closed
 SETTLED_S = 60.0  # without a write, after which a rotated file is complete, or else damaged
 GONE_STREAMS = 2_000  # limit on the positions that are kept for files that may return, such as on a remounted disk
@@ -56,13 +58,16 @@ class Tracker:
         state.set("patterns", self._first_used_ns)
         self.streams = {saved["id"]: Stream(**saved) for saved in state.load_all("stream ")}
         self.homes: dict[OpenFile, Stream] = {}
+        self._home_of: dict[Stream, OpenFile] = {}
+        self._relatives = copies.Relatives(self.streams.values())
         self._files: dict[tuple[int, int], OpenFile] = {}  # by device and inode
         self._homeless: dict[int, list[Stream]] = {}  # by inode; 0 after a truncation
         for stream in self.streams.values():
             self._homeless.setdefault(_inode(stream), []).append(stream)
         self._searched_s: dict[Stream, float | None] = {s: None for s in self.streams.values() if not s.gone_at}
         self._passed: set[OpenFile] = set()  # they need no stream, until they change or a stream becomes homeless
-        self._list_at_s = clock()
+        self._undecided: set[OpenFile] = set()  # readable, but they neither have a stream nor are passed
+        self._list_at_s = self._thorough_at_s = clock()
         limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
         self._most_files = max(limit - SPARE_DESCRIPTORS, limit // 2)
         self._is_first = True
@@ -82,7 +87,8 @@ class Tracker:
     def update(self) -> None:
         """Notice all changes, and assign streams. Positions must be up to date, so no batch may be under way."""
         now_s = self._clock()
-        is_thorough = now_s >= self._list_at_s
+        if is_thorough := now_s >= self._thorough_at_s:
+            self._thorough_at_s = now_s + LIST_S
 
         def may_change(file: OpenFile) -> bool:
             return is_thorough or now_s - file.changed_s < SETTLED_S or not file.name.is_rotated
@@ -103,6 +109,7 @@ class Tracker:
                 self._searched_s[stream] = self._clock()
             elif now_s - since_s >= SEARCH_S:
                 self._give_up(stream)
+        self._forget_oldest()
 
     def verify(self, file: OpenFile) -> bool:
         """True if a file still holds its stream, which otherwise becomes homeless."""
@@ -116,8 +123,8 @@ class Tracker:
         return False
 
     def is_settled(self) -> bool:
-        """False while the file of a stream is being searched for."""
-        return not self._searched_s and not self._is_first
+        """False while the file of a stream is being searched for, or the stream of a file."""
+        return not (self._searched_s or self._undecided or self._is_first)
 
     def save(self, stream: Stream) -> None:
         self._state.set(f"stream {stream.id}", vars(stream))
@@ -135,6 +142,7 @@ class Tracker:
                     remaining.append(file)
             except OSError as error:
                 self._reports.unreadable(file.name.path, error)
+                self._undecided.discard(file)
                 if not file.is_listed:  # such as a stale handle of NFS
                     if file in self.homes:
                         self._evict(file)
@@ -202,16 +210,18 @@ class Tracker:
             self._close(file)
 
     def _assign(self, files: list[OpenFile]) -> None:
+        self._undecided = set(files)
         files = self._each(self._is_unready, self._each(self._resume, files))
         files.sort(key=lambda file: (bool(file.compression), file.version[1]))
         rotated = self._each(self._continue_in_copy, [file for file in files if file.name.is_rotated])
         self._each(self._assign_current, [file for file in files if not file.name.is_rotated])
         self._each(self._assign_rotated, rotated)
+        self._undecided = {file for file in self._undecided if file not in self.homes and file not in self._passed}
 
     def _resume(self, file: OpenFile) -> bool:
         for stream in self._homeless.get(file.identity[0], ()):
             is_untouched = stream.is_compressed and stream.version == file.version
-            if stream.identity == file.identity and (is_untouched or _holds(file, stream)):
+            if stream.identity == file.identity and (is_untouched or stream.is_all_in(file)):
                 self._settle(file, stream)
                 return True
         return False
@@ -219,9 +229,9 @@ class Tracker:
     def _is_unready(self, file: OpenFile) -> bool:
         """True for a file that is empty, or is still being compressed."""
         is_recent, path = self._clock() - file.changed_s < SETTLED_S, file.name.path
-        if is_recent and path != uncompressed(path) and os.path.exists(uncompressed(path)):
-            return True
-        if is_recent and file.compression and (not file.length() or file.damage):
+        if is_recent and file.compression:
+            file.length()  # finds any damage
+        if is_recent and (file.damage or (path != uncompressed(path) and os.path.exists(uncompressed(path)))):
             return True
         if file.version[0] and file.head()[1]:
             return False
@@ -231,56 +241,55 @@ class Tracker:
         return True
 
     def _continue_in_copy(self, file: OpenFile) -> bool:
-        def fits(stream: Stream) -> bool:
-            if not _is_related(file, stream) or not _holds(file, stream):
-                return False
-            if stream.gone_at and stream.offset < SAMPLE_BYTES:  # a later file may start with the same banner
-                return stream.version[1] == file.version[1]
-            was_rotated = stream.path != stream.family and stream.identity
-            may_have_grown = not stream.is_compressed and (file.compression or not was_rotated)
-            return bool(may_have_grown or file.name.path == stream.path) or file.length() == stream.length
+        def rank(stream: Stream) -> tuple[int, ...]:
+            return copies.has_same_time(file, stream), not stream.gone_at, stream.length, stream.offset
 
-        fitting = [stream for streams in self._homeless.values() for stream in streams if fits(stream)]
-        if fitting:
-            self._settle(file, max(fitting, key=lambda stream: (stream.offset, stream.version[1])))
-        return bool(fitting)
+        homeless = [stream for stream in self._relatives.of(file) if stream not in self._home_of]
+        if self._is_history(file) and file.repeats_itself():
+            homeless = [stream for stream in homeless if copies.has_same_time(file, stream)]
+        for stream in sorted(homeless, key=rank, reverse=True):
+            if copies.continues(file, stream):
+                self._settle(file, stream)
+                return True
+        return False
 
     def _assign_current(self, file: OpenFile) -> None:
-        def is_replaced(stream: Stream) -> bool:
-            """True if the file is a new version of the stream's own, as rsync and editors write it."""
-            if not stream.identity or not _holds(file, stream):
-                return False
-            has_grown = file.length() > stream.length and not stream.gone_at
-            return has_grown or stream.length >= SAMPLE_BYTES or stream.version == file.version
-
-        path = file.name.path
-        for other, stream in self.homes.items():
-            if other.name.path == path and other.is_deleted() and is_replaced(stream):
-                return  # until that file is closed
-        earlier = (stream for streams in self._homeless.values() for stream in streams if stream.path == path)
-        self._settle(file, next(filter(is_replaced, earlier), None))
+        replaced = [stream for stream in self._relatives.of(file) if copies.replaces(file, stream)]
+        if any(self._home_of[stream].is_deleted() for stream in replaced if stream in self._home_of):
+            return  # until that file is closed
+        self._settle(file, next((stream for stream in replaced if stream not in self._home_of), None))
 
     def _assign_rotated(self, file: OpenFile) -> None:
-        relatives = [other for other, stream in self.homes.items() if _is_related(file, stream)]
-        if any(_is_copy(file, other) for other in relatives):
+        relatives = self._relatives.of(file)
+        homes = [self._home_of[stream] for stream in relatives if stream in self._home_of]
+        originals = [home for home in homes if copies.may_be_copy(file, home, self.homes[home])]
+        if any(original.is_deleted() for original in originals):
+            return  # until its stream is homeless, and takes one of the copies
+        if not all(copies.may_be_written_again(file, original) for original in originals):
             self._passed.add(file)
             return
-        if not all(map(self.verify, relatives)) or file.refresh(self._clock()):
+        if originals and self._clock() - file.changed_s < TRUNCATE_S:
+            return
+        if relatives and (not all(map(self.verify, homes)) or file.refresh(self._clock())):
             return  # a rotation is under way, so this is decided at the next update
         if self._continue_in_copy(file):
             return
-        for stream in self._searched_s:
-            is_related = _is_related(file, stream) and not stream.is_compressed
-            if is_related and stream.agrees_with(file) and file.length() < stream.length:
+        for stream in relatives:
+            may_fit = stream in self._searched_s and not stream.is_compressed and not copies.is_older(file, stream)
+            if may_fit and stream.agrees_with(file) and file.length() < stream.length:
                 if (lost := stream.length - max(stream.offset, file.length())) > 0 and not stream.is_refused:
                     self._reports.loss(f"{lost} bytes of {stream.label} are lost: its copy {file.name.path} lacks them")
                 stream.end_with(file)
                 self._settle(file, stream)
                 return
-        if file.name.is_matched or file.version[1] >= self._first_used_ns.get(file.name.pattern, 0):
-            self._settle(file, None)
-        else:
+        if self._is_history(file):
             self._passed.add(file)
+        else:
+            self._settle(file, None)
+
+    def _is_history(self, file: OpenFile) -> bool:
+        """True for a rotated file that no pattern asks for, and that was complete at the first start."""
+        return not file.name.is_matched and file.version[1] < self._first_used_ns.get(file.name.pattern, 0)
 
     def _settle(self, file: OpenFile, stream: Stream | None) -> None:
         """Give a file a homeless stream, or else a new one."""
@@ -288,10 +297,12 @@ class Tracker:
             self._remove_homeless(stream)
         else:
             start, head = file.head()
-            stream = Stream(file.name.label, start, head.decode("latin-1"), start, fields=fields_of(file.name.label))
+            stream = Stream(file.name.label, start, head.decode("latin-1"), start, file.created_ns)
+            stream.fields = fields_of(file.name.label)
+            self._relatives.add(stream)
             self.streams[stream.id] = stream
         stream.gone_at, stream.is_finished = 0.0, False
-        self.homes[file] = stream
+        self.homes[file], self._home_of[stream] = stream, file
         self._note(file, stream)
         if file.damage:
             self._reports.loss(f"{file.name.path} is damaged, and lost after byte {stream.length}: {file.damage}")
@@ -299,15 +310,18 @@ class Tracker:
     def _note(self, file: OpenFile, stream: Stream) -> None:
         if (stream.identity, stream.version) != (file.identity, file.version):
             stream.length = file.length()
+        self._relatives.remove(stream)
         stream.path, stream.family = file.name.path, file.name.family
+        self._relatives.add(stream)
         stream.identity, stream.version, stream.is_compressed = file.identity, file.version, bool(file.compression)
         self.save(stream)
 
     def _evict(self, file: OpenFile) -> None:
         stream = self.homes.pop(file)
+        del self._home_of[stream]
         self._homeless.setdefault(_inode(stream), []).append(stream)
         self._searched_s[stream], self._list_at_s = None, self._clock()
-        self._passed = {other for other in self._passed if not _is_related(other, stream)}
+        self._passed.clear()
         self.save(stream)
 
     def _remove_homeless(self, stream: Stream) -> None:
@@ -330,11 +344,15 @@ class Tracker:
                 self._reports.loss(f"{event}: at least {stream.length - stream.offset} bytes are lost")
             elif stream.path == stream.family or not (stream.is_compressed or os.path.exists(stream.family)):
                 self._reports.loss(f"{event}: any lines after its first {stream.offset} bytes are lost")
-        if len(self.streams) - len(self.homes) - len(self._searched_s) > GONE_STREAMS:
-            gone = (other for other in self.streams.values() if other.gone_at)
-            oldest = min(gone, key=lambda other: (not other.is_finished, other.gone_at))
-            self._remove_homeless(self.streams.pop(oldest.id))
-            self._state.set(f"stream {oldest.id}", None)
+
+    def _forget_oldest(self) -> None:
+        if len(self.streams) - len(self.homes) - len(self._searched_s) <= GONE_STREAMS:
+            return
+        gone = (stream for stream in self.streams.values() if stream.gone_at)
+        for stream in sorted(gone, key=lambda stream: (not stream.is_finished, stream.gone_at))[:-GONE_STREAMS]:
+            self._remove_homeless(self.streams.pop(stream.id))
+            self._relatives.remove(stream)
+            self._state.set(f"stream {stream.id}", None)
 
 
 def _inode(stream: Stream) -> int:
@@ -343,24 +361,3 @@ def _inode(stream: Stream) -> int:
 
 def _is_abandoned(file: OpenFile, now_s: float) -> bool:
     return not file.is_listed and now_s - file.changed_s >= (DELETED_S if file.is_deleted() else MOVED_S)
-
-
-def _holds(file: OpenFile, stream: Stream) -> bool:
-    """True if a file has all that is known of a stream."""
-    return stream.agrees_with(file) and file.length() >= stream.length
-
-
-def _is_related(file: OpenFile, stream: Stream) -> bool:
-    """True if a file's name may be that of a copy of a stream, also in another folder such as logrotate's `olddir`."""
-    family = file.name.family
-    if family in (stream.family, stream.path):
-        return True
-    return stream.family.endswith(family[family.rfind("/") :]) and not os.path.exists(family)
-
-
-def _is_copy(file: OpenFile, original: OpenFile) -> bool:
-    """Two rotated files with the same few lines are no copies: a daily job may write just these."""
-    if not file.is_prefix_of(original):
-        return False
-    is_source = not original.is_listed or original.name.path in (file.name.family, uncompressed(file.name.path))
-    return is_source or not original.name.is_rotated or SAMPLE_BYTES <= file.length() < original.length()

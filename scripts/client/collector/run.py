@@ -21,7 +21,7 @@ from .journal import Journal
 from .options import Settings
 from .reports import Reports
 from .rotation import Tracker
-from .state import State
+from .state import State, StateError
 from .syslog import Syslog
 
 POLL_S = 0.5
@@ -54,6 +54,8 @@ def collect(connection: Connection, settings: Settings) -> int:
         for number in (signal.SIGTERM, signal.SIGINT):
             stack.callback(signal.signal, number, signal.signal(number, loop.stop))
         delivery.poll()
+        with suppress(StateError):  # the loop reports it, and tries again
+            state.commit()
         loop.check(settings.query())
         reports.say(f"sending to {connection!r}, with the state in {state.folder}")
         loop.run(once=settings.once)

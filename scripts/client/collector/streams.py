@@ -17,6 +17,7 @@ class Stream:
         label: the path that its records get.
         start, head: the offset of its first text, and a sample of that in Latin-1.
         offset: all bytes before it are stored.
+        created_ns: that of its first file.
         marks: [start, end, CRC-32] of samples of the stored bytes: at each power of two, and the latest ones.
         length: the bytes that it had when it was last seen.
         path, family, identity, version, is_compressed: of its file then. A truncation clears the identity.
@@ -29,6 +30,7 @@ class Stream:
     start: int
     head: str
     offset: int
+    created_ns: int = 0
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     fields: dict[str, str] = field(default_factory=dict)
     marks: list[list[int]] = field(default_factory=list)
@@ -65,6 +67,10 @@ class Stream:
         if start != self.start or not head or not (head.startswith(own) or own.startswith(head)):
             return False
         return _has_marks(file, [mark for mark in self.marks if mark[1] <= file.length()])
+
+    def is_all_in(self, file: OpenFile) -> bool:
+        """True if a file has all that is known of this stream."""
+        return self.agrees_with(file) and file.length() >= self.length
 
     def is_still_in(self, file: OpenFile) -> bool:
         """False if its own file was truncated or overwritten. It reads the disk, so it vouches for earlier reads."""
