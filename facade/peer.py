@@ -1,8 +1,8 @@
 """Finds out from its socket whether a client can still receive a response.
 
 A client that has given up and one that has only finished sending (`nc -N`) both send a FIN. Only data tells them apart:
-the first answers it with a reset. So a client that has sent a FIN gets one urgent byte, which is not part of the stream
-that it reads. This needs Linux; elsewhere a client counts as present until its connection breaks.
+the first answers it with a reset. So a client that has sent a FIN gets the first byte of its response early, which is
+the same for every status. This needs Linux; elsewhere a client counts as present until its connection breaks.
 """
 
 import fcntl
@@ -15,7 +15,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 PEER = "threefold.peer"  # WSGI key of the HttpPeer of a request
-PROBE_PAUSES_S = (0.001, 0.004, 0.015, 0.03, 0.05, 0.1, 0.3, 0.5)  # between looks for the answer to the urgent byte
+FIRST_BYTE = b"H"  # of every response
+PROBE_PAUSES_S = (0.001, 0.004, 0.015, 0.03, 0.05, 0.1, 0.3, 0.5)  # between looks for the answer to FIRST_BYTE
 PATIENCE_S = 0.05  # a client that closes sooner after its request has not waited for a response
 
 _FINISHED = getattr(select, "POLLRDHUP", 0)
@@ -24,11 +25,21 @@ _SILENCES_MS = struct.Struct("52xII")  # tcpi_last_data_recv and tcpi_last_ack_r
 
 
 class HttpPeer:
-    """The client of one connection. `fileno` returns the descriptor of its socket, or -1 once that is closed."""
+    """The client of one connection.
 
-    def __init__(self, fileno: Callable[[], int]) -> None:
-        self._fileno = fileno
-        self._is_probed = False  # a second urgent byte would turn the first into ordinary data
+    Args:
+        fileno: returns the descriptor of its socket, or -1 once that is closed.
+        send: sends bytes after all earlier ones without waiting, or raises OSError.
+    """
+
+    def __init__(self, fileno: Callable[[], int], send: Callable[[bytes], object]) -> None:
+        self._fileno, self._send = fileno, send
+        self._sent_early = b""
+
+    def unsent(self, data: bytes) -> bytes:
+        """What `probe` has not sent yet. The server passes all that it writes through this."""
+        sent, self._sent_early = self._sent_early, b""
+        return data[len(sent) :] if sent else data
 
     def has_closed(self) -> bool:
         """True if the client will send nothing more. It may still read."""
@@ -39,13 +50,16 @@ class HttpPeer:
         return bool(self._events() & _BROKEN)
 
     def probe(self, sleep: Callable[[float], None]) -> bool:
-        """Like `is_gone`, but if the client has closed, wait up to a second to learn whether it still reads."""
+        """Like `is_gone`, but if the client has closed, wait up to a second to learn whether it still reads.
+
+        Call it only while a request of this client runs, before its response has begun.
+        """
         if not self.has_closed():
             return False
         with suppress(OSError), self._duplicate() as connection:
-            if not self._is_probed and connection.family != socket.AF_UNIX:
-                self._is_probed = True
-                connection.send(b"\n", socket.MSG_OOB | socket.MSG_DONTWAIT)
+            if not self._sent_early:
+                self._send(FIRST_BYTE)
+                self._sent_early = FIRST_BYTE
             for pause_s in PROBE_PAUSES_S:
                 if self.is_gone() or not any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))):
                     break

@@ -110,7 +110,7 @@ class Repeats:
 
     def _find(self, attempt: Attempt, sample: int, batch: PreparedBatch) -> _Delivery | None:
         """The delivery that a request belongs to. After a pause of the facade, a repeat may overtake its original."""
-        peers = [other.peer for delivery in self._running.get(sample, ())[:CANDIDATES] for other in delivery.attempts]
+        peers = self._running_peers(sample)
         if not peers and sample not in self._remembered:
             return None
         closed = [peer for peer in (*peers, attempt.peer) if peer.has_closed()]
@@ -121,7 +121,8 @@ class Repeats:
         if not is_dated and len(attempt.body) < BUFFERED_BYTES and not attempt.peer.is_patient(self._scheduler.sleep):
             return None
         for peer in closed:
-            peer.probe(self._scheduler.sleep)
+            if peer is attempt.peer or peer in self._running_peers(sample):  # it may have been answered meanwhile
+                peer.probe(self._scheduler.sleep)
         # Nothing waits from here on, so no other request can take the same delivery.
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
@@ -136,6 +137,9 @@ class Repeats:
             if delivery.digest == digest and (not delivery.is_confirmed or attempt.peer.is_gone()):
                 return delivery
         return None
+
+    def _running_peers(self, sample: int) -> list[HttpPeer]:
+        return [other.peer for delivery in self._running.get(sample, ())[:CANDIDATES] for other in delivery.attempts]
 
     def _remembered_for(self, attempt: Attempt, sample: int) -> list[_Delivery]:
         deliveries = self._remembered.get(sample, [])[-SIMILAR:]

@@ -221,7 +221,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport = cast(asyncio.Transport, transport)
         self._transport.set_write_buffer_limits(0)  # what the kernel does not take makes the writer wait
         self.client = (transport.get_extra_info("peername") or self.client)[:2]
-        self.peer = HttpPeer(functools.partial(_fileno, transport))
+        self.peer = HttpPeer(functools.partial(_fileno, transport), self._send)
         self.spare = self.server.opened(self)
 
     def get_buffer(self, _size: int) -> memoryview:
@@ -295,7 +295,7 @@ class Connection(asyncio.BufferedProtocol):
         self._room.wait()
         if self._transport.is_closing():
             raise ClientDisconnected
-        self._send(data)
+        self._send(self.peer.unsent(data))
 
     def _send(self, data: bytes) -> None:
         self._transport.write(data)

@@ -3,10 +3,10 @@
 import contextlib
 import socket
 import threading
+import weakref
 from collections.abc import Callable
 from functools import partial
 from typing import Any
-from weakref import WeakKeyDictionary
 from wsgiref.types import WSGIEnvironment
 
 from common import hostport
@@ -27,7 +27,6 @@ class WaitressHost:
         self._stalled_ms = round(1_000 * stalled_s)
         self._on_address = on_address
         self._servers: set[Any] = set()  # one for each address; they share their threads
-        self._peers = WeakKeyDictionary[Any, HttpPeer]()  # by channel
         self._lock = threading.Lock()
 
     def watch_client(self, environ: WSGIEnvironment) -> Callable[[], bool]:
@@ -37,9 +36,9 @@ class WaitressHost:
             return lambda: False
         self._adopt(channel.server)
         if (connection := channel.socket) is None:
-            environ[PEER] = HttpPeer(lambda: -1)
+            environ[PEER] = HttpPeer(lambda: -1, lambda _: None)
             return lambda: True
-        environ[PEER] = self._peers.setdefault(channel, HttpPeer(connection.fileno))
+        environ[PEER] = _new_peer(weakref.proxy(channel), connection)
         with contextlib.suppress(OSError, AttributeError):  # a Unix socket, or another system
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, self._stalled_ms)
         return partial(_has_left, connection)
@@ -53,6 +52,19 @@ class WaitressHost:
             self._servers.add(server)
         if server.effective_host != "unix":
             self._on_address(hostport.join(server.effective_host, int(server.effective_port)))
+
+
+def _new_peer(channel: Any, connection: socket.socket) -> HttpPeer:
+    """The peer of the current request, through which the channel writes from now on."""
+
+    def send(data: bytes) -> None:
+        if channel.total_outbufs_len:  # an earlier response is not sent yet
+            raise BlockingIOError
+        connection.send(data, socket.MSG_DONTWAIT)
+
+    peer = HttpPeer(connection.fileno, send)
+    channel.write_soon = lambda data: channel.__class__.write_soon(channel, peer.unsent(data))
+    return peer
 
 
 def _has_left(connection: socket.socket) -> bool:

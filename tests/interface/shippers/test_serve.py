@@ -3,21 +3,20 @@
 import http.client
 import json
 import os
-import signal
 import socket
 import sys
-import time
 import uuid
-from contextlib import closing
+from contextlib import closing, contextmanager
 
+import psutil
 import pytest
 
-from facade.peer import PATIENCE_S
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.support.pushes import PUSHES
 from tests.support.served import Foreground
 from tests.support.servers import facade_on
+from tests.support.waiting import eventually
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +43,16 @@ def facade(request, served):
     else:
         with facade_on("waitress", serve.log.with_name("serve.toml")) as running:
             yield running
+
+
+@contextmanager
+def paused(process):
+    process.suspend()
+    try:
+        eventually(lambda: process.status() == psutil.STATUS_STOPPED)
+        yield
+    finally:
+        process.resume()
 
 
 def send(address, path, body=None):
@@ -75,30 +84,28 @@ def test_writes_add_nothing_to_the_log_of_serve(served):
 
 
 @pytest.mark.parametrize("path", PUSHES)
-def test_a_paused_facade_finds_all_attempts_in_its_sockets(facade, path):
-    """It stores them once."""
+def test_a_paused_facade_finds_an_abandoned_request_in_its_socket(facade, path):
+    """Its repeat adds nothing, and the next equal request does. test_repeats.py has the other orders of attempts."""
     (address, process), text = facade, uuid.uuid4().hex
     body = PUSHES[path]([text] * 2)
-    process.send_signal(signal.SIGSTOP)
-    try:
-        for _ in range(2):
-            with closing(send(address, path, body)):
-                time.sleep(2 * PATIENCE_S)  # the timeout of this shipper
-        last = send(address, path, body)
-    finally:
-        process.send_signal(signal.SIGCONT)
+    with paused(process):
+        send(address, path, body).close()
+    eventually(lambda: copies(address, text))
 
-    assert answer(last)[0] < 300
-    assert 2 == copies(address, text)
+    for expected in (2, 4):
+        assert answer(send(address, path, body))[0] < 300
+        assert expected == copies(address, text)
 
 
 def test_a_client_that_has_only_finished_sending_has_abandoned_nothing(facade):
-    """It reads an intact response, so each of its requests counts."""
+    """Each of its requests counts. Its response has no urgent data, at which a proxy with splice(2) would stop."""
     address, text, path = facade[0], uuid.uuid4().hex, "/loki/api/v1/push"
     for concurrent in (1, 2):
-        connections = [send(address, path, PUSHES[path]([text])) for _ in range(concurrent)]
-        for connection in connections:
-            connection.sock.shutdown(socket.SHUT_WR)
+        with paused(facade[1]):
+            connections = [send(address, path, PUSHES[path]([text])) for _ in range(concurrent)]
+            for connection in connections:
+                connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
+                connection.sock.shutdown(socket.SHUT_WR)
         assert {(204, b"")} == set(map(answer, connections))
 
     assert 3 == copies(address, text)
