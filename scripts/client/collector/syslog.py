@@ -14,15 +14,18 @@ from .reports import Reports
 from .source import HOST, SERVICE, Batch, QueuedSource, entries_chunk
 
 QUEUE_BYTES = 16_777_216
-MESSAGE_BYTES = 65_536  # a longer message is split
+MESSAGE_BYTES = 65_536  # a longer message is split between words
 CONNECTIONS = 256  # one more closes the connection that has been silent for longest
 KERNEL_BYTES = 4_194_304  # for bursts of datagrams; net.core.rmem_max may allow less
 READS = 200  # of one socket, before the others get a turn
 WAIT_S = 0.25
 REPORT_S = 10.0  # between two reports of dropped datagrams
 
-_COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<)")
-_END = re.compile(rb"[\n\0]")  # Python's SysLogHandler ends a message with NUL
+_PRIORITY = re.compile(rb"<\d{1,3}>")
+_COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<\d)")
+_LINE_END = re.compile(rb"[\n\0]")  # Python's SysLogHandler ends a message with NUL
+# Lines without a priority, such as those of a stack trace, continue a message if they arrive with it.
+_MESSAGE_END = re.compile(rb"\0|\n(?=(?:\d{1,9} )?<\d{1,3}>|\Z)")
 _SO_MEMINFO, _DROPS = 55, slice(32, 36)  # Linux's counters of a socket, and the place of its dropped packets
 
 
@@ -41,15 +44,20 @@ class Framer:
             if not self._counted and (count := _COUNT.match(buffer)):
                 self._counted = int(count[1])
                 del buffer[: count.end()]
-            if self._counted:
-                size = min(self._counted, MESSAGE_BYTES)
-            else:
-                size = end.end() if (end := _END.search(buffer, 0, MESSAGE_BYTES)) else MESSAGE_BYTES
+            size = self._counted or self._marked_size()
+            if min(size, len(buffer)) > MESSAGE_BYTES:
+                size = max(buffer.rfind(mark, MESSAGE_BYTES // 2, MESSAGE_BYTES) for mark in b" \n") + 1
+                size = size or MESSAGE_BYTES
             if data and len(buffer) < size:
                 return
             yield bytes(buffer[:size])
             del buffer[:size]
             self._counted = max(0, self._counted - size)
+
+    def _marked_size(self) -> int:
+        """The size of the first message with its end mark; over MESSAGE_BYTES if there is none so far."""
+        mark = _MESSAGE_END if _PRIORITY.match(self._buffer) else _LINE_END
+        return end.end() if (end := mark.search(self._buffer, 0, MESSAGE_BYTES)) else MESSAGE_BYTES + 1
 
 
 class Syslog(QueuedSource):

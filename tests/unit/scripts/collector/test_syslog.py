@@ -28,6 +28,19 @@ def test_framings_may_be_mixed(step):
     assert [b"<1>a\n", b"<1>b\nc", b"<1>d\0", b"404 not found\n", b"<1>cut"] == framed(data, step)
 
 
+@pytest.mark.parametrize(
+    "messages",
+    [
+        [b'<11>failed\nTraceback:\n  File "a"\n<stdin>\n\nValueError\0', b"<11>a\n\tat b\n", b"<14>c\n"],
+        [b"5 <b> is a tag\n", b"plain\n"],
+        [b"<1>" + b"word " * 13_106, b"word word\n"],
+    ],
+    ids=["traces", "no priorities", "words"],
+)
+def test_traces_and_words_stay_whole(messages):
+    assert messages == framed(b"".join(messages), 100_000)
+
+
 @pytest.mark.parametrize("length", [b"", b"200004 "])
 def test_a_long_message_is_split(length):
     message = b"<1>" + b"x" * 200_000 + b"\n"
