@@ -20,6 +20,7 @@ from common.formats.decoding import text_lines
 from common.formats.traces import ENTRY_BYTES, LogEntry
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
+from facade.ingest.formats.journal import join_entries
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
@@ -69,6 +70,7 @@ class ChunkResult(Struct):
     """What became of a chunk."""
 
     taken: Annotated[int, Meta(description="Number of bytes of its data that need not be sent again")] = 0
+    left: Annotated[list[int], Meta(description="Indexes of its entries that must be sent again")] | UnsetType = UNSET
     refused: Annotated[str, Meta(description="Why the whole file is no log")] | UnsetType = UNSET
     rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
@@ -114,11 +116,23 @@ class ChunkReader:
         result = self.results[bisect(self._ends, index)]
         result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
 
-    def _of_chunk(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
+    def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
+        texts, values = [], []
         for entry in chunk.entries:
             checkpoint()
-            if (text := "\n".join(_decoded(entry.rstrip(b"\0\r\n")))).strip():
-                yield from self._inference.of_entries([LogEntry(text)])
+            texts.append("\n".join(_decoded(entry.rstrip(b"\0\r\n"))))
+            values.append(json_in(texts[-1]))
+        joined = join_entries(values, is_open=chunk.end == "open")
+        result.left = joined.left or UNSET
+        for index, value in joined.values.items():
+            checkpoint()
+            if value is not None:
+                yield from self._inference.of_value(value)
+            elif texts[index].strip():
+                yield from self._inference.of_entries([LogEntry(texts[index])])
+
+    def _of_chunk(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
+        yield from self._of_entries(chunk, result)
         if chunk.data:
             try:
                 file = _GrowingFile(chunk, self._inference)

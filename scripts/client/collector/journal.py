@@ -1,12 +1,21 @@
-"""Follows systemd's journal through `journalctl`. Its position is the cursor of the last stored entry."""
+"""Follows systemd's journal through `journalctl`.
+
+Its position is the cursor of the last sent entry, and the entries that a facade has left because their stack trace may
+continue. These are saved with the cursor, and start the next batch.
+"""
 
 import json
+import math
+import os
 import re
 import subprocess
 import threading
+import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import accumulate
+from pathlib import Path
 from typing import IO, Any
 
 from .reports import Reports
@@ -17,7 +26,12 @@ QUEUE_BYTES = 2_097_152
 ENTRY_BYTES = 393_216  # a larger entry, such as a core dump, loses its large fields
 BLOCKED_S = 5.0  # then journalctl is ended: only a new one reveals that entries were vacuumed meanwhile
 RESTART_S = 2.0
+PAUSE_S = 1.0  # without a new entry, after which a stack trace is complete
+LEFT_SHARE = 0.9  # of a batch; left entries that need more are stored as they are
+MACHINE_ID = Path("/etc/machine-id")
+FOLDERS = ("/var/log/journal", "/run/log/journal")
 
+_FIELDS = {SERVICE: "journal"}
 _CURSOR = re.compile(rb'"__CURSOR" ?: ?"([^"]+)"')
 _CURSOR_BYTES = 512
 
@@ -29,6 +43,8 @@ class Journal(QueuedSource):
         super().__init__(QUEUE_BYTES)
         self._folder, self._state, self._reports, self._follows = folder, state, reports, follows
         self._stored: dict[str | None, str] = state.load("cursors", {})  # by folder
+        self._left: list[str] = state.load("left entries", [])  # as in a chunk
+        self._active_s = math.inf  # when an entry was last queued or acknowledged
         self._cursor = ""  # of the last queued entry
         self._losses: deque[str] = deque()
         self._processes: list[subprocess.Popen[bytes]] = []
@@ -39,29 +55,50 @@ class Journal(QueuedSource):
         super().poll(is_sending=is_sending)
         if self._folder is not None and not self._thread.ident and not is_sending:  # a replay has moved the cursor
             self._cursor = self._stored.get(self._folder, "")
+            self._active_s = time.monotonic()
             self._thread.start()
         while self._losses:
             self._reports.loss(self._losses.popleft())
 
+    def read(self, most_bytes: int) -> Batch | None:
+        left_bytes = sum(map(len, self._left)) * 3 // 4  # they are in Base64
+        if self._entries:
+            is_final = left_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(self._entries[0][0]))
+        else:
+            is_final = self._has_ended() or time.monotonic() - self._active_s >= PAUSE_S
+        if self._left and is_final:
+            sizes = accumulate(len(entry) * 3 // 4 for entry in self._left)  # a 413 may have lowered the limit
+            entries = self._left[: max(1, sum(size <= most_bytes for size in sizes))]
+            self._sent = 0
+            return Batch([{"entries": entries, "fields": _FIELDS}], {})
+        return super().read(most_bytes - left_bytes) if self._entries else None
+
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         super().acknowledge(batch, results)
+        sent = batch.chunks[0]["entries"]
+        self._left = [sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :]
         self._stored |= batch.position
+        self._active_s = time.monotonic()
+        self._state.set("left entries", self._left)
         self._state.set("cursors", self._stored)
 
     def is_drained(self) -> bool:
-        has_ended = self._folder is None or bool(self._thread.ident and not self._thread.is_alive())
-        return has_ended and super().is_drained() and not self._losses
+        return self._has_ended() and super().is_drained() and not self._left and not self._losses
 
     def close(self) -> None:
         self._closed.set()
         for process in list(self._processes):
             process.kill()
 
+    def _has_ended(self) -> bool:
+        return self._folder is None or bool(self._thread.ident and not self._thread.is_alive())
+
     def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
         first, cursor = entries[0]
         if len(first) > most_bytes:
             self._reports.loss(f"the journal's entry {cursor} is cut to the {most_bytes} bytes that a facade takes")
-        chunk = entries_chunk((entry[:most_bytes] for entry, _ in entries), {SERVICE: "journal"})
+        chunk = entries_chunk((entry[:most_bytes] for entry, _ in entries), _FIELDS)
+        chunk |= {"entries": self._left + chunk["entries"], "end": "open"}
         return Batch([chunk], {self._folder: entries[-1][1]})
 
     def _run(self) -> None:
@@ -78,6 +115,7 @@ class Journal(QueuedSource):
 
     def _queue_entries(self) -> bool:
         """Run journalctl once; False if it was ended because the queue is full."""
+        self._check_files()
         # --after-cursor would hide that the entry is gone.
         start, expected = [f"--cursor={self._cursor}"] if self._cursor else [], self._cursor
         with self._journalctl("--output=json", "--all", "--no-tail", *start, *["--follow"] * self._follows) as process:
@@ -90,12 +128,27 @@ class Journal(QueuedSource):
                         f"the journal was vacuumed or reset: any entries between {previous} and {cursor} are lost"
                     )
                 self._put(entry or self._shortened(cursor), cursor)
-                self._cursor = cursor
+                self._cursor, self._active_s = cursor, time.monotonic()
                 if not self._has_room(BLOCKED_S) or self._closed.is_set():
                     return False
             if process.wait():
                 raise OSError(f"journalctl ended with code {process.returncode}")
         return True
+
+    def _check_files(self) -> None:
+        """Report what journalctl would skip without failing."""
+        folders = [Path(self._folder)] if self._folder else [Path(folder, _machine_id()) for folder in FOLDERS]
+        folders += [inner for folder in folders for inner in folder.glob("[0-9a-f]" * 32)]
+        files = [file for folder in folders for file in folder.glob("*.journal*")]
+        if not files:
+            self._reports.unreadable("the journal", f"no journal file is visible in {folders[0]}")
+        if denied := next(filter(_is_denied, files), None):
+            self._reports.unreadable(str(denied), "permission denied; add this user to the group systemd-journal")
+        if len(set(map(_machine_of, files))) > 1:
+            self._reports.unreadable(
+                f"all of {folders[0]}",
+                "it has the journals of several machines, whose late entries journalctl skips; collect on each machine",
+            )
 
     def _entries_of(self, output: IO[bytes]) -> Iterator[tuple[bytes, str]]:
         """Each entry with its cursor. One over ENTRY_BYTES is empty."""
@@ -123,7 +176,9 @@ class Journal(QueuedSource):
     def _journalctl(self, *options: str) -> Iterator[Any]:
         """A process, which is killed after the block. Its hints, such as about permissions, become warnings."""
         # Without --merge, --follow shows only the latest boot in some versions, such as 252.
-        command = ["journalctl", "--merge", *options, *([f"--directory={self._folder}"] if self._folder else [])]
+        # One cursor cannot follow several machines, so the journals received from others are left out.
+        selection = f"--directory={self._folder}" if self._folder else f"_MACHINE_ID={_machine_id()}"
+        command = ["journalctl", "--merge", *options, selection]
         with subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
         ) as process:
@@ -140,6 +195,26 @@ class Journal(QueuedSource):
     def _pass_on(self, hints: IO[bytes]) -> None:
         for line in hints:
             self._reports.warn(f"journalctl: {line.decode(errors='replace').strip()}")
+
+
+def _machine_id() -> str:
+    if not (MACHINE_ID.exists() and (machine_id := MACHINE_ID.read_text().strip())):
+        raise ValueError(f"{MACHINE_ID} is missing or empty; name the folder, as in --journal-dir {FOLDERS[0]}")
+    return machine_id
+
+
+def _machine_of(file: Path) -> str:
+    """Each machine has a folder, or from systemd-journal-remote files such as remote-web-1@….journal."""
+    return file.stem.partition("@")[0] if file.name.startswith("remote-") else file.parent.name
+
+
+def _is_denied(file: Path) -> bool:
+    """Unlike `os.access`, opening a file takes the capabilities of this process into account."""
+    try:
+        os.close(os.open(file, os.O_RDONLY | os.O_NONBLOCK))
+    except OSError as error:
+        return isinstance(error, PermissionError)
+    return False
 
 
 def _entry_id(cursor: str) -> list[str]:
