@@ -1,12 +1,14 @@
 """The fields that say which file or container a record comes from."""
 
+import glob
 import json
+import os
 import re
 from contextlib import suppress
 from pathlib import Path
 
 from .listing import unrotated
-from .reports import printable
+from .reports import Reports, printable
 from .source import SERVICE
 
 _DOCKER = re.compile(r"(\w+)-json\.log")
@@ -27,6 +29,16 @@ def fields_of(label: str) -> dict[str, str]:
             fields |= {f"k8s.{kind}.name": name for kind, name in match.groupdict().items()}
             fields[SERVICE] = match["container"]
     return fields
+
+
+def report_other_drivers(docker_folder: str, reports: Reports, *, reads_journal: bool) -> None:
+    """Name the containers whose output is not collected, because their logging driver writes no JSON file."""
+    for path in map(Path, glob.glob(f"{glob.escape(os.path.expanduser(docker_folder))}/containers/*/hostconfig.json")):
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            driver = json.loads(path.read_bytes())["LogConfig"]["Type"]
+            if driver not in ("json-file", "none", "") and not (driver == "journald" and reads_journal):
+                name = _of_container(path.parent).get("container_name", path.parent.name[:12])
+                reports.unreadable(f"the container {name}", f"its logging driver is {driver}, not json-file")
 
 
 def _service(path: Path) -> str:

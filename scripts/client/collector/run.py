@@ -18,7 +18,8 @@ from ..keys import new_key
 from .delivery import Delivery
 from .files import Files
 from .journal import Journal
-from .options import Settings
+from .labels import report_other_drivers
+from .options import DOCKER_FOLDER, Settings
 from .reports import Reports
 from .rotation import Tracker
 from .state import State, StateError
@@ -47,6 +48,9 @@ def collect(connection: Connection, settings: Settings) -> int:
         files = stack.enter_context(closing(Files(tracker, reports, time.monotonic, follows=not settings.once)))
         journal = Journal(settings.journal_folder(), state, reports, follows=not settings.once)
         stack.callback(journal.close)
+        if settings.docker or settings.docker_dir:
+            reads_journal = settings.journal_folder() is not None
+            report_other_drivers(settings.docker_dir or DOCKER_FOLDER, reports, reads_journal=reads_journal)
         # Unused sources exist, too: the saved request may be that of a run with other options.
         sources = {"files": files, "journal": journal, "syslog": syslog, "reports": reports}
         delivery = Delivery(sources, state, reports, settings.query())
