@@ -9,6 +9,8 @@ upload holds a reservation (`memory`), and lets other requests run (`turns`).
 
 import io
 import itertools
+from asyncio import Future
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -18,7 +20,7 @@ from typing import Self, TypeVar
 from msgspec import Struct, field
 
 from common import ids
-from common.errors import RequestError, ServiceError, TooLargeError
+from common.errors import OutcomeUnknownError, RequestError, ServiceError, TooLargeError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.packed import Packed
@@ -164,10 +166,11 @@ class Upload:
         """
         return self._send(self._prepare([(self._producer.topic_of(""), items)]))
 
-    def store_keyed(self, items: Iterable[Item]) -> list[BatchOutcome]:
-        """As `store`, but in parts, which nodes store while the next is parsed. The list ends soon after a failure.
+    def store_keyed(self, items: Iterable[Item]) -> Iterator[BatchOutcome]:
+        """As `store` for records with keys, but in parts, which nodes store while the next one is parsed.
 
-        After an error some parts may be stored, so each record needs a key.
+        Raises:
+            OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
         """
         scheduler, context = self._client.scheduler, request_context.current()
 
@@ -175,14 +178,30 @@ class Upload:
             with request_context.use(context):
                 return self._send_topics(batch)
 
-        sent, size_bytes, topic = [], 0, self._producer.topic_of("")
-        for part in _parts(items):
-            batch = self._prepare([(topic, part)])
-            self._reserve(size_bytes := size_bytes + batch.memory_bytes)
-            sent.append(scheduler.started(partial(send, batch)))
-            if len(sent) > CHUNKS_AT_ONCE and scheduler.wait(sent[-CHUNKS_AT_ONCE - 1]).unconfirmed:
-                break
-        return [scheduler.wait(outcome) for outcome in sent]
+        def finish(*, leave: int) -> Iterator[BatchOutcome]:
+            nonlocal has_stored
+            while len(sending) > leave:
+                outcome = scheduler.wait(sending.popleft())
+                has_stored |= outcome.may_have_stored
+                if isinstance(error := outcome.error, ServiceError):
+                    raise error
+                yield outcome
+
+        sending: deque[Future[BatchOutcome]] = deque()
+        has_stored, first_id = False, ""
+        try:
+            for part in _parts(items):
+                batch = self._prepare([(self._producer.topic_of(""), part)])
+                first_id = first_id or next(iter(batch.columns.ids), "")
+                sending.append(scheduler.started(partial(send, batch)))
+                is_large = batch.memory_bytes > MEDIUM_BYTES // CHUNKS_AT_ONCE
+                yield from finish(leave=0 if is_large else CHUNKS_AT_ONCE - 1)
+            yield from finish(leave=0)
+        except ServiceError as error:
+            others = [scheduler.wait(outcome).may_have_stored for outcome in sending]
+            if (has_stored or any(others)) and not isinstance(error, OutcomeUnknownError):
+                raise OutcomeUnknownError(first_id, f"a part of the request has failed: {error}") from error
+            raise
 
     def store_indexed(self, documents: Iterable[tuple[str, Item]]) -> BatchOutcome:
         """As `store`, for records that each come with an Elasticsearch index, which may name their topic."""

@@ -6,7 +6,7 @@ import falcon
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
-from common.errors import KeyConflictError, ServiceError
+from common.errors import KeyConflictError
 from facade.api import query
 from facade.api.services import Services
 from facade.api.write.ingest import added_fields, timestamps_of
@@ -32,11 +32,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     reader = ChunkReader(Inference(options.timestamps))
     chunks = Format(lambda body, _, limits: reader.records(body, limits.message_bytes))
     count = stored = differing = 0
-    batches = store_with_random_keys(services, request, chunks, options)
-    for batch in batches:
-        if isinstance(error := batch.error, ServiceError):
-            raise error
-    for batch in batches:
+    for batch in store_with_random_keys(services, request, chunks, options):
         for index, reason in batch.refused.items():
             if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was still in the future then
                 differing += 1

@@ -1,6 +1,6 @@
 """Passes an HTTP request to the sink: its body, its token and its topic."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import TypeVar
 
@@ -44,11 +44,11 @@ def store_batch(
 
 def store_with_random_keys(
     services: Services, request: falcon.Request, body_format: Format[Iterable[Item]], options: FormatOptions
-) -> list[BatchOutcome]:
+) -> Iterator[BatchOutcome]:
     """`Upload.store_keyed` with keys that all tokens share, so that a retry with a new token is still a replay."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
     with services.sink.open(body_format, _body(request), producer, options) as (upload, items):
-        return upload.store_keyed(items)
+        yield from upload.store_keyed(items)
 
 
 def open_upload(

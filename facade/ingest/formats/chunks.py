@@ -17,7 +17,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import text_lines
-from common.formats.traces import ENTRY_BYTES, LogEntry
+from common.formats.traces import ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
@@ -33,6 +33,7 @@ LAST_LINES = 8  # the last entry usually starts among these
 CUTS = 8  # limit on the places that are tried as the start of the last entry
 KEY_TIME = 12  # characters at the start of a key, which make keys ascend
 
+_DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash of any runtime joined
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
 # A piece of a container's long line, or an indented line.
 _CONTINUED = re.compile(rb'"(?:log":"[ \\]|(?<!\\n"),"stream":|P")| std(?:out|err) (?:P|F \s)')
@@ -157,6 +158,7 @@ class _GrowingFile:
         self._ends_with_cr = not self._utf_16 and b"\r" in head[:-1] and b"\n" not in head
         lines = [] if chunk.is_first or not chunk.head else self._lines(head)
         self._table_head = lines if lines and Table.find(lines, inference.timestamps, ("", "")) else []
+        self._head = lines
 
     def complete_bytes(self) -> int:
         """The length of the part that can be stored now."""
@@ -175,7 +177,7 @@ class _GrowingFile:
         return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else _word_end(data))
 
     def records(self, data: bytes) -> Iterator[Item]:
-        file = self._new_file()
+        file = self._new_file(data)
         yield from self._add(file, data)
         yield from file.end()
 
@@ -189,7 +191,7 @@ class _GrowingFile:
 
     def _context_start(self, offsets: list[int]) -> int:
         """The index of a line such that no earlier one decides where the last entry starts."""
-        data, reader = self._chunk.data, LineReader(self._inference.timestamps)
+        data = self._chunk.data
         near = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)
         if self._table_head:
             return 0
@@ -197,9 +199,17 @@ class _GrowingFile:
             return 0 if _CONTINUED.search(data) else near
         for index in range(len(offsets) - 1)[-LAST_LINES : -2 * LAST_LINES : -1]:
             line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
-            if line.startswith('{"') or (line[:1].strip() and reader.read(LogRecord(line, {})).time):
+            if line.startswith('{"') or self._is_dated(line):
                 return index
         return near
+
+    def _is_dated(self, line: str) -> bool:
+        return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
+
+    def _is_undated_trace(self, data: bytes) -> bool:
+        """True if some bytes start with a crash or a stack trace, and no dated line follows."""
+        lines = [*filter(str.strip, self._lines(data[:ENTRY_BYTES])[:FLAT_LINES])]
+        return bool(lines and MAY_JOIN.match(lines[0])) and not any(map(self._is_dated, lines))
 
     def _last_entry(self, offsets: list[int], start: int, first: int) -> int:
         """The offset of the entries that wait for further lines; 0 if it is not that of line `first` or a later one.
@@ -207,7 +217,7 @@ class _GrowingFile:
         The lines from `start` on are parsed. One that completes a record is likely to start the next. It is the place
         to cut if the lines from there give all the waiting entries.
         """
-        data, file, cuts = self._chunk.data, self._new_file(), []
+        data, file, cuts = self._chunk.data, self._new_file(self._chunk.data[offsets[start] : offsets[-1]]), []
         _texts(self._add(file, data[offsets[start] : offsets[first]]))
         for index in range(first, len(offsets) - 1):
             if _texts(self._add(file, data[offsets[index] : offsets[index + 1]])):
@@ -219,10 +229,13 @@ class _GrowingFile:
     def _texts_from(self, start: int, end: int) -> set[str]:
         return _texts(self.records(self._chunk.data[start:end]))
 
-    def _new_file(self) -> LogFile:
+    def _new_file(self, data: bytes) -> LogFile:
+        """A parser for these bytes, in the state that the head of the file leaves."""
         file = LogFile(self._inference, LineCounts())
         if self._table_head:
             _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
+        elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):
+            _texts(chain(file.add([_DATED_LINE]), file.forget_time()))
         return file
 
     def _add(self, file: LogFile, data: bytes) -> Iterator[Item]:

@@ -28,7 +28,15 @@ Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body
 class Delivery:
     """Sends one request at a time, taking the sources in turns. `query` has the topic, the zone and further fields."""
 
-    def __init__(self, sources: Mapping[str, Source], state: State, reports: Reports, query: str) -> None:
+    def __init__(
+        self,
+        sources: Mapping[str, Source],
+        state: State,
+        reports: Reports,
+        query: str,
+        now: Callable[[], float] = time.time,
+    ) -> None:
+        self._now = now
         self._sources, self._state, self._reports, self._query = sources, state, reports, query
         self._turns = deque(sources)
         self._pending: dict[str, Any] | None = state.load("pending")
@@ -55,8 +63,8 @@ class Delivery:
             return False
         try:
             answer = post(pending["query"], json.dumps({"key": pending["key"], "chunks": pending["chunks"]}).encode())
-        except UnavailableError:
-            self._may_be_stored = True
+        except UnavailableError as error:
+            self._may_be_stored |= error.may_be_stored
             raise
         except RefusedError as error:
             self._may_be_stored |= error.may_be_stored
@@ -79,7 +87,7 @@ class Delivery:
         for _ in self._sources:
             self._turns.rotate(-1)
             if batch := self._sources[name := self._turns[-1]].read(self._most_bytes):
-                request = {"source": name, "key": new_key(), "query": self._query, "at": time.time(), **batch._asdict()}
+                request = {"source": name, "key": new_key(), "query": self._query, "at": self._now(), **batch._asdict()}
                 self._state.set("pending", request)
                 return request
         return None
@@ -90,7 +98,7 @@ class Delivery:
             self._most_bytes //= 2
             self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
-                self._reports.warn("the refused request was tried before, so its lines may be stored twice")
+                self._reports.loss("the refused request was tried before, so its lines may be stored twice")
             self._forget()
             return True
         if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != self._query:
@@ -114,5 +122,5 @@ class Delivery:
                 )
         if differing := answer.get("differing"):
             self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")
-        if self._may_be_stored and time.time() - pending["at"] > KEYS_S:
+        if self._may_be_stored and answer["stored"] and self._now() - pending["at"] > KEYS_S:
             self._reports.loss(f"{answer['stored']} records may be stored twice: their request has outlived its key")

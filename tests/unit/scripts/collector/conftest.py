@@ -39,7 +39,8 @@ class Machine:
         reports = Reports(self.state, self.clock)
         tracker = Tracker(settings.file_patterns(), settings.excluded(), self.state, reports, self.clock)
         self._files = Files(tracker, reports, self.clock)
-        self.delivery = Delivery({"files": self._files, "reports": reports}, self.state, reports, settings.query())
+        sources = {"files": self._files, "reports": reports}
+        self.delivery = Delivery(sources, self.state, reports, settings.query(), self.clock)
 
     def kill(self):
         if self.state:
@@ -65,7 +66,7 @@ class Machine:
         if response.status_code != 200:
             raise RefusedError(response.status_code, response.text)
         if self.fault:
-            raise UnavailableError(self.fault)
+            raise UnavailableError(self.fault, may_be_stored=True)
         return response.json
 
     def messages(self, query="-@service=threefold-collect"):

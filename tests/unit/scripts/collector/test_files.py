@@ -72,6 +72,41 @@ def test_requests_shrink_to_the_limit_of_the_facade(machine, compress):
     assert sorted(DATED * 30) == machine.texts()
 
 
+@pytest.mark.parametrize("line", [f"{TIME} INFO up", f'{{"time":"{TIME}","msg":"up"}}', f"time={TIME} msg=up"])
+def test_a_crash_long_after_the_last_line_is_one_record(machine, line):
+    crash = "panic: boom\n\ngoroutine 1 [running]:\nmain.main()\n\t/src/main.go:9 +0x1d\nexit status 2"
+    machine.start()
+    for text in (line, crash):
+        machine.write(f"{text}\n")
+        machine.run(3, 0.5)
+
+    assert [crash] == machine.texts("-up")
+
+
+@pytest.mark.slow
+def test_a_request_of_several_parts_is_stored_once_and_names_its_rejections(machine):
+    machine.http = machine.system.http(maker=MessageMaker(retention_days=1))
+    machine.write("same\n" * 2_500, "a.log")
+    machine.write('{"msg":"old","time":"2020-01-01T00:00:00Z"}\n' + '{"msg":"same"}\n' * 1_100, "b.log")
+    machine.start()
+    for machine.fault in ("lost answer", None):
+        machine.run(2)
+
+    (loss,) = machine.losses()
+    assert ["same"] * 3_600 == machine.texts()
+    assert "b.log" in loss
+
+
+@pytest.mark.parametrize(("fault", "reports"), [("outage", 0), ("lost answer", 1)])
+def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, reports):
+    machine.write('{"msg":"a"}\n')
+    machine.start()
+    for machine.fault in (fault, None):
+        machine.run(2, 86_400)
+
+    assert (["a"], reports) == (machine.texts(), len(machine.losses()))
+
+
 def test_an_unfinished_line_waits_for_minutes(machine):
     machine.write("a\nb")
     machine.start()

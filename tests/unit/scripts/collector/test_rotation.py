@@ -132,6 +132,69 @@ def test_equal_files_are_all_stored(machine, copies, compresses):
     assert (["done"] * 6, []) == (machine.texts(), machine.losses())
 
 
+@pytest.mark.parametrize("fault", [None, pytest.param("outage", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("compresses", [False, True])
+@pytest.mark.parametrize("copies", [False, True])
+def test_equal_lines_are_all_stored_after_several_unseen_rotations(machine, copies, compresses, fault):
+    """Each file is a prefix of the longer ones."""
+    line = f"2025-11-24T08:00:00Z {'ok ' * 50}\n"
+    machine.write(line * 8)
+    machine.start()
+    machine.run(2)
+    machine.fault = fault
+    for count in (2, 9, 12):
+        path = machine.write(line * count)
+        machine.run(2 if fault else 0)
+        rotate(path, copies=copies, compresses=compresses)
+    machine.write(line * 20)
+    machine.fault = None
+    machine.run()
+
+    assert (51, []) == (len(machine.texts()), machine.losses())
+
+
+def test_a_file_from_before_another_is_not_its_copy(machine):
+    os.utime(machine.write("started\ndone\n", "app.log.1"), (1e9, 1e9))
+    machine.write("started\ndone\n")
+    machine.start("*")
+    machine.run()
+
+    assert 4 == len(machine.texts())
+
+
+def test_a_backup_is_not_stored(machine):
+    path = machine.write("a\nb\n")
+    machine.start("*")
+    machine.write(path.read_bytes(), "app.log.bak")
+    machine.write("c\n")
+    machine.run()
+
+    assert list("abc") == machine.texts()
+
+
+def test_a_quiet_file_with_a_rotated_name_is_followed_in_a_busy_folder(machine):
+    machine.start()
+    for text in "ab":
+        machine.write(f"{text}\n", "app-2026-11-24.log")
+        for number in range(30):
+            machine.write("", f"{text}{number}.tmp")
+            machine.run(1)
+
+    assert ["a", "b"] == machine.texts()
+
+
+def test_a_file_with_a_rotated_name_is_rotated_itself(machine):
+    path = machine.write("a\n", "worker.1.log")
+    machine.start()
+    machine.run()
+    touch(machine.write("a\nb\n", "worker.1.log.1"))
+    path.write_text("c\n")
+    machine.start()
+    machine.run()
+
+    assert (list("abc"), []) == (machine.texts(), machine.losses())
+
+
 @pytest.mark.parametrize(("pattern", "expected"), [("*.log", ["new"]), ("*.log*", ["new", "old"])])
 def test_earlier_rotations_are_read_only_if_they_match(machine, pattern, expected):
     os.utime(machine.write(gzip.compress(b"old\n"), "app.log.1.gz"), (1e9, 1e9))
@@ -224,6 +287,8 @@ def test_a_loss_is_reported_once(machine, remove, capsys):
 def test_a_damaged_archive_is_read_as_far_as_possible(machine):
     machine.write(gzip.compress(b"a\nb\n")[:-4], "app.log.1.gz")
     machine.start("*")
+    machine.run(1)
+    assert not machine.delivery.is_drained()  # it may be half written, so --once waits
     machine.run(3, 60)
 
     assert ["a", "b"] == machine.texts()
