@@ -1,7 +1,7 @@
 """The conditions for words and values that spell a number.
 
-A stored number has one spelling, that of Python. Ingestion stores any other, such as `19.90`, as a string, but releases
-up to 0.3.0 stored 19.9. Strings are never compared by value, because the version "1.10" is not "1.1".
+A stored number has one spelling, that of Python. So `19.90` is stored as 19.9; see `common.protocol.spellings`.
+Strings are never compared by value, because the version "1.10" is not "1.1".
 """
 
 import math
@@ -28,6 +28,8 @@ def equality(subject: Subject, text: str) -> Condition:
     """What `name=value` finds, given the folded value: that spelling, and the float that a field has made of it."""
     number = isinstance(subject, str) and _JSON_NUMBER.fullmatch(text)
     spellings = _as_float(text) if number and number[1] != text else ()
+    if number and text == "-0":
+        spellings = ("0",)
     equals = Equals(subject, text)
     return equals if spellings in ((), (text,)) else Or((equals, IsNumber(subject, spellings)))
 

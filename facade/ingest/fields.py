@@ -1,7 +1,7 @@
 """Flattens the fields of records, and encodes them within the limits.
 
 Nested members get names like `kubernetes.pod`, lists become JSON text, and null is left out. A number that a float
-would spell differently becomes the text that was sent, which searches still compare and sum.
+would spell differently stays a number; `common.protocol.spellings` keeps what was sent.
 
 Ordinary records are flattened and encoded together. Only an odd one is repaired; the fields CUT and DROPPED then say
 what it lost. Both ways give the same bytes for a record that loses nothing, because idempotency keys compare them.
@@ -23,13 +23,17 @@ import msgspec
 from common.config import Limits
 from common.formats.values import Numeral, merged
 from common.formats.wrappers import as_unicode
+from common.protocol import spellings
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
+from common.protocol.spellings import MARK, NUMBERS
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
 NOTES_BYTES = 160  # of JSON for both
 REST = "threefold.rest"  # the dropped fields as one text of JSON, as far as there is room
+NAMES = "threefold.names"  # a text of JSON with the whole name of each field whose name is truncated
+LONG_NAMES, LONG_CHARACTERS = 256, 4_096  # limits on these names; a repair also makes a longer number a text
 GAP = "[...]"  # replaces the middle of a truncated value
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
@@ -40,7 +44,7 @@ _IMPORTANT = re.compile(
     r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
     re.IGNORECASE,
 )
-_encode_lines = msgspec.json.Encoder().encode_lines
+_encode_lines = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(f"{MARK}{numeral.text}{MARK}")).encode_lines
 
 TOO_DEEP = "nested too deeply"  # replaces such a value
 FEWEST_ROWS = 24  # fewer records are flattened faster one by one
@@ -48,7 +52,7 @@ COLUMNS = 64  # limit on the different members of records that are flattened by 
 
 Flat = dict[str, Any]
 
-_SCALARS = {str, int, bool, float, NoneType}
+_SCALARS = {str, int, bool, float, Numeral, NoneType}
 _EXPONENT = re.compile(r"e(?<=\de)-?\d++(?![^,\]}])")
 _encode_spelled = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(numeral.text)).encode
 _encode_any = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode  # also NaN and Infinity
@@ -63,7 +67,7 @@ class FieldEncoder:
         defaults: fields for the records that lack them.
 
     Attributes:
-        shared_json: the shared fields, which are encoded only once.
+        shared_json: the shared fields, which are encoded only once, with marks around unusual numbers.
     """
 
     def __init__(
@@ -75,7 +79,7 @@ class FieldEncoder:
         self._shared = _fitted(shared, limits.fields, limits.fields_bytes) if shared else {}
         if shared and (CUT in self._shared or DROPPED in self._shared):  # leave room for the records' own fields
             self._shared = _fitted(shared, limits.fields * 3 // 4, limits.fields_bytes * 3 // 4)
-        self.shared_json = canonical(self._shared) if self._shared else ""
+        self.shared_json = _marked(self._shared) if self._shared else ""
 
     def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
         """The text of each record, and its fields as JSON ("" for none), all within the limits."""
@@ -92,7 +96,7 @@ class FieldEncoder:
         limits, whole = self._limits, as_unicode(text)
         text = _truncated(whole, limits.message_bytes)
         flat = _fitted(members, limits.fields, limits.fields_bytes, self._with_shared, is_text_cut=text != whole)
-        return text, canonical(flat) if flat else ""
+        return text, fields_json(flat) if flat else ""
 
     def _with_shared(self, own: Flat) -> Flat:
         replaced = self._replaceable.intersection(own)
@@ -107,16 +111,21 @@ class FieldEncoder:
         if "" in flat.names or max(map(len, flat.names), default=0) > NAME_CHARACTERS:
             raise ValueError("invalid name")
         if shared.keys().isdisjoint(flat.names):
-            encoded = _encode_lines(flat.rows).decode().split("\n")
+            lines = _encode_lines(flat.rows).decode()
+            encoded = lines.split("\n")
             del encoded[-1]
             if shared or "{}" in encoded:
                 end = f",{self.shared_json[1:]}" if shared else "}"
                 encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
+            if MARK in lines or MARK in self.shared_json:
+                if NUMBERS in flat.names or NUMBERS in shared:
+                    raise ValueError("the name of the note is taken")
+                encoded = _with_notes(encoded)
         else:
             rows = list(map(self._with_shared, flat.rows))
             if max(map(len, chain.from_iterable(rows))) > NAME_CHARACTERS:
                 raise ValueError("invalid name")
-            encoded = list(map(canonical, rows))
+            encoded = list(map(fields_json, rows))
         if (
             flat.width + len(shared) > limits.fields
             or exceeds(encoded, limits.fields_bytes)
@@ -124,6 +133,36 @@ class FieldEncoder:
         ):
             raise ValueError("too large")
         return encoded
+
+
+def fields_json(fields: Mapping[str, object]) -> str:
+    """Flat fields as they are stored."""
+    if Numeral not in map(type, fields.values()):
+        return canonical(fields)
+    if NUMBERS in fields:  # a message that was read is sent again
+        fields = merged({NUMBERS: {}}, fields)
+        del fields[NUMBERS]
+    return spellings.stored(_marked(fields))
+
+
+def fields_json_of_each(objects: list[Flat]) -> list[str]:
+    """The same for many objects that have only plain floats, and no field NUMBERS."""
+    lines = _encode_lines(objects).decode()
+    encoded = lines.split("\n")[:-1]
+    return _with_notes(encoded) if MARK in lines else encoded
+
+
+def _with_notes(marked: list[str]) -> list[str]:
+    return [spellings.stored(fields) if MARK in fields else fields for fields in marked]
+
+
+def _marked(fields: Mapping[str, object]) -> str:
+    """Canonical JSON, but with each Numeral as it was sent, between two MARKs."""
+    if all(is_plain_float(value) for value in fields.values() if type(value) is float):
+        with suppress(UnicodeEncodeError):
+            return _encode_lines([fields]).decode()[:-1]
+    tokens = (f"{MARK}{value.text}{MARK}" if type(value) is Numeral else canonical(value) for value in fields.values())
+    return "{" + ",".join(map("{}:{}".format, map(canonical, fields), tokens)) + "}"
 
 
 def exceeds(texts: list[str], most_bytes: int) -> bool:
@@ -176,7 +215,7 @@ def _fitted(
 
 def _add_rest(fields: Flat, given: Flat, most_bytes: int) -> list[str]:
     """Put the given fields that were dropped into REST, with an earlier REST. Returns its name if it is truncated."""
-    whole = canonical({name: value for name, value in given.items() if name not in fields or name == REST})
+    whole = json_of({name: value for name, value in given.items() if name not in fields or name == REST})
     if (room := most_bytes - _json_bytes({**fields, REST: 0})) < SHORTEST_BYTES:
         return []
     fields[REST] = _truncated(whole, room, _json_bytes)
@@ -187,31 +226,37 @@ def _repaired(members: Mapping[str, object]) -> Flat:
     """All fields, with valid names and values."""
     fields: Flat = {}
     numbers: dict[str, int] = {}  # the last suffix of each repeated name
+    long_names: dict[str, str] = {}
     stack = [("", iter(members.items()))]  # no recursion: a record may be nested as deeply as its decoder allows
     while stack:
         prefix, remaining = stack[-1]
         for member, value in remaining:
-            name = as_unicode((prefix + member)[:NAME_CHARACTERS]) or "unnamed"
+            whole = (prefix + member)[:LONG_CHARACTERS] or "unnamed"
             if isinstance(value, dict):
-                stack.append((f"{name}.", iter(value.items())))
+                stack.append((f"{whole}.", iter(value.items())))
                 break
             if value is None:
                 continue
+            name = as_unicode(whole[:NAME_CHARACTERS])
             stem = name[: NAME_CHARACTERS - 4]
             while name in fields:  # {"a.b": 1, "a": {"b": 2}}, or names that were truncated
                 numbers[stem] = numbers.get(stem, 1) + 1
                 suffix = f"_{numbers[stem]}"
                 name = stem[: NAME_CHARACTERS - len(suffix)] + suffix
             fields[name] = _scalar(value)
+            if len(whole) > len(stem) and name != whole and len(long_names) < LONG_NAMES:
+                long_names[name] = as_unicode(whole)
             if not len(fields) % SLICE_ITEMS:
                 checkpoint()
         else:
             stack.pop()
-    return fields
+    return merged(fields, {NAMES: canonical(long_names)}) if long_names else fields
 
 
 def _scalar(value: object) -> str | int | float:
     if isinstance(value, int) or (type(value) is float and math.isfinite(value)):
+        return value
+    if type(value) is Numeral and len(value.text) <= LONG_CHARACTERS:
         return value
     return as_unicode(value if isinstance(value, str) else json_of(value))
 
@@ -242,7 +287,7 @@ def _truncated(text: str, most: int, size: Callable[[str], int] = lambda text: l
 
 
 def _json_bytes(value: object) -> int:
-    return len(canonical(value).encode())
+    return len((fields_json(value) if isinstance(value, dict) else canonical(value)).encode())
 
 
 # Flattening. The records of a batch usually have similar members. They are then flattened column by column, so that
@@ -339,11 +384,9 @@ def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequen
             continue
         if list in kinds:
             column = [json_of(value) if type(value) is list else value for value in column]
-        if Numeral in kinds:
-            column = [value.text if type(value) is Numeral else value for value in column]
         if float in kinds and not all(is_plain_float(value) for value in filter(None, column) if type(value) is float):
             raise ValueError("unusual number")
-        if name in columns or not kinds - {list, Numeral} <= _SCALARS:
+        if name in columns or not kinds - {list} <= _SCALARS:
             raise ValueError("unusual member")
         columns[name] = column
     return room
@@ -382,7 +425,7 @@ def _add_members(flat: Flat, prefix: str, members: Mapping[str, Any]) -> int:
         elif value is None:
             count -= 1
         elif kind is Numeral:
-            flat[prefix + name] = value.text
+            flat[prefix + name] = value
         else:
             raise ValueError("unusual value")
     return count

@@ -17,8 +17,9 @@ from typing import Any, NoReturn
 import msgspec
 
 from common.errors import RequestError, TooLargeError
-from common.formats.values import AS_WINDOWS_1252, number, unique
+from common.formats.values import AS_WINDOWS_1252, number
 from facade.coding import codec_of, text_of
+from facade.ingest.names import object_of
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
 
@@ -372,7 +373,7 @@ STRICT = JsonDialect(
 # For shippers: NaN is a text, strings may contain control characters, and a repeated name gets a number.
 LENIENT = JsonDialect(
     json.JSONDecoder(
-        parse_constant=str, parse_int=_integer_or_text, parse_float=number, object_pairs_hook=unique, strict=False
+        parse_constant=str, parse_int=_integer_or_text, parse_float=number, object_pairs_hook=object_of, strict=False
     ),
     _lenient_text,
     _is_complete_and_short,

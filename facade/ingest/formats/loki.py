@@ -7,10 +7,11 @@ from typing import Any
 from google.protobuf import descriptor_pb2, message_factory, text_format
 
 from common.errors import RequestError, TooLargeError
-from common.formats.values import AS_WINDOWS_1252, merged, unique
+from common.formats.values import AS_WINDOWS_1252, merged
 from facade.ingest import jsontext
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
+from facade.ingest.names import object_of
 from facade.ingest.records import Item, LogRecord, Reading, is_blank, line_of
 from facade.ingest.turns import checkpoint
 
@@ -83,7 +84,7 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
             for pair in entry.metadata:
                 checkpoint()
                 pairs.append((_text(pair.name), _text(pair.value)))
-            metadata = unique(pairs) if pairs else {}
+            metadata = object_of(pairs) if pairs else {}
             yield _record(entry.time.seconds * 10**9 + entry.time.nanos, _text(entry.line), metadata, labels)
 
 
@@ -107,7 +108,7 @@ def _labels(text: str) -> dict[str, str]:
             raise RequestError(f'expected labels like {{app="web", env="prod"}}, not {text[:100]!r}')
         labels.append((match[1].strip('"'), _unquoted(match[2])))
         position = match.end()
-    return unique(labels)
+    return object_of(labels)
 
 
 def _unquoted(quoted: str) -> str:

@@ -3,10 +3,8 @@
 import itertools
 import math
 from collections.abc import Iterator, Mapping
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 from typing import Any
-
-import msgspec
 
 from common.config import Limits
 from common.errors import InvalidMessageError, MediaTypeError, RequestError, TooLargeError
@@ -14,8 +12,9 @@ from common.files import MARKS, why_no_text
 from common.formats.values import Numeral, unique
 from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
+from common.protocol.spellings import NUMBERS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
-from facade.ingest.fields import FEWEST_ROWS, exceeds
+from facade.ingest.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
 from facade.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
 from facade.ingest.records import (
     KEY,
@@ -39,7 +38,6 @@ _TYPES = {
     **dict.fromkeys(("application/jsonlines", "application/x-jsonlines", "application/json-seq"), NDJSON),
 }
 _MEMBERS, _SCALARS = {"msg", "key", "fields"}, {str, int, bool, float, Numeral}
-_encode_lines = msgspec.json.Encoder(enc_hook=attrgetter("text")).encode_lines
 _CURL_FLAGS = {JSON: """--json '{"msg":"..."}'""", TEXT: f"-H 'Content-Type: {TEXT}'"}
 
 
@@ -142,7 +140,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
         objects = [value.get("fields", {}) for value in values]
         members = list(itertools.chain.from_iterable(map(dict.values, objects)))
         kinds, field_names = set(map(type, members)), set[str]().union(*objects)
-        fields = _encode_lines(objects).decode().split("\n")[:-1]
+        fields = fields_json_of_each(objects)
         is_ordinary = (
             all(texts)
             and not exceeds(texts, limits.message_bytes)
@@ -151,6 +149,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
             and (float not in kinds or all(map(is_plain_float, [item for item in members if type(item) is float])))
             and (Numeral not in kinds or all(math.isfinite(item) for item in members if type(item) is Numeral))
             and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
+            and NUMBERS not in field_names
             and max(map(len, objects)) <= limits.fields
             and not exceeds(fields, limits.fields_bytes)
         )
@@ -226,9 +225,9 @@ def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
             raise RequestError(f"the field {name[:40]!r} is not a finite number")
     if len(fields) > limits.fields:
         raise TooLargeError(f"fields has {len(fields)} members, over the limit of {limits.fields}")
-    if Numeral in map(type, fields.values()):
-        fields = {name: value.text if type(value) is Numeral else value for name, value in fields.items()}
-    text = canonical(fields) if fields else ""
+    text = fields_json(fields) if fields else ""
+    if NUMBERS in text and _utf8_bytes(text, "fields") > limits.fields_bytes:
+        text = canonical(fields)  # the note never causes a refusal
     if (length := _utf8_bytes(text, "fields")) > limits.fields_bytes:
         raise TooLargeError(f"fields has {length} bytes of JSON, over the limit of {limits.fields_bytes}")
     return text

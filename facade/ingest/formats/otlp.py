@@ -16,12 +16,13 @@ from opentelemetry.proto.logs.v1 import logs_pb2
 from opentelemetry.proto.resource.v1 import resource_pb2
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
-from common.formats.values import AS_WINDOWS_1252, merged, unique
+from common.formats.values import AS_WINDOWS_1252, merged
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest import jsontext
 from facade.ingest.fields import FEWEST_ROWS, TOO_DEEP
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT, Raw
+from facade.ingest.names import object_of
 from facade.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank, json_type, line_of, lines_of
 from facade.ingest.turns import checkpoint
 
@@ -71,7 +72,7 @@ def _record(
         fields |= attributes
     else:
         names = [f"attributes.{name}" if name in fields or name in resource else name for name in attributes]
-        fields |= unique(list(zip(names, attributes.values(), strict=True)))
+        fields |= object_of(list(zip(names, attributes.values(), strict=True)))
     if body is not None and (text := line_of(body)):
         return LogRecord(text, fields, time, "time", "", resource)
     text = line_of(built_in["event"] or "") or line_of(attributes or fields)
@@ -135,7 +136,7 @@ def _of_log_records(records: list[Any], scope: str, resource: dict[str, Any]) ->
 
 def _attributes(owner: Any) -> dict[str, Any]:
     attributes = dict(map(_cache.__getitem__, encoded := owner.attributes[:]))
-    return attributes if len(attributes) == len(encoded) else unique(list(map(_cache.__getitem__, encoded)))
+    return attributes if len(attributes) == len(encoded) else object_of(list(map(_cache.__getitem__, encoded)))
 
 
 class _AttributeCache(dict[bytes, tuple[str, Any]]):
@@ -168,7 +169,7 @@ def _value(value: Any, depth: int = 0) -> Any:
             return [_value(item, depth + 1) for item in value.array_value.values]
         case "kvlist_value":
             pairs = value.kvlist_value.values
-            return unique([(_text(pair.key) or "unnamed", _value(pair.value, depth + 1)) for pair in pairs])
+            return object_of([(_text(pair.key) or "unnamed", _value(pair.value, depth + 1)) for pair in pairs])
         case kind:
             return base64.b64encode(value.bytes_value).decode() if kind == "bytes_value" else None
 
@@ -247,7 +248,7 @@ def _json_record(record: Any, scope: str, resource: dict[str, Any]) -> Item:
 
 
 def _json_attributes(pairs: Iterable[Any], depth: int = 0) -> dict[str, Any]:
-    return unique(
+    return object_of(
         [
             (str(pair.get("key") or "unnamed"), _json_value(pair.get("value"), depth))
             for pair in pairs

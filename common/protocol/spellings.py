@@ -1,0 +1,62 @@
+"""Keeps the spelling of numbers such as 19.90, 1e3 or 0.12345678901234567891 in stored fields.
+
+Nodes accept only the shortest spelling of a float, so that equal numbers are one value in groups and indexes. What was
+sent is in a note, the last field, and a response puts it back:
+
+    sent and returned   {"user":"ada","amount":19.90}
+    stored              {"user":"ada","amount":19.9,"threefold.numbers":",19.90"}
+
+The note has a comma for each `,"` before a number. It has no names, because a search for a word would find them.
+"""
+
+import math
+import re
+from decimal import Decimal
+
+NUMBERS = "threefold.numbers"
+MARK = "\0"  # JSON has this character only as an escape
+
+_NOTE_START = f',"{NUMBERS}":"'
+_NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
+
+
+def stored(marked: str) -> str:
+    """The stored form of fields in which each unusual number is between two MARKs. One out of range becomes a text."""
+    parts, note = marked.split(MARK), ""
+    for index in range(1, len(parts), 2):
+        spelling = parts[index]
+        note += "," * parts[index - 1].count(',"')
+        if shortest := _shortest(spelling):
+            note += spelling
+        parts[index] = shortest or f'"{spelling}"'
+    fields = "".join(parts)
+    return f'{fields[:-1]}{_NOTE_START}{note}"}}' if note.strip(",") else fields
+
+
+def as_sent(fields: str) -> str:
+    """Stored fields with their numbers as they were sent.
+
+    The note is removed, unless it does not fit the fields, or has digits that a client would lose by decoding floats.
+    """
+    if _NOTE_START not in fields:
+        return fields
+    before, _, rest = fields.partition(_NOTE_START)
+    note, _, after = rest.partition('"')
+    members, spellings, is_exact = before.split(',"'), note.split(","), True
+    if len(spellings) > len(members) or not any(spellings):
+        return fields
+    for index, spelling in enumerate(spellings):
+        if spelling:
+            name, _, token = members[index].rpartition('":')
+            if not (token and _NUMBER.fullmatch(spelling) and token == _shortest(spelling)):
+                return fields
+            members[index] = f'{name}":{spelling}'
+            is_exact = is_exact and Decimal(spelling) == Decimal(token)
+    return ',"'.join(members) + (after if is_exact else _NOTE_START + rest)
+
+
+def _shortest(spelling: str) -> str:
+    """The token that nodes accept for a number; "" if it is too large for a float."""
+    if spelling == "-0":  # an integer
+        return "0"
+    return repr(value) if math.isfinite(value := float(spelling)) else ""

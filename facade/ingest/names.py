@@ -1,0 +1,44 @@
+"""Decides which value gets a name that an object has more than once."""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import UTC
+from typing import Any
+
+from common import times
+from common.formats.values import unique
+from common.formats.wrappers import TIME_NAMES
+from common.query.levels import level_fields, level_of
+from facade.ingest.turns import checkpoint
+
+
+def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+    """The pairs as a dict. The last value of a name keeps it, as in most decoders; the others get NAME_2 and so on.
+
+    But a level or a time does not yield to a value that is none: slog and zap write an attribute `level` after theirs.
+    """
+    if len(members := dict(pairs)) == len(pairs):
+        return members
+    owners: dict[str, int] = {}
+    ranks: dict[str, int] = {}
+    for index, (name, value) in enumerate(pairs):
+        if owners.setdefault(name, index) != index:
+            checkpoint()
+            if name not in ranks:
+                ranks[name] = _rank(*pairs[owners[name]])
+            if (rank := _rank(name, value)) >= ranks[name]:
+                owners[name], ranks[name] = index, rank
+    others = [pair for index, pair in enumerate(pairs) if owners[pair[0]] != index]
+    return unique([pairs[index] for index in owners.values()] + others)
+
+
+def _rank(name: str, value: object) -> int:
+    """2 for the name of a level, 1 for its number or for a time, and 0 for any other value."""
+    if not isinstance(value, str | int | float):
+        return 0
+    if name in TIME_NAMES:
+        with suppress(ValueError, OverflowError):
+            return int(times.ns_of_text(str(value), UTC) >= times.SINCE_S * 10**9)
+    if level_fields((name,)) and level_of("", {name: value}):
+        return 2 if isinstance(value, str) and not value.isdigit() else 1
+    return 0
