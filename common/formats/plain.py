@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from common import times
-from common.formats.values import number, unique
+from common.formats.values import unique
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
 # The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
@@ -126,7 +126,7 @@ def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:
         elif integer:
             fields[name] = int(integer)
         elif fraction:
-            fields[name] = _fraction(name, fraction)
+            fields[name] = float(fraction) if _is_quantity(name) else fraction
         else:
             fields[name] = _unquoted(other) if other else plain
     if len(fields) < len(pairs) and len(named := [pair for pair in pairs if pair[0]]) > len(fields) - ("" in fields):
@@ -146,12 +146,6 @@ def _unescaped(escape: re.Match[str]) -> str:
         character: str = json.loads(f'"{escape[0]}"')
         return escape[0] if "\ud800" <= character <= "\udfff" else character
     return _ESCAPED.get(code, escape[0])
-
-
-@lru_cache(maxsize=2_048)
-def _fraction(name: str, text: str) -> float | str:
-    """A number, unless that would be spelled differently. Durations and prices repeat, so they are cached."""
-    return value if type(value := number(text)) is float and _is_quantity(name) else text
 
 
 @lru_cache(maxsize=256)

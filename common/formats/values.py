@@ -11,7 +11,7 @@ _WINDOWS_1252 = {0xDC00 + byte: bytes([byte]).decode("cp1252", "ignore") or chr(
 
 
 class Numeral(float):
-    """A number that a float would spell differently, such as 19.90 or 1e3. As a field, it is stored as its `text`."""
+    """A number that a float would spell differently, such as 19.90 or 1e3. `text` is what was sent."""
 
     __slots__ = ("text",)
     text: str

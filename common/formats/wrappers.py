@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from common.formats.plain import logfmt_line
 from common.formats.prefixes import PREFIX, split_prefix
-from common.formats.values import AS_WINDOWS_1252, unique
+from common.formats.values import AS_WINDOWS_1252
 
 # The usual names of the member with the text, in the order of precedence.
 TEXT_NAMES = (
@@ -40,7 +40,7 @@ MAY_WRAP = (
     r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
 )
 _may_wrap = re.compile(MAY_WRAP, re.ASCII).match
-_decode = json.JSONDecoder(strict=False, object_pairs_hook=unique).decode
+_decode = json.JSONDecoder(strict=False).decode
 
 
 class Syntax(enum.Enum):

@@ -203,7 +203,7 @@ def _fitted(
         cut += _shorten(fields, most_bytes - NOTES_BYTES)
         while fields and _json_bytes(fields) > most_bytes - NOTES_BYTES:
             del fields[by_priority.pop()]
-    dropped = len(given.keys() - fields.keys() - {REST}) + (earlier if isinstance(earlier, int) else 0)
+    dropped = len(given.keys() - fields.keys() - {REST, NAMES}) + (earlier if isinstance(earlier, int) else 0)
     if len(fields) < min(len(given), most - 2):
         cut += _add_rest(fields, given, most_bytes - NOTES_BYTES)
     if cut:

@@ -8,20 +8,23 @@ import json
 import re
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from common.config import Limits
 from common.formats.timestamps import CLOCK_NAMES
 from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
+from common.protocol.spellings import NUMBERS
+from common.query.levels import level_fields
 from common.times import SINCE_S
-from facade.ingest.fields import CUT, DROPPED, GAP, REST, FieldEncoder
+from facade.ingest.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
 from facade.ingest.lines import SERILOG_TIME, LineReader
 from facade.ingest.records import LogRecord, Reading, line_of
 
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
 _NUMBERED = re.compile(r"_\d++(?=\.|\Z)")
 _NUMERAL = re.compile(r"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?")
-_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|[":,\[]-?\d++[.eE]|-0|"extra\.|[^\0-\x7f]')
+_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|[":,\[]-?\d++[.eE]|-0|"extra\.|"threefold\.|[^\0-\x7f]')
 _FOREIGN = re.compile(r"[^\0-\x7f]+")
 _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
@@ -35,14 +38,14 @@ def may_have_other_form(message: Message) -> bool:
     fields = message.fields
     if _KEPT_SINCE_0_3.search(fields) or _KEPT_SINCE_0_3.search(message.msg):
         return True
-    return text_bytes(fields) > OLD_DEFAULTS.fields_bytes or fields.count('":') > OLD_DEFAULTS.fields or CUT in fields
+    return text_bytes(fields) > OLD_DEFAULTS.fields_bytes or fields.count('":') > OLD_DEFAULTS.fields
 
 
 def same_record(retry: Message, stored: Message | None) -> Message | None:
     """Reconcile a retry with a truncated version of itself, or with what 0.3.0 kept of it."""
-    if stored is None:
+    if stored is None or _have_other_digits(retry, stored):
         return None
-    kept, fields = json.loads(stored.fields or "{}"), json.loads(retry.fields or "{}")
+    kept, fields = _without_notes(stored.fields), _without_notes(retry.fields)
     if _is_lossy_version(retry.msg, fields, stored.msg, kept):
         return retry._replace(msg=stored.msg, fields=stored.fields)
     cut, dropped = str(kept.pop(CUT, "")), kept.pop(DROPPED, 0)
@@ -73,9 +76,9 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
 
     Times are not compared, as in any retry: a member that was a field then may be the time of the record now.
     """
-    if stored is None:
+    if stored is None or _have_other_digits(retry, stored):
         return None
-    encoder, kept = FieldEncoder(limits), json.loads(stored.fields or "{}")
+    encoder, kept = FieldEncoder(limits), _without_notes(stored.fields)
     if stored.msg != retry.msg:
         if "MESSAGE" not in kept or unwrapped(stored.msg)[0] != unwrapped(retry.msg)[0]:
             return same_record(retry, stored)
@@ -84,7 +87,7 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         record = LineReader().read(LogRecord(retry.msg, kept, time_field=time_field, reading=reading))
         if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
             return retry._replace(msg=stored.msg, fields=stored.fields)
-    if _is_crowded_version(retry.fields, json.loads(stored.fields or "{}")) or _is_misread(retry, stored, encoder):
+    if _is_crowded_version(retry.fields, _without_notes(stored.fields)) or _is_misread(retry, stored, encoder):
         return retry._replace(msg=stored.msg, fields=stored.fields)
     return same_record(retry, stored)
 
@@ -94,24 +97,40 @@ def same_text(retry: Message, stored: Message | None) -> Message:
     return retry._replace(fields=stored.fields if stored else "")
 
 
+def _without_notes(fields: str) -> dict[str, Any]:
+    """Decoded fields, without the spellings and the whole names, which 0.3.0 did not store."""
+    return {name: value for name, value in json.loads(fields or "{}").items() if name not in (NUMBERS, NAMES)}
+
+
+def _have_other_digits(*messages: Message) -> bool:
+    """True if each of two messages has a spelled number that the other lacks, although their floats may be equal."""
+    notes = (json.loads(message.fields or "{}").get(NUMBERS, "") for message in messages)
+    first, second = ({*str(note).split(",")} - {""} for note in notes)
+    return bool(first - second and second - first)
+
+
 def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept: dict[str, object]) -> bool:
-    """True if 0.3.0 stored a record so: with respelled numbers, and only the last value of a repeated name."""
+    """True if 0.3.0 stored a record so: with respelled numbers, and only one value of a repeated name."""
     last: dict[str, object] = {}
     for name, value in fields.items():
         plain = _NUMBERED.sub("", name)
         if name not in kept and name.startswith("extra.") and name.removeprefix("extra.") in kept:
             continue  # a member of a message that its `fields` contradict
-        if name in kept or plain == name:
+        if name in kept or not _is_repeat(name, fields):
             last[name] = value
-        elif plain in TEXT_NAMES and plain not in fields:
-            text = str(value)
-        elif plain != "_index" and not _is_time(plain, value):  # the `_index` of a document won
-            last[plain] = value
+        elif (plain in TIME_NAMES or level_fields((plain,))) and _was_stored_as(value, kept.get(plain)):
+            last[plain] = value  # it displaced a level or a time
     return (
         last.keys() == kept.keys()
         and _was_stored_as(text, kept_text)
         and all(_was_stored_as(value, kept[name]) for name, value in last.items())
     )
+
+
+def _is_repeat(name: str, fields: dict[str, object]) -> bool:
+    """True for NAME_2 or a member of it, if NAME is a field, an object, the text or the time."""
+    stems = [name[: number.start()] for number in _NUMBERED.finditer(name)]
+    return any(f"{other}.".startswith(f"{stem}.") for stem in stems for other in (*fields, *TEXT_NAMES, *TIME_NAMES))
 
 
 def _was_stored_as(value: object, kept: object) -> bool:
@@ -122,7 +141,7 @@ def _was_stored_as(value: object, kept: object) -> bool:
     with suppress(ValueError, RecursionError):
         if value.startswith(("[", "{")):
             return kept in (_last_values(value), line_of(json.loads(value)))
-        return bool(_NUMERAL.fullmatch(value)) and value != repr(kept) == repr(json.loads(value))
+        return bool(_NUMERAL.fullmatch(value)) and "Infinity" in str(kept) and kept == line_of(float(value))
     return False
 
 
@@ -131,7 +150,9 @@ def _last_values(text: str) -> str:
 
     def without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
         names = dict(pairs)
-        return {plain if (plain := _NUMBERED.sub("", name)) in names else name: value for name, value in pairs}
+        return {
+            name: value for name, value in pairs if (plain := _NUMBERED.sub("", name)) == name or plain not in names
+        }
 
     return line_of(json.loads(text, object_pairs_hook=without_repeats))
 
@@ -149,7 +170,7 @@ def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
 
 def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
     """True if `fields` were truncated, perhaps to make room for parsed ones, and otherwise agree with `kept`."""
-    given = json.loads(fields or "{}")
+    given = _without_notes(fields)
     cut, dropped = given.pop(CUT, ""), given.pop(DROPPED, 0)
     return bool(cut or dropped) and all(
         value == given[name] or (cut and _same_start(value, given[name])) if name in given else dropped
@@ -160,7 +181,7 @@ def _is_crowded_version(fields: str, kept: dict[str, object]) -> bool:
 
 def _undated(fields: str) -> set[tuple[str, str]]:
     """The fields that are no times, without the suffixes that tell equal names apart."""
-    named = ((_SUFFIX.sub("", name), value) for name, value in json.loads(fields or "{}").items())
+    named = ((_SUFFIX.sub("", name), value) for name, value in _without_notes(fields).items())
     return {(name, line_of(value)) for name, value in named if not _is_time(name, value)}
 
 

@@ -5,10 +5,13 @@ Each word and number occurs only once, so no other value can stand in for it. Fo
     python -m tests.fuzz.uploads FIRST COUNT
 """
 
+import asyncio
+import base64
 import json
 import random
 import re
 import sys
+import uuid
 from contextlib import closing
 from datetime import UTC
 from typing import NamedTuple
@@ -16,12 +19,15 @@ from typing import NamedTuple
 import cramjam
 import structlog
 
+from nodes.storage.values import SegmentLimits
 from scripts.api import ApiError
 from scripts.commands.parsing import ParsingSender
 from tests.support.facade import MemorySystem
 from tests.support.ingest import field
+from tests.support.nodes.memory import MemoryJournal
 
-SEND = "send --parse"
+SEND, COLLECT = "send --parse", "/v1/collect"
+ENTRY_END = b"\x1e"
 JSON, PROTOBUF = "application/json", "application/x-protobuf"
 TIME, NANOSECONDS = "2025-11-24T08:00:00Z", "1763971200000000000"
 NAMES = (
@@ -55,7 +61,7 @@ _PLACEHOLDER = re.compile(r"(?<![A-IK-Z0-9/])[TN](?![A-Za-z0-9])|(?<![A-Z])[WL]|
 
 
 class Upload(NamedTuple):
-    """A request, or a file for SEND."""
+    """A request, or a file for SEND or COLLECT."""
 
     path: str
     body: bytes
@@ -128,7 +134,7 @@ class Writer:
         """A file for one of the ways to upload it."""
         end = self.choice(("\n", "\r\n"))
         body = (end.join(lines) + end).encode(self.choice(("utf-8", "utf-8", "utf-8-sig", "cp1252", "utf-16")))
-        return Upload(self.choice(("/v1/ingest", SEND) * 3 + ("/v1/ingest?parse=none",)), body, "text/plain")
+        return Upload(self.choice(("/v1/ingest", SEND, COLLECT) * 2 + ("/v1/ingest?parse=none",)), body, "text/plain")
 
     def encoded(self, text):
         return self.damaged(text).encode(self.choice(("utf-8", "utf-8", "cp1252")))
@@ -176,6 +182,12 @@ def journal_export(writer):
 
     entries = writer.several(lambda: b"__REALTIME_TIMESTAMP=1763971200000000\n" + b"".join(writer.several(member)))
     return Upload(writer.choice(("/v1/ingest", SEND)), b"\n".join(entries), "application/vnd.fdo.journal")
+
+
+def collected_entries(writer):
+    """What the collector gets from syslog and the journal."""
+    entries = writer.several(lambda: writer.encoded(writer.choice((writer.line, writer.object))()))
+    return Upload(COLLECT, ENTRY_END.join(entries))
 
 
 def documents(writer):
@@ -261,7 +273,7 @@ def otlp_protobuf(writer):
 
 FORMATS = (
     *(log_file, table, journal_export, documents, messages, form, elastic),
-    *(loki_json, loki_protobuf, otlp_json, otlp_protobuf),
+    *(loki_json, loki_protobuf, otlp_json, otlp_protobuf, collected_entries),
 )
 
 
@@ -277,8 +289,29 @@ class _RecordClient:
             yield from self._http.simulate_post(path, body=body, content_type="application/x-ndjson").json["results"]
 
 
+def _collected(http, upload):
+    """The results of sending entries, or a file while it grows, as the collector does."""
+
+    def encoded(data):
+        return base64.b64encode(data).decode()
+
+    def post(**chunk):
+        return http.simulate_post(COLLECT, json={"key": uuid.uuid4().hex, "chunks": [chunk]}).json["chunks"][0]
+
+    body, start = upload.body, 0
+    if upload.content_type == JSON:
+        yield post(entries=list(map(encoded, body.split(ENTRY_END))))
+        return
+    for size, end in ((len(body) // 3, "open"), (len(body) * 2 // 3, "pause"), (len(body), "close")):
+        result = post(data=encoded(body[start:size]), head=encoded(body[:size]), is_first=not start, end=end)
+        start += result["taken"]
+        yield result
+
+
 def refusal(http, upload):
     """Send an upload. Returns what the sender is told about records that are not stored; "" if all are."""
+    if upload.path == COLLECT:
+        return "".join(result.get("refused", "") + result.get("message", "") for result in _collected(http, upload))
     if upload.path == SEND:
         chunks = [upload.body[start : start + 301] for start in range(0, len(upload.body), 301)]
         try:
@@ -300,18 +333,19 @@ def _sent_tokens(writer, upload):
     return [token for token in writer.tokens if token.removesuffix("é") in sent]
 
 
+def _messages(http, **parameters):
+    """With each number as the response spells it."""
+    return json.loads(http.simulate_get("/v1/messages", params=parameters).text, parse_float=str)["messages"]
+
+
 def _is_found(http, tokens, message):
     """One search for many tokens costs far less than one for each."""
     queries = (" ".join(map(quoted, tokens[start : start + 50])) for start in range(0, len(tokens), 50))
-    return all(message in http.simulate_get("/v1/messages", params={"q": query}).json["messages"] for query in queries)
+    return all(message in _messages(http, q=query) for query in queries)
 
 
-def _losses(http, writer, upload):
-    if reason := refusal(http, upload):
-        yield from [] if writer.is_damaged else [f"refused: {reason}"]
-        return
-    missing = _sent_tokens(writer, upload)
-    for message in http.simulate_get("/v1/messages?limit=1000").json["messages"]:
+def _losses(http, messages, missing):
+    for message in messages:
         content = quoted([message["msg"], *message.get("fields", {}).values()])
         if not _is_found(http, read_back := [token for token in missing if token in content], message):
             yield f"not found: {[token for token in read_back if not _is_found(http, [token], message)]} in {message}"
@@ -320,14 +354,33 @@ def _losses(http, writer, upload):
         yield f"not read back: {missing}"
 
 
+async def _seal(tables):
+    journal = MemoryJournal(tables, lambda: 3, sizes=SegmentLimits(indexed_rows=1))
+    journal.sealing = True
+    await journal.compactor.settle()
+    await journal.sealer.seal_all()
+    assert not tables.query("SELECT 1 FROM messages")
+
+
 def failures(seed):
-    """Upload each format into a new log, and describe all that is accepted, but not read back or not found."""
-    system, reports = MemorySystem(), []
+    """Upload each format into a new log, and describe all that is accepted, but not read back or not found.
+
+    With an odd seed, the log is sealed into indexed segments before it is read.
+    """
+    system, reports, accepted = MemorySystem(), [], []
     with closing(system.scheduler), structlog.testing.capture_logs():
         http = system.http()
         for write in FORMATS:
             upload = write(writer := Writer(name := f"seed {seed}, {write.__name__}"))
-            reports += [f"{name}: {loss}\n{upload}" for loss in _losses(http, writer, upload)]
+            if not (reason := refusal(http, upload)):
+                accepted.append((name, upload, _sent_tokens(writer, upload)))
+            elif not writer.is_damaged:
+                reports.append(f"{name}: refused: {reason}\n{upload}")
+        if seed % 2:
+            asyncio.run(_seal(system.tables))
+        messages = _messages(http, limit=1_000)
+        for name, upload, tokens in accepted:
+            reports += [f"{name}: {loss}\n{upload}" for loss in _losses(http, messages, tokens)]
     return reports
 
 

@@ -24,6 +24,7 @@ from common.errors import CostlyQueryError, OverrunError
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, canonical
 from common.protocol.search import TOO_COSTLY, Search, search_cost, staged_of, stages_of
+from common.protocol.spellings import NUMBERS, as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.text import fields_of
@@ -46,7 +47,7 @@ _extraction_thread = ThreadPoolExecutor(1, thread_name_prefix="extraction")
 def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> MessageBody:
     """A message in the form of the HTTP interface; `default_topic` is what it shows if it is in `default`."""
     is_valid = bool(fields_of(entry.fields))
-    fields = cast("dict[str, Any]", msgspec.Raw(entry.fields.encode())) if is_valid else UNSET  # it is JSON already
+    fields = cast("dict[str, Any]", msgspec.Raw(as_sent(entry.fields).encode())) if is_valid else UNSET
     return MessageBody(
         entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
     )
@@ -135,7 +136,7 @@ class Highlighter:
         for step in filter(None, done.copy()):  # the thread may still add one
             for subject, found in step.items():
                 spans.setdefault(subject, []).extend(found)
-        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str)}
+        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name != NUMBERS}
         return Highlights(merged(spans.get(Builtin.TEXT, ())), in_fields, incomplete=not is_complete or UNSET)
 
     def _run_for_a_turn(self, steps: Iterator[_Step], done: list[_Step]) -> bool:

@@ -12,6 +12,7 @@ from common import ids
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, Occasion
+from common.protocol.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import rendering
 from nodes.alerts.destinations.rendering import NotificationContent
@@ -141,7 +142,7 @@ def _webhook_line(line: Message) -> dict[str, object]:
         "time": ids.time_text(line.id),
         "topic": shown_name(line.topic),
         "msg": text,
-        "fields": msgspec.Raw(line.fields) if line.fields and fields_fit else {},
+        "fields": msgspec.Raw(as_sent(line.fields)) if line.fields and fields_fit else {},
         "truncated": text != line.msg or not fields_fit,
     }
 

@@ -18,7 +18,7 @@ USUAL = {"client": "::1", "method": "GET", "path": "/a", "status": 200, "bytes":
         (f'::1 - ann {TIME} "GET /a" 200 -', {"user": "ann", "bytes": 0}),
         (f'::1 - "" {TIME} "\\x16\\x03" 200 5 "" "-"', {"method": None, "path": None}),
         (f'{START} "/r?x=1" "a \\" b=1 \\"" "10.0.0.1, c=1"', {"referer": "/r?x=1", "agent": 'a \\" b=1 \\"'}),
-        (f'{START} "-" "-" rt=0.120 urt="0.1, 0.2" cache=- [web] 17', {"rt": "0.120", "urt": "0.1, 0.2"}),
+        (f'{START} "-" "-" rt=0.120 urt="0.1, 0.2" cache=- [web] 17', {"rt": 0.12, "urt": "0.1, 0.2"}),
         (f'{START} "-" "-" host=a status=500 log_level=error host=b', {"host": "a", "status_2": 500, "host_2": "b"}),
         (f'{START},120 us=502, 200 a="x"y', {"bytes": 5120, "us": "502, 200"}),
         (START.replace("- - ", "- a [01/Jan/2001:00:00:00 +0000] "), {"user": "a [01/Jan/2001:00:00:00 +0000]"}),
@@ -37,7 +37,7 @@ def test_an_access_line_gives_its_fields_and_its_time(line, changes):
 @pytest.mark.parametrize(
     ("line", "fields"),
     [
-        ('a=1 b=-0.50 c=true d= e="7" f=12ms', {"a": 1, "b": "-0.50", "c": True, "d": "", "e": "7", "f": "12ms"}),
+        ('a=1 b=-0.50 c=true d= e="7" f=12ms', {"a": 1, "b": -0.5, "c": True, "d": "", "e": "7", "f": "12ms"}),
         (
             "zip=01234 version=1.10 n=12345678901234567890",
             {"zip": "01234", "version": "1.10", "n": "12345678901234567890"},

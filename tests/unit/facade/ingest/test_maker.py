@@ -69,7 +69,10 @@ def test_for_the_first_interface_every_other_member_is_a_field():
     """Its first version ignored them, so none of them may be refused, or be a key."""
     value = {"msg": "a", "fields": 5, "key": "login", "x": None, "y" * 200: ["b"]}
 
-    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == posted(value, native.parse_legacy)
+    text, fields, key = posted(value, native.parse_legacy)
+
+    assert "y" * 129 in fields.pop("threefold.names")
+    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == (text, fields, key)
 
 
 @pytest.mark.parametrize(

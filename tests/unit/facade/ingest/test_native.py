@@ -174,7 +174,7 @@ def test_json_is_read_in_its_encoding(content_type, encoding):
     [
         (b'{"log":"a\\n","n":1}', ("a", '{"n":1}')),
         (b'{"log":"a","n":NaN,"m":-Infinity}', ("a", '{"n":"NaN","m":"-Infinity"}')),
-        (b'{"log":"a\tb","n":1,"n":2}', ("a\tb", '{"n":1,"n_2":2}')),
+        (b'{"log":"a\tb","n":1,"n":2}', ("a\tb", '{"n":2,"n_2":1}')),
         (b'{"log":"caf\xe9"}', ("café", "")),
         (b'{"log":{"a":1}}', ('{"a":1}', "")),
         (b'{"level":"x"}', ('{"level":"x"}', '{"level":"x"}')),

@@ -10,8 +10,9 @@ from common.config import Limits
 from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.values import number
-from common.protocol.content import Message
-from facade.ingest.fields import DROPPED, REST, json_of
+from common.protocol.content import Message, check_fields
+from common.protocol.spellings import NUMBERS, as_sent
+from facade.ingest.fields import DROPPED, NAMES, REST, json_of
 from facade.ingest.formats import table
 from tests.support.ingest import converted
 
@@ -26,15 +27,34 @@ def read(body, body_format=table.DETECTED):
 
 
 @pytest.mark.parametrize("count", [1, 30])
-@pytest.mark.parametrize(
-    "spelled", ["19.90", "1e3", "1E+3", "-0", "0.00001", "1e-7", "1e999", "0.12345678901234567891"]
-)
-def test_a_number_keeps_its_spelling(spelled, count):
-    """As a field, in a list and in the text. Other numbers stay numbers."""
-    line = f'{{"a":{spelled},"b":[{spelled},1e-05,null],"c":19.9,"d":2.0}}'
-    fields = {"a": spelled, "b": f"[{spelled},1e-05,null]", "c": 19.9, "d": 2.0}
+@pytest.mark.parametrize("spelled", ["19.90", "1E+3", "-0", "0.00001", "1e-7", "1e-999", "0.12345678901234567891"])
+def test_a_number_stays_a_number_and_keeps_its_spelling(spelled, count):
+    """As a field, in a list and in the text. Nodes of every release accept the stored form."""
+    line = f'{{"s":"x,","c":19.9,"a":{spelled},"b":[{spelled},1e-05,null],"d":2.00}}'
+    items = table.DETECTED.parse(f"{line}\n".encode() * count, table.FormatOptions(), Limits())
+    ((text, fields),) = {(message.msg, message.fields) for message in converted(items)}
 
-    assert [(line, fields)] * count == [message[:2] for message in read(f"{line}\n" * count)]
+    check_fields(fields)
+    assert (line, repr(json.loads(spelled))) == (text, repr(json.loads(fields)["a"]))
+    assert as_sent(fields).startswith(line.replace("[", '"[').replace("]", ']"')[:-1])
+    assert (NUMBERS in as_sent(fields)) == (spelled in ("1e-999", "0.12345678901234567891"))
+
+
+@pytest.mark.parametrize("note", ["", "2.50", ",,,1.50", "+1.5", '1.50\\"', ",1e999", "1_5e-1"])
+def test_a_note_that_does_not_fit_is_an_ordinary_field(note):
+    """A client may send any field."""
+    fields = f'{{"a":1.5,"b":"x,","{NUMBERS}":"{note}"}}'
+
+    assert fields == as_sent(fields)
+
+
+def test_long_names_can_be_read_back():
+    """Also those of members below a long name."""
+    long = "n" * 130
+    ((_, fields, _),) = read(json.dumps({"msg": "a", f"{long}x": 1, long: {"y": 2}}))
+    names = json.loads(fields.pop(NAMES))
+
+    assert {f"{long}x": 1, f"{long}.y": 2} == {names[name]: value for name, value in fields.items()}
 
 
 def test_no_decimal_is_respelled():
@@ -51,23 +71,27 @@ def test_a_spelled_number_is_found_compared_and_summed(http):
     body = "".join(f'{{"msg":"paid","fields":{{"amount":{amount}}}}}' for amount in ("19.50", "1e3", "0.5"))
     http.simulate_post("/v1/messages", body=body, content_type="application/json")
 
-    for query, count in {"amount=19.50": 1, "amount>19": 2, "amount<20": 2}.items():
+    for query, count in {"amount=19.50 amount=19.5 19.50 19.5": 1, "amount": 0, "amount>19": 2, "amount<20": 2}.items():
         assert count == len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
     assert '"sum":1020' in http.simulate_get("/v1/counts?step=all&of=amount").text
+    assert '"fields":{"amount":19.50}' in http.simulate_get("/v1/messages").text
+    assert NUMBERS not in http.simulate_get("/v1/fields").text
 
 
 @pytest.mark.parametrize(
     ("members", "fields"),
     [
-        ('"msg":"b"', {"msg_2": "b"}),
+        ('"msg":"b","msg":"a"', {"msg_2": "b"}),
+        ('"level":"info","level":"error","level":"gold"', {"level": "error", "level_2": "info", "level_3": "gold"}),
+        (f'"time":"{TIME}","time":"12ms"', {"time_2": "12ms"}),
         ('"level":"error", "level":12', {"level": "error", "level_2": 12}),
-        ('"u":1,"u":2,"u_2":3', {"u": 1, "u_3": 2, "u_2": 3}),
+        ('"u":1,"u":2,"u_2":3', {"u": 2, "u_3": 1, "u_2": 3}),
         ('"u":null,"u":1,"u":1', {"u": 1}),
-        ('"u":{"v":1,"\\u0076":"\\u003a"},"u":{"v":3}', {"u.v": 1, "u.v_2": ":", "u_2.v": 3}),
+        ('"u":{"v":1,"\\u0076":"\\u003a"},"u":{"v":3}', {"u.v": 3, "u_2.v": ":", "u_2.v_2": 1}),
     ],
 )
 def test_a_repeated_name_keeps_each_value(members, fields):
-    """The first one keeps the name."""
+    """The last one keeps the name, unless it would displace a level or a time."""
     assert ("a", fields) == read(f'{{"msg":"a",{members}}}')[0][:2]
 
 
@@ -164,7 +188,10 @@ def test_lines_may_be_appended_in_another_encoding(encoding):
         (b'"msg":"a","n":19.80', "a", '{"n":19.9}', False),
         (b'"msg":"a","n":"19.9"', "a", '{"n":19.9}', False),
         (b'"msg":"a","msg":"b","u":1,"u":2', "b", '{"u":2}', True),
-        (b'"msg":"a","u":1,"u_2":2', "a", '{"u":1}', False),
+        (b'"msg":"a","u":1,"v_2":2', "a", '{"u":1}', False),
+        (b'"msg":"a","u":1,"u":2', "a", '{"u":1}', False),
+        (b'"msg":"a","level":"error","level":12', "a", '{"level":12}', True),
+        (b'"msg":"a","n":1.00000000000000002', "a", '{"n":1.0,"threefold.numbers":"1.00000000000000001"}', False),
         (b'"n":1.50', '{"key":"k","n":1.5}', '{"n":1.5}', True),
         (b'"msg":"caf\xe9"', "caf\N{REPLACEMENT CHARACTER}", "", True),
     ],
