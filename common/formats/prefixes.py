@@ -1,6 +1,7 @@
 """What syslog, Docker Compose, Heroku and container runtimes put before a line, and the fields that it gives."""
 
 import re
+from functools import lru_cache
 
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
@@ -16,7 +17,8 @@ _RFC_5424 = (
 )
 _RFC_3164 = (  # also in the files of syslog daemons, and from journalctl
     rf"(?P<stamp>{_SYSLOG_TIME}) (?:(?:heroku|app)\[(?P<process>[A-Za-z][\w.-]*)\]: "
-    r"|(?:(?P<host>[\w.:-]*[\w.-]) )?(?P<program>[\w./()@+-]+)(?:(?P<pid>\[\d+\])[: ]|: |:$))"
+    r"|(?:(?P<host>[\w.:-]*[\w.-]) )?(?:(?P<program>[\w./()@+-]+)(?:(?P<pid>\[\d+\])[: ]|: |:$)"
+    r"|(?P<title>[A-Z][a-z]\w*(?: [A-Z\d][\w.]*)+)\[\d+\]: ))"  # macOS has programs such as Google Chrome
 )
 # Scans use this expression, too, so it must be valid for RE2. Rsyslog leaves the blank after a tag in the message.
 PREFIX = re.compile(
@@ -26,6 +28,9 @@ PREFIX = re.compile(
     r"|\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)? |)",  # by simple loggers, such as Go's
     re.ASCII,
 )
+# RE2 patterns that find at least the lines to which `names_in` gives a host, or any name; also the shapes of these.
+MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
+MAY_NAME_SERVICE = rf"{MAY_NAME_HOST}|^[\w.-]+ +\| "
 _SEVERITIES = 8  # the priority of syslog is its facility times this, plus its severity
 _FACILITIES = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
@@ -34,8 +39,17 @@ _FACILITIES = (
 _LEVELS = frozenset(("trace", "debug", "info", "notice", "warn", "warning", "error", "critical", "fatal"))
 # A number, a short level, or the rest of a time.
 _NOT_A_HOST = re.compile(r"[\d-]+|[A-Z]|TRC|DBG|INF|WRN|ERR|FTL|CRIT|SEVERE|PANIC|[AP]M|UTC|GMT|[A-Z]{1,2}[SDE]T")
-_OF_DAEMON = re.compile(r"[A-Z][^.]+(?:\.\d{6})?|.{19}\.\d{6}[+-].+|(?P<seconds>.{19}[+-].+)")
-_SENTENCE = re.compile(r"(?:[A-Z][a-z]+|[a-z]+(?:ed|ing)|GET|POST|PUT|DELETE) .+|\S+ (?:[a-z]{3,}ed|[\d.]+)")
+_OF_DAEMON = re.compile(r"[A-Z][^.]+(?:\.\d{6})?|.{19}(?:\.\d{6})?[+-].+")  # applications have Z or milliseconds
+# Two words before a colon that are rather prose. Their form cannot tell: `staging named:` is a host and a program.
+_SENTENCE = re.compile(
+    r"(?:(?:start|stopp|runn|read|writ|load|sav|send|fetch|process|connect|check|skipp|creat|delet|remov|updat|upload"
+    r"|download|finish|receiv|fail|us|wait|retry|copy)(?:ed|ing)|get|post|put|delete|no|not|new|cannot|invalid|unknown"
+    r"|total|last|next|current|free|found|got|sent|disk|memory|cpu|user|job|task|step|request|connection|exit) .+"
+    r"|\S+ (?:(?:fail|start|stopp|finish|complet|succeed|refus|deni|clos|creat|delet|sav|skipp|receiv|us|load|connect"
+    r"|updat|chang|remov|abort|expir)ed|done|complete|ok|found|lost|sent|full|to|from|for|in|on|is|usage|status|state"
+    r"|size|count|time|duration|result|code|name|id|path|file|dir|target|version|value|space|average|[\d.]+)",
+    re.IGNORECASE,
+)
 _REPLICA = re.compile(r"[a-z][\w.-]*[-_]\d{1,3}")
 
 
@@ -43,22 +57,30 @@ def split_prefix(line: str) -> tuple[str, dict[str, str]]:
     """A line without its PREFIX, and the fields of that. A level, as in `ERROR | x`, is part of no prefix."""
     if line[:1] == "{" or not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not match.end():
         return line, {}
-    priority, hostname, app, msgid, data, tag, _, process, host, program, pid, container, time, stream = match.groups()
-    if not priority and (program or container):
-        names = (host or "", "" if pid else program or "", container or "")
-        if (program and not host and not pid) or not _LEVELS.isdisjoint(map(str.lower, names)):
-            return line, {}
-    parts = {"host": hostname or host, "program": app or tag or program, "process": process}
+    priority, hostname, app, msgid, data, tag, _, process, host, program, pid, title, container, time, stream = (
+        match.groups()
+    )
+    if _is_false(priority, host, program, container, has_pid=bool(pid)):
+        return line, {}
+    parts = {"host": hostname or host, "program": app or tag or program or title, "process": process}
     parts |= {"container": container, "time": time, "stream": stream, "syslog.msgid": msgid}
     fields = {name: part for name, part in parts.items() if part and part != "-"}
     if priority:
         facility, severity = divmod(int(priority), _SEVERITIES)
-        if facility >= len(_FACILITIES):
-            return line, {}
         fields["syslog.severity"] = str(severity)
         if facility or app or program:  # a service of systemd prints only the severity
             fields["syslog.facility"] = _FACILITIES[facility]
     return line[match.end() :], unique([*fields.items(), *_structured_data(data)]) if data else fields
+
+
+def names_in(line: str) -> tuple[str | None, str | None]:
+    """The container or else the program, and the host, in an unmistakable prefix."""
+    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)):
+        return None, None
+    priority, hostname, app, _, _, tag, _, _, host, program, pid, title, container, _, _ = match.groups()
+    if _is_false(priority, host, program, container, has_pid=bool(pid)) or not _is_unmistakable(match):
+        return None, None
+    return container or app or tag or program or title, hostname or host
 
 
 def is_unmistakable(line: str) -> bool:
@@ -67,19 +89,32 @@ def is_unmistakable(line: str) -> bool:
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
     read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is no table.
     """
-    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)):
-        return False
+    return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
+
+
+@lru_cache(maxsize=256)
+def _is_false(
+    priority: str | None, host: str | None, program: str | None, container: str | None, *, has_pid: bool
+) -> bool:
+    """True if a match of PREFIX has an impossible priority, a level for a name, or only a word before a colon."""
+    if priority:
+        return int(priority) >= _SEVERITIES * len(_FACILITIES)
+    names = filter(None, (host, None if has_pid else program, container))
+    return bool(program and not host and not has_pid) or not _LEVELS.isdisjoint(map(str.lower, names))
+
+
+def _is_unmistakable(match: re.Match[str]) -> bool:
+    line = match.string
     if match["priority"] or match["process"]:
         return True
     if name := match["container"]:
         is_padded = line.startswith("  ", len(name)) and " | " not in line[match.end() :].partition("\n")[0]
         return bool(_REPLICA.fullmatch(name) or (name[0].islower() and (is_padded or ":" in match[0])))
-    host, program = match["host"] or "", match["program"]
+    host, program = match["host"] or "", match["program"] or match["title"]
     if not program or _NOT_A_HOST.fullmatch(host):
         return False
-    time = _OF_DAEMON.fullmatch(match["stamp"])
-    is_of_daemon = bool(time and not (time["seconds"] and host.isalpha()))  # scripts print that with `date -Is`
-    has_pid = bool(match["pid"]) or program in ("kernel", "sudo", "su")  # these never give theirs
+    is_of_daemon = bool(_OF_DAEMON.fullmatch(match["stamp"]))
+    has_pid = bool(match["pid"] or match["title"]) or program in ("kernel", "sudo", "su")  # these never give theirs
     return (is_of_daemon and has_pid) or bool(
         (is_of_daemon or has_pid) and host and not _SENTENCE.fullmatch(f"{host} {program}")
     )

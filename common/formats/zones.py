@@ -2,7 +2,7 @@
 
 import re
 import time
-from datetime import UTC, datetime, timezone
+from datetime import UTC, datetime
 from functools import lru_cache
 
 from common import times
@@ -12,11 +12,19 @@ _ABBREVIATIONS = (  # that have one meaning
     "AEST+10 AEDT+11 NZST+12 NZDT+13 BRT-03 EDT-04 EST-05 MDT-06 MST-07 PDT-07 AKDT-08 AKST-09 HST-10"
 )
 _OFFSETS = {zone[:-3]: zone[-3:] for zone in _ABBREVIATIONS.split()}
-_UNCLEAR = (  # several zones share them, or they are words, too
-    "[ABCGINPS]ST|[ACHIN]DT|AC[SD]T|[MW]ES?T|[CEW]AT|WITA?|ChST|ART|CLS?T|COT|ICT|IRST|MYT|NPT|PHT|TRT"
-    r"|(?:[A-Z][a-z.]++ ){1,3}(?:Standard|Daylight|Summer) Time"
+# Several zones share these names, or they are words, too. They are listed, because GET, AUDIT and MQTT are no zones.
+_UNCLEAR = (
+    "(?=[A-Z]{1,4}T)(?:[CEMP]T|[ABCGINPS]ST|[ABCHIN]DT|(?:AC|HA|IR|LH|PM|CHA)[SD]T|[CEW]AT|WITA?"
+    "|(?:AM|AZ|AZO|BR|CL|FJ|FK|ME|PY|UY|WE|WG)S?T"
+    "|(?:AE|AF|AK|ALM|ANA|AQT|AR|BN|BO|BT|CO|CV|EC|FE|FN|GF|GY|HOV|IC|IRK|KG|KRA|MAG|MM|MU|MV|MY|NC|NOV|NP|NZ|OMS"
+    "|PE|PET|PG|PH|PHS|SAM|SB|SC|SLS|SR|TAH|TJ|TL|TM|TR|ULA|UZ|VE|VLA|VU|WAS|YAK|YEK)T|[CEMP]ST[5-8][CEMP]DT)"
+    "|ChST|MSD|H[AN][CEPR]|HAEC|p[ds]t|c[ds]t|edt|cest"
+    r"|(?:[A-Z][a-z.]++ ){1,3}(?:Standard|Daylight|Summer) Time|(?:Pacific|Mountain|Central(?: European)?|Eastern) Time"
 )
-_REGION = r"(?:Africa|America|Antarctica|Asia|Atlantic|Australia|Canada|Etc|Europe|Indian|Pacific|US)/[A-Z][\w/+-]++"
+_REGION = (
+    "(?:Africa|America|Antarctica|Arctic|Asia|Atlantic|Australia|Brazil|Canada|Chile|Etc|Europe|Indian|Mexico|Pacific"
+    r"|US)/[A-Z][\w/+-]++"
+)
 # The word ends here, unlike in the host pm-db1. An offset, the id of a session or a level may follow a hyphen.
 _END = r"(?![\w=@/]|\.\w|-(?!\d\d:?\d\d\b|[\da-f]{8}|DEBUG|INFO|WARN|ERROR)\w)"
 
@@ -26,7 +34,7 @@ HALF_OF_DAY = (
 ZONE = (
     r"[Zz]\b| ?[+-](?:\d\d?:\d\d|[01]\d(?:00|30|45))\b|[+-][01]\d\b"  # -1234 is rather a process id
     rf"| (?:[+-]0\d|[+-]1[0-4](?= \[| 20\d\d\b|[]\":]|,\D|$|.*?[A-Z]:  )|Z){_END}"  # but not -10 degrees
-    r"| \([+-]\d\d:\d\d(?=\))|[ \t]{0,2}+[(\[]?(?=[A-Zug])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
+    r"| \([+-]\d\d:\d\d(?=\))|[ \t]{0,2}+[(\[]?(?=[A-Zcegpu])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
     rf"|{'|'.join(_OFFSETS)}|{_UNCLEAR}|{_REGION}){_END}"
 )
 _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORECASE)
@@ -36,19 +44,20 @@ _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORE
 def zone_in(written: str, default: times.Zone) -> times.Zone:
     """The zone that a match of ZONE names. Raises ValueError if it is unknown.
 
-    An abbreviation such as CST is known only if `default` uses it, or is an offset that the user has given.
+    An abbreviation such as CST is known only if the user has given a zone, which has that name or none at all.
     """
     name = written.lstrip(" \t([")
-    if offset := _OFFSET.fullmatch(_OFFSETS.get(name, name)):
+    if offset := _OFFSET.fullmatch(_OFFSETS.get(name.upper(), name)):
         return times.zone_of(f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}") if offset[1] else UTC
     if "/" in name:
         return times.zone_of(name)
     if default == "local":
-        is_known = name in time.tzname
-    elif isinstance(default, timezone) or " " in name:
-        is_known = default is not UTC
+        names = list(time.tzname)
     else:
-        is_known = any(datetime(2025, month, 1, tzinfo=default).tzname() == name for month in (1, 7))
-    if not is_known:
+        names = [datetime(2025, month, 1, tzinfo=default).tzname() or "" for month in (1, 7)]
+    is_nameless = not names[0].isalpha()  # an offset; the database also calls the time of Bangkok +07
+    names.append(names[0].replace("ST", "T"))  # PT is PST or PDT
+    is_named = re.split(r"\d", name.upper())[0] in map(str.upper, names)
+    if not (is_named or is_nameless or (" " in name and names[0] != "UTC")):
         raise ValueError(f"the time zone {name} has several meanings")
     return default

@@ -6,15 +6,17 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.content import Content
+from common.query import numbers
 from common.query.cost import cost_of, stage_cost
 from common.query.message import DecodedMessage
 from common.query.sources import SUBJECTS
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, Or
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, IsNumber, Not, Or, terms
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
@@ -83,6 +85,37 @@ def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
     if len(tree) > TREE_CHARACTERS:
         raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
     return search._replace(tree=tree)
+
+
+@functools.lru_cache(maxsize=1_024)
+def with_numbers(search: Search) -> Search:
+    """The search of an alert rule as this release would have stored it: up to 0.3.0, a word found no numbers.
+
+    Raises InvalidMessageError like `staged_of`.
+    """
+    if not search.tree or any(isinstance(term, IsNumber) for term, _ in terms(staged_of(search).conditions)):
+        return search
+    stored = _decode_tree(search.tree)
+    current: Condition | StagedQuery
+    if isinstance(stored, StagedQuery):
+        stages = (replace(stage, condition=_with_numbers(stage.condition)) for stage in stored.stages)
+        current = StagedQuery(_with_numbers(stored.condition), tuple(stages))
+    else:
+        current = _with_numbers(stored)
+    return search if current == stored else search._replace(tree=Search.of(current).tree)
+
+
+def _with_numbers(condition: Condition) -> Condition:
+    match condition:
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(map(_with_numbers, operands)))
+        case Not(operand):
+            return Not(_with_numbers(operand))
+        case Contains(Builtin.ANY_TEXT, text):
+            return numbers.word(text)
+        case Equals(subject, text):
+            return numbers.equality(subject, text)
+    return condition
 
 
 def condition_of(search: Search) -> Condition:

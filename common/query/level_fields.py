@@ -66,6 +66,7 @@ _BESIDE_SYSLOG = ("facility", "syslogfacility", "facilitylabel", "syslogidentifi
 _GELF = "version"  # with the value 1.1 or 1.0; GELF has the numbers of syslog in `level`
 _DOCKER = "containeridfull"  # its driver for the journal gives the priority 3 to all of stderr
 _EXTRACTED = "extracted"  # ends the name of a field of the line that contradicts one of its shipper
+_PINO_LOKI = "hostname"  # its other label; it sends `level=info` for every level that is not a number
 
 # The first rule that gives a level counts.
 _RULES = (
@@ -85,7 +86,9 @@ _RULES = (
     _Rule(("level",), SYSLOG, (*_BESIDE_SYSLOG, _GELF, "shortmessage"), is_carried=True),
 )
 _STATING = frozenset(kind for rule in _RULES for kind in rule.kinds)
-_READ = _STATING.union(*(rule.beside for rule in _RULES), (kind + _EXTRACTED for kind in _STATING), [_DOCKER])
+_READ = _STATING.union(
+    *(rule.beside for rule in _RULES), (kind + _EXTRACTED for kind in _STATING), [_DOCKER, _PINO_LOKI]
+)
 _PUNCTUATION = str.maketrans("", "", "._-")
 
 
@@ -105,6 +108,8 @@ def stated_by(fields: Mapping[str, object]) -> Stated:
 def names_read(names: tuple[str, ...]) -> tuple[str, ...]:
     """The fields on which `stated_by` depends, sorted."""
     read = sorted(name for name in names if _kind(name) in _READ)
+    if not any(name.endswith(_EXTRACTED) for name in read):
+        read = [name for name in read if _kind(name) != _PINO_LOKI]
     return tuple(read) if any(map(may_state, read)) else ()
 
 
@@ -146,8 +151,8 @@ def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
             continue
         for kind in rule.kinds:
             for level in filter(None, map(rule.scale.get, values.get(kind, ()))):
-                if level == INFO and kind != "priority":  # pino-loki, for one, gives it to all that it does not know
-                    inner = (NAMES.get(value) or _PINO.get(value) for value in values.get(kind + _EXTRACTED, ()))
+                if level == INFO and kind != "priority" and (rule.is_carried or _PINO_LOKI in values):
+                    inner = map(NAMES.get, values.get(kind + _EXTRACTED, ()))
                     yield from (Stated(of_line, is_final=True) for of_line in inner if of_line)
                 is_default = rule.is_carried and (level == INFO or (level == ERROR and _DOCKER in values))
                 yield Stated(level, is_final=not is_default)

@@ -4,7 +4,7 @@ import functools
 import re
 from collections.abc import Mapping
 
-from common.formats.plain import SQL, access_line
+from common.formats.plain import SQL, access_line, logfmt_line
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.level_fields import (
@@ -98,13 +98,16 @@ MAY_NAME_LEVEL = (
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
 _GAP = r"(?:\x1b\[[\d;]*m)*"
+_HINT = rf"{_WORDS}|err|crit|alert|emerg|level|lvl|severity|\b(?:dbg|inf|wrn|ftl)\b|log: |php (?:parse|depr)|[\x1b\n]"
 # An RE2 pattern for the texts whose level may be another by the rules 0. It also finds the shapes of these texts.
 MAY_HAVE_CHANGED = (
-    rf'(?i)\{{\s*"|(?:msg|message)=|std(?:out|err) [fp] |<\d+>|\] ".*(?:{_WORDS}|err|crit|level)'  # wrappers and access
+    r'(?i)\{\s*"|(?:msg|message)=|std(?:out|err) [fp] |<\d+>'  # wrappers
+    rf'|\] "(?s:.*)(?:{_HINT})|(?:{_HINT}).*\] "'  # access lines
     rf'|(?:level|lvl|severity){_GAP}(?:=|": ?){_GAP}"?{_GAP}\d|^{_GAP} {_GAP}(?:{_WORDS})'
     rf"|emergency|verbose|vrb|\.{_GAP}alert|(?:{_WINDOWS}){_GAP}(?:\t|: \d+ :)"
     rf"|(?:{_DOTNET}){_GAP}:|(?s:.)(?:info|warn){_GAP}: \S+[.\[]"
 )
+_NUMBER_IN_PAIR = re.compile(r"(?:level|lvl|severity)=\d", re.IGNORECASE)
 _PRIORITY = re.compile("<([0-9]{1,3})>")  # the facility and severity of syslog
 
 
@@ -127,11 +130,19 @@ def _level_of_line(line: str) -> str:
             members["log.level"] = log.get("level")
         level, is_final = stated_by({name: members[name] for name in members if is_read(name)})
     if not is_final and text[:1] == "<" and (priority := _PRIORITY.match(text)):
-        level = SYSLOG[str(int(priority[1]) % len(SYSLOG))]
-        text, is_final = split_prefix(text)[0].removeprefix(priority[0]), level != INFO
+        text, prefix = split_prefix(text)
+        level, is_final = stated_by({"syslog.severity": int(priority[1]) % len(SYSLOG), **prefix})
+        text = text.removeprefix(priority[0])
     if is_final or ('] "' in text and access_line(split_prefix(text)[0])):  # a visitor writes most of such a line
         return level
-    return _level_of_text(text) or level
+    return _level_of_text(text) or _level_of_pairs(text) or level
+
+
+def _level_of_pairs(text: str) -> str:
+    """The number in logfmt that has no message. In a sentence, `level=50` may be that of a battery."""
+    if "=" in text and _NUMBER_IN_PAIR.search(text, 0, START_CHARACTERS):
+        return stated_by(logfmt_line(split_prefix(text)[0]) or {}).level
+    return ""
 
 
 def _level_of_text(text: str) -> str:

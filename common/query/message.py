@@ -108,7 +108,9 @@ class DecodedMessage:
         for term in terms:
             values = self._values(term.subject)
             if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
-                yield self._whole_fields(name for name, value in values.items() if term.accepts(value))
+                yield self._whole_fields(
+                    name for name, value in values.items() if isinstance(name, str) and term.accepts(value)
+                )
             elif isinstance(term, IsNumber):
                 yield self._whole_fields(self._with_number(term))
             elif isinstance(term, Regex | WildWord):
@@ -189,7 +191,7 @@ class DecodedMessage:
             case Builtin.TOPIC:
                 return {subject: shown_name(self._topic)}
             case Builtin.SERVICE | Builtin.HOST:
-                return dict([named]) if (named := sources.field_of(subject, self._fields)) else {}
+                return sources.source_of(subject, self._text, self._fields)
             case Builtin.ANY_TEXT:
                 return self._texts
             case _:

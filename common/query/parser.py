@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from common.errors import QueryError
 from common.query import levels, masking, numbers, sources, stages
-from common.query.dimensions import TOPIC
+from common.query.dimensions import LEVEL, TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
 from common.query.tree import (
@@ -171,16 +171,34 @@ class _QueryParser:
             return numbers.word(folded(str(subject)))
         if self._take(f"(?=[=~<>])|{_WORD_END}"):
             self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
-        match operator[0].removeprefix("!"):
-            case "=":
-                condition = self._pattern() if name and subject == "@pattern" else self._equality(subject)
-            case "~":
-                condition = self._regex(subject)
-            case relation:
-                condition = self._comparison(subject, relation)
+        relation = operator[0].removeprefix("!")
+        if name and subject == "@pattern" and relation == "=":
+            condition = self._pattern()
+        elif name and subject == LEVEL:
+            condition = self._stored_or_derived_level(relation)
+        else:
+            condition = self._condition(subject, relation)
         if not self._take(_WORD_END):
             self._fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
         return Not(condition) if operator[0].startswith("!") else condition
+
+    def _condition(self, subject: Subject, relation: str) -> Condition:
+        if relation == "=":
+            return self._equality(subject)
+        return self._regex(subject) if relation == "~" else self._comparison(subject, relation)
+
+    def _stored_or_derived_level(self, relation: str) -> Condition:
+        """`@level` is a stored field of that name, or else the level. Some values make sense for only one of them."""
+        start = self._position
+        try:
+            derived = self._condition(Builtin.LEVEL, relation)
+        except QueryError:
+            self._position = start
+            return self._condition(LEVEL, relation)
+        if relation in RELATIONS:
+            return derived
+        self._position = start
+        return Or((self._condition(LEVEL, relation), And((Not(Contains(LEVEL, "")), derived))))
 
     def _bare_word(self) -> Condition:
         """A word matches any part of a text, so a `*` at its start or end changes nothing.

@@ -1,4 +1,4 @@
-"""Derives `@service` and `@host` from the fields of a message, however its shipper names them.
+"""Derives `@service` and `@host` from the fields of a message, however its shipper names them, or else from its text.
 
 Nothing is stored for them, so they also work for the messages and segments of earlier releases.
 """
@@ -6,6 +6,7 @@ Nothing is stored for them, so they also work for the messages and segments of e
 import re
 from collections.abc import Mapping
 
+from common.formats.prefixes import names_in
 from common.query.text import FieldValue, as_text
 from common.query.tree import Builtin, Subject
 
@@ -27,10 +28,10 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
         *("compose_service", "swarm_service", "com.docker.compose.service", "attrs.com.docker.compose.service"),
         *("label.com.docker.compose.service", "container.labels.com_docker_compose_service"),
         *("container_name", "CONTAINER_NAME", "_container_name", "container.name", "resource.container.name"),
-        "container",
+        *("prefix.container", "container"),
         # Syslog and the journal
-        *("SYSLOG_IDENTIFIER", "syslog_identifier", "syslog.identifier", "program", "PROGRAM", "programname"),
-        *("appname", "app_name", "app-name", "log.syslog.appname", "ident", "syslogtag"),
+        *("SYSLOG_IDENTIFIER", "syslog_identifier", "syslog.identifier", "prefix.program", "program", "PROGRAM"),
+        *("programname", "appname", "app_name", "app-name", "log.syslog.appname", "ident", "syslogtag"),
         *("_SYSTEMD_UNIT", "SYSTEMD_UNIT", "systemd.unit", "systemd_unit", "unit", "_COMM"),
         *("ProviderName", "winlog.provider_name"),
         "job",
@@ -38,7 +39,7 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
     ),
     Builtin.HOST: (
         "@host",
-        *("resource.host.name", "_HOSTNAME", "log.syslog.hostname"),
+        *("resource.host.name", "_HOSTNAME", "log.syslog.hostname", "prefix.host"),
         # In a pod, `hostname` is the name of the pod.
         *("resource.k8s.node.name", "k8s.node.name", "kubernetes.host", "kubernetes.node.name"),
         *("kubernetes.pod_node_name", "host.name", "host.hostname", "host_name", "hostname", "HOSTNAME", "Hostname"),
@@ -50,12 +51,19 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
 _UNKNOWN = re.compile(r"\s*|-|unknown_service(?::.*)?")  # what syslog, OpenTelemetry and Loki send for no name
 
 
-def field_of(subject: Subject, fields: Mapping[str, FieldValue]) -> tuple[str, str] | None:
-    """The field that names the service or the host of a message, and that name; None if there is none."""
+def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> dict[Subject, str]:
+    """The service or the host of a message, keyed by the field or the text that names it; empty if there is none."""
     for field in FIELDS[subject]:
         if field in fields and (name := name_in(field, as_text(fields[field]))) is not None:
-            return field, name
-    return None
+            return {field: name}
+    return {Builtin.TEXT: name} if (name := name_in_text(subject, text)) else {}
+
+
+def name_in_text(subject: Subject, text: str) -> str | None:
+    """The name in the prefix of syslog or Compose, for a line that was stored without the fields of that."""
+    service, host = names_in(text)
+    name = host if subject is Builtin.HOST else service
+    return None if name == "-" else name
 
 
 def name_in(field: str, value: str) -> str | None:

@@ -2,6 +2,7 @@
 
 A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
 at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
+Only a prefix yields to the line behind it, and its field is then named prefix.NAME.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
@@ -133,6 +134,7 @@ class LineReader:
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
             if prefix:
+                _make_way(prefix, access[0] if access else layer.members)
                 self._take_prefix(record, prefix, text, is_before_text=syntax is PLAIN and not access)
             if syntax is LOGFMT:
                 self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
@@ -213,6 +215,13 @@ class LineReader:
                     fields[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
+
+
+def _make_way(prefix: dict[str, Any], members: Mapping[str, Any]) -> None:
+    """Give the members of a line their names in its prefix, whose different values become prefix.NAME."""
+    for name in list(filter(members.__contains__, prefix)):
+        if name != "time" and isinstance(value := members[name], str | int | float | list) and value != prefix[name]:
+            prefix[name], prefix[f"prefix.{name}"] = value, prefix[name]
 
 
 def _is_plain(run: RecordRun) -> bool:

@@ -54,7 +54,9 @@ def _may_pass(term: tree.Term, part: PartIndex) -> bool:
     if isinstance(subject := term.subject, str):
         return may_pass_field(term, subject, part)
     if subject in (Builtin.SERVICE, Builtin.HOST):
-        return any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
+        in_text = tree.Contains(Builtin.TEXT, term.text if isinstance(term, tree.Equals) else "")
+        in_fields = any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
+        return in_fields or (sources.needs_texts(part, subject) and _may_pass(in_text, part))
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
         return not is_cheap(term) or any(map(term.accepts, values))

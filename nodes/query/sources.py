@@ -1,15 +1,21 @@
 """The service and the host (`common.query.sources`) for whole columns, and from indexes."""
 
+from collections.abc import Iterable
+
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.sources import FIELDS, SUBJECTS, name_in
-from common.query.tree import Subject
+from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
+from common.query.sources import FIELDS, SUBJECTS, name_in, name_in_text
+from common.query.tree import Builtin, Subject
 from nodes.query.extraction import ExtractedBatch
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.cubes import MOST_VALUES
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
+
+_MAY_NAME: dict[Subject, str] = {Builtin.SERVICE: MAY_NAME_SERVICE, Builtin.HOST: MAY_NAME_HOST}
+_ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 
 def columns_of(batch: Batch, name: str) -> list[pa.Array]:
@@ -20,17 +26,21 @@ def columns_of(batch: Batch, name: str) -> list[pa.Array]:
 def column(batch: Batch, subject: Subject) -> pa.Array:
     """The service or the host of each stored message, as a dictionary array with null for none."""
     batch = batch.stored if isinstance(batch, ExtractedBatch) else batch
-    present = fields_in(batch.index, subject) if batch.index else set(batch.names())
-    indices, codes = pa.nulls(len(batch), pa.int32()), dict[str, int]()
-    for field in FIELDS[subject]:
-        if indices.null_count and field in present and (stored := batch.field(field)) is not None:
-            values = stored.dictionary_encode()
-            if len(values.dictionary) > len(values):  # a small part of a row group
-                values = values.dictionary_decode().dictionary_encode()
-            names = (name_in(field, value) for value in values.dictionary.to_pylist())
-            of_values = [None if name is None else codes.setdefault(name, len(codes)) for name in names]
-            indices = pc.coalesce(indices, pa.array(of_values, pa.int32()).take(values.indices))
-    return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()))
+    if batch.index and not needs_texts(batch.index, subject):
+        return _derived(batch, subject, reads_texts=False)
+    return batch.cached(f"names of {subject}", lambda whole: _derived(whole, subject, reads_texts=True))
+
+
+def needs_texts(part: PartIndex, subject: Subject) -> bool:
+    """False if no message of a part has its service or host from its text."""
+
+    def prove() -> bool:
+        fields = fields_in(part, subject)
+        if fields and (cube := part.cube(fields)) and None not in _names(subject, *cube):
+            return True
+        return not part.may_have_shape(_MAY_NAME[subject])
+
+    return not part.is_proven(_ONLY_FIELDS.format(subject), prove)
 
 
 def fields_in(part: PartIndex, subject: Subject) -> list[str]:
@@ -40,11 +50,54 @@ def fields_in(part: PartIndex, subject: Subject) -> list[str]:
 
 def axis(subject: Subject, fields: list[str], cube: Cube) -> tuple[list[str], bytes] | None:
     """The values and codes of a further axis for a cube that has all `fields_in` its part; None if too many."""
+    names = _names(subject, fields, cube)
+    values = [name for name in dict.fromkeys(names) if name is not None]
+    codes = {name: code for code, name in enumerate([*values, None])}
+    return (values, bytes(map(codes.__getitem__, names))) if len(values) <= MOST_VALUES else None
+
+
+def _derived(batch: Batch, subject: Subject, *, reads_texts: bool) -> pa.Array:
+    """The column. If it `reads_texts`, a batch with an index must have all rows of its part."""
+    present = fields_in(batch.index, subject) if batch.index else set(batch.names())
+    indices, codes = pa.nulls(len(batch), pa.int32()), dict[str, int]()
+
+    def filled(names: Iterable[str | None], rows: pa.Array) -> pa.Array:
+        of_names = [None if name is None else codes.setdefault(name, len(codes)) for name in names]
+        return pc.coalesce(indices, pa.array(of_names, pa.int32()).take(rows))
+
+    for field in FIELDS[subject]:
+        if indices.null_count and field in present and (stored := batch.field(field)) is not None:
+            values = stored.dictionary_encode()
+            if len(values.dictionary) > len(values):  # a small part of a row group
+                values = values.dictionary_decode().dictionary_encode()
+            indices = filled((name_in(field, value) for value in values.dictionary.to_pylist()), values.indices)
+    unnamed = indices.null_count
+    if reads_texts and unnamed:
+        values = _of_texts(batch, subject, indices.is_null())
+        indices = filled(values.dictionary.to_pylist(), values.indices)
+    if reads_texts and batch.index and indices.null_count == unnamed:
+        batch.index.confirm(_ONLY_FIELDS.format(subject))
+    return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()))
+
+
+def _names(subject: Subject, fields: list[str], cube: Cube) -> list[str | None]:
+    """The name in the fields of each combination."""
     names: list[str | None] = [None] * len(cube.counts)
     for field in filter(fields.__contains__, FIELDS[subject]):
         at = 1 + fields.index(field)
         of_codes = [*(name_in(field, value) for value in cube.values[at]), None]
         names = [of_codes[code] if name is None else name for name, code in zip(names, cube.codes[at], strict=True)]
-    values = [name for name in dict.fromkeys(names) if name is not None]
-    codes = {name: code for code, name in enumerate([*values, None])}
-    return (values, bytes(map(codes.__getitem__, names))) if len(values) <= MOST_VALUES else None
+    return names
+
+
+def _of_texts(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array:
+    """The names in the texts of the wanted messages, as a dictionary array with null for all others."""
+    names, pattern = pa.nulls(len(batch), pa.string()), _MAY_NAME[subject]
+    if (shapes := batch.shapes()) is None:
+        wanted = pc.and_(wanted, pc.match_substring_regex(batch.texts(), pattern))
+    else:
+        wanted = pc.and_(wanted, pc.match_substring_regex(shapes.dictionary, pattern).take(shapes.indices))
+    if wanted.true_count:
+        found = [name_in_text(subject, text) for text in batch.texts_where(wanted).to_pylist()]
+        names = pc.replace_with_mask(names, wanted, pa.array(found, pa.string()))
+    return names.dictionary_encode()

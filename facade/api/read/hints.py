@@ -13,7 +13,7 @@ from common import ids
 from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
-from common.query.dimensions import TEXT, TOPIC, is_field, shaped_field
+from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
 from common.query.sources import FIELDS, SUBJECTS
 from common.query.stages import StagedQuery
 from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
@@ -49,7 +49,7 @@ _FOREIGN = (
     (r"_exists_:(.+)", r"To find messages that have a field, write \1=*."),
     (r"(?i:_?msg|message):(.*)", 'Words and phrases search the text, such as "disk full"; they need no field name.'),
     (r"_time:.*", "The time range is not part of a query. Use from=1h, or --from 1h on the command line."),
-    (r"@(topic|service|host):(\S+)", r"To filter by \1, write @\1=\2."),
+    (r"@(topic|level|service|host):(\S+)", r"To filter by \1, write @\1=\2."),
     (r"@?([^\W\d][\w.-]*):([<>]=?|[=~])(.+)", r"To filter by a field, write \1\2\3 without the colon."),
     (r"@?([^\W\d][\w.-]*):[\[{].*", r"For a range, write two comparisons, such as \1>=400 \1<500."),
     (r'@?([^\W\d][\w.-]*):[("].*', r'To filter by a field, write \1="some value".'),
@@ -109,6 +109,8 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     if hint := _for_topics(services, staged):
         return hint
     proven = _required_fields(staged.condition) if has_matches else set()
+    if any(term.subject is Builtin.LEVEL for term, _ in terms(staged.conditions)):
+        proven.add(LEVEL)  # `@level=error` needs no such field
     unproven = (field for field in _stored_fields(staged) if field not in proven)
     if name := _missing_field(services, whole, unproven, must_end):
         return f"{_for_field(services, whole, name)}To search the text, quote it."

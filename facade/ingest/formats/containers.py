@@ -16,6 +16,8 @@ from facade.ingest.records import line_of
 STREAMS = 16  # limit on the streams with an unfinished line
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
+CUT_CHARACTER_BYTES = 12  # by which a piece may be longer: each byte of a character that is cut becomes U+FFFD
+INTERLEAVED_LINES = 20  # limit on the lines of stdout within an entry of stderr
 TRACE_GAP_NS = 10**9  # a crash or a stack trace is printed at once, so a later line is not part of it
 
 _CRI = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]++(?:Z|[+-]\d\d:\d\d)) (stdout|stderr) ([PF])(?: |$)")
@@ -50,6 +52,7 @@ class ContainerLines:
         self._waiting: deque[Line] = deque()  # the lines in the joiner, except blank ones
         self._stream: Line | None = None  # of these lines
         self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
+        self._interleaved: list[tuple[Line, str]] = []  # lines of stdout that wait for the end of an entry of stderr
 
     def add(self, value: object) -> Iterator[object]:
         if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):
@@ -77,11 +80,8 @@ class ContainerLines:
 
     def pause(self) -> Iterator[Line]:
         """Yield the lines that wait for the rest of a stack trace."""
-        if last := self._last:
-            self._last = None
-            yield last[0]
-        yield from self._lines_of(self._joiner.flush())
-        self._joiner.is_joining = False
+        yield from self._release()
+        yield from self._end_entry()
 
     def end(self) -> Iterator[Line]:
         """Yield everything, also lines whose last piece is missing."""
@@ -96,9 +96,42 @@ class ContainerLines:
         yield from self._add_line(first, line_of(text))
 
     def _add_line(self, line: Line, text: str) -> Iterator[Line]:
-        if text.startswith('{"') or "\n" in text:
+        """Let stderr overtake stdout, but only with the lines that continue its entry."""
+        first = self._last[0] if self._last else self._waiting[0] if self._waiting else None
+        interrupts = first and first.get("stream") == "stderr" and line.get("stream") == "stdout"
+        if interrupts and len(self._interleaved) < INTERLEAVED_LINES:
+            self._interleaved.append((line, text))
+            return iter(())
+        return self._add_after_interleaved(line, text) if self._interleaved else self._add_in_order(line, text)
+
+    def _add_after_interleaved(self, line: Line, text: str) -> Iterator[Line]:
+        if line.get("stream") == "stderr" and not _is_whole(text):
+            yield from self._add_in_order(line, text)
+            if self._waiting and self._waiting[0] is not line:
+                return
+            if not (self._waiting or self._last):  # it has ended the entry
+                yield from self._release()
+                return
+            list(self._end_entry())  # it starts an entry, so it is taken back
+        yield from self._release()
+        yield from self._add_in_order(line, text)
+
+    def _release(self) -> Iterator[Line]:
+        lines, self._interleaved = self._interleaved, []
+        for line, text in lines:
+            yield from self._add_in_order(line, text)
+
+    def _end_entry(self) -> Iterator[Line]:
+        if last := self._last:
+            self._last = None
+            yield last[0]
+        yield from self._lines_of(self._joiner.flush())
+        self._joiner.is_joining = False
+
+    def _add_in_order(self, line: Line, text: str) -> Iterator[Line]:
+        if _is_whole(text):
             if self._waiting or self._last:
-                yield from self.pause()
+                yield from self._end_entry()
             yield line
             return
         last, self._last = self._last, None
@@ -118,7 +151,7 @@ class ContainerLines:
     def _join(self, line: Line, text: str) -> Iterator[Line]:
         stream = _stream(line)
         if stream != self._stream or (self._waiting and self._is_later(line)):
-            yield from self.pause()
+            yield from self._end_entry()
         self._stream = stream
         if text.strip():
             self._waiting.append(line)
@@ -148,6 +181,10 @@ class ContainerLines:
             yield first
 
 
+def _is_whole(text: str) -> bool:
+    return text.startswith('{"') or "\n" in text
+
+
 def _text_name(line: Line) -> str:
     """Fluent Bit's parser for CRI calls the text `message`. Beside a message, `log` is an ordinary field."""
     if "message" in line or "msg" in line:
@@ -157,7 +194,7 @@ def _text_name(line: Line) -> str:
 
 def _is_docker_piece(line: Line, text: str) -> bool:
     is_unfinished = len(text) >= DOCKER_PIECE // 4 and "stream" in line and not text.endswith("\n")
-    return is_unfinished and len(text.encode(errors="replace")) == DOCKER_PIECE
+    return is_unfinished and 0 <= len(text.encode(errors="replace")) - DOCKER_PIECE <= CUT_CHARACTER_BYTES
 
 
 def _stream(line: Line) -> Line:

@@ -61,6 +61,8 @@ class CubeCounter:
             found = part.cube(fields + [name for source in self._sources for name in sources.fields_in(part, source)])
             if Builtin.LEVEL in self._subjects and not part.has_current_levels():
                 found = None
+            if found and any(sources.needs_texts(part, source) for source in self._sources):
+                found = None
             self._counted[part] = found and self._count(*found, part.topic)
         return self._counted.get(part)
 

@@ -100,6 +100,10 @@ class Batch(ABC):
         """The shapes of the texts, as a dictionary array; None if they are unknown."""
         return None
 
+    def cached(self, _name: str, derive: "Callable[[Batch], pa.Array]", /) -> pa.Array:
+        """A costly column. With an `index`, `derive` gets the whole part, and its result is kept under the name."""
+        return derive(self)
+
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """The texts for which a mask is true."""
         return self.texts().filter(mask)

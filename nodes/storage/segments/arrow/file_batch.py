@@ -65,6 +65,13 @@ class FileBatch(Batch):
             return None
         return self._visible(shapes, self.index.rows.start)
 
+    def cached(self, name: str, derive: Callable[[Batch], pa.Array], /) -> pa.Array:
+        if not (index := self.index):
+            return derive(self)
+        whole = FileBatch(self._reader, index.rows, self._message, index)
+        whole._mask = None
+        return self._visible(index.derived(name.encode(), lambda: derive(whole)), index.rows.start)
+
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
         if "msg" in self._arrays:

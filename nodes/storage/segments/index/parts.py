@@ -67,12 +67,27 @@ class PartIndex:
         """True if the levels in the file and in the cubes are known to be those that this release would derive."""
         if self.entry.level_rules == RULES:
             return True
-        return self._source.segments.indexes.get(self._levels_key(), lambda: (self._proves_levels(), ENTRY_BYTES))
+        return self.is_proven("current levels", self._proves_levels)
 
     def confirm_levels(self) -> None:
         """Note that the levels of all rows were derived again, and that none has changed."""
-        self._source.segments.indexes.discard(self._levels_key())
-        self._source.segments.indexes.put(self._levels_key(), value=True, size=ENTRY_BYTES)
+        self.confirm("current levels")
+
+    def is_proven(self, claim: str, prove: Callable[[], bool]) -> bool:
+        """True if `prove` shows a claim from the index alone, or if a scan has confirmed it. The result is cached."""
+        key = self._source.name, self.rows.start, "claim", claim
+        return self._source.segments.indexes.get(key, lambda: (prove(), ENTRY_BYTES))
+
+    def confirm(self, claim: str) -> None:
+        """Note that a claim holds for all rows."""
+        key = self._source.name, self.rows.start, "claim", claim
+        self._source.segments.indexes.discard(key)
+        self._source.segments.indexes.put(key, value=True, size=ENTRY_BYTES)
+
+    def may_have_shape(self, pattern: str) -> bool:
+        """False if an RE2 pattern finds the shape of no text."""
+        joined = self.shapes(layout.TEXT_COLUMN)
+        return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
 
     def shapes(self, column: str) -> bytes | None:
         """The joined shapes of a column; None if they are unknown."""
@@ -99,7 +114,7 @@ class PartIndex:
                 return pc.match_substring(distinct, word)
             return pa.repeat(pa.scalar(value=False), len(distinct))
 
-        return self._derived(b"containing " + word, search)
+        return self.derived(b"containing " + word, search)
 
     def ids(self, column: str) -> bytes | None:
         """The filter of the ids in a column; None if they are unknown."""
@@ -140,8 +155,14 @@ class PartIndex:
                 size += OBJECT_GROWTH * cube_bytes
         return size
 
-    def _levels_key(self) -> tuple[str, int, str]:
-        return self._source.name, self.rows.start, "has current levels"
+    def derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
+        """Cache an array for later scans. It uses the cache of decoded rows, so it evicts no index."""
+
+        def load() -> tuple[pa.Array, int]:
+            array = compute()
+            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
     def _proves_levels(self) -> bool:
         """True if a cube and the shapes show that the rules 0 have given each message its present level."""
@@ -158,22 +179,10 @@ class PartIndex:
                 needs_texts = True
             elif stated_by(fields) != (level, True):
                 return False
-        if not needs_texts:
-            return True
-        joined = self.shapes(layout.TEXT_COLUMN)
-        return joined is not None and not pc.match_substring_regex(shapes.split(joined), MAY_HAVE_CHANGED).true_count
+        return not (needs_texts and self.may_have_shape(MAY_HAVE_CHANGED))
 
     def _distinct_shapes(self) -> pa.Array:
-        return self._derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
-
-    def _derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
-        """Cache an array for later scans. It uses the cache of decoded rows, so it evicts no index."""
-
-        def load() -> tuple[pa.Array, int]:
-            array = compute()
-            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
-
-        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
+        return self.derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1) -> T:
         (segments, file, read_at, end), section = self._source, self.entry.sections[name]

@@ -1,11 +1,15 @@
 """Tests of common.formats.prefixes, as ingestion and scans use it."""
 
+import pyarrow as pa
 import pytest
 import re2
 
+from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
 from common.formats.wrappers import MAY_WRAP, unwrapped
+from common.query.sources import SUBJECTS, source_of
 from facade.ingest.lines import LineReader
 from facade.ingest.records import LogRecord
+from nodes.storage.segments.index.shapes import shapes_of
 
 BSD, ISO, RSYSLOG = "Nov  4 08:00:01", "2025-11-04T08:00:01Z", "2025-11-04T08:00:01.000123+01:00"
 SHOP, ERROR = {"host": "box", "program": "shop"}, {"syslog.severity": "3", "syslog.facility": "user"}
@@ -15,6 +19,10 @@ PREFIXES = {
     f"{RSYSLOG} box shop: ": SHOP,
     f"{RSYSLOG} box shop[7] ": SHOP,
     f"{ISO} box shop[7]: ": SHOP,
+    "2025-11-04T08:00:01+0100 box shop: ": SHOP,
+    f"{RSYSLOG} staging named: ": {"host": "staging", "program": "named"},
+    f"{BSD} Tower root: ": {"host": "Tower", "program": "root"},
+    f"{BSD} box Google Chrome[7]: ": {"host": "box", "program": "Google Chrome"},
     f"{BSD} Tower kernel: ": {"host": "Tower", "program": "kernel"},
     f"{BSD} 2001:db8::1 su(pam_unix)[7]: ": {"host": "2001:db8::1", "program": "su(pam_unix)"},
     f"<11>{BSD} box shop: ": SHOP | ERROR,
@@ -51,20 +59,35 @@ def test_a_prefix_gives_its_fields_whatever_follows(prefix):
         assert "paid" == unwrapped(prefix + rest)[0]
 
 
-def test_a_pair_does_not_replace_the_host():
-    """Both can be searched."""
-    assert SHOP | {"host_extracted": "db"} == fields_of(f"{BSD} box shop: msg=down host=db")
+@pytest.mark.parametrize("prefix", PREFIXES)
+def test_a_line_has_the_same_service_and_host_without_its_fields(prefix):
+    """Earlier releases stored it so. Scans do not rule out its text or its shape."""
+    line = f"{prefix}up"
+    for subject, pattern in zip(SUBJECTS.values(), (MAY_NAME_SERVICE, MAY_NAME_HOST), strict=True):
+        names = [*source_of(subject, "", fields_of(line)).values()]
+        assert names == [*source_of(subject, line, {}).values()]
+        for text in (line, shapes_of(pa.array([line.lower()]))[0].as_py()) if names else ():
+            assert re2.search(pattern, text)
+
+
+@pytest.mark.parametrize("rest", ["msg=down host=db", '{"msg":"down","host":"db"}'])
+def test_a_line_keeps_its_own_names(rest):
+    """The prefix can still be searched, and tells the machine."""
+    fields = fields_of(f"{BSD} box shop: {rest}")
+
+    assert SHOP | {"host": "db", "prefix.host": "box"} == fields
+    assert {"prefix.host": "box"} == source_of(SUBJECTS["@host"], "", fields)
 
 
 @pytest.mark.parametrize(
     "line",
     [
         *(f"{ISO} disk usage: 80", f"{ISO} reading item[3]: ok", f"{ISO} item[3]: ok", f"{RSYSLOG} backup failed: x"),
-        *(f"{BSD} Disk usage: 80", f"{BSD} INF shop[7]: up", f"{BSD} ERROR shop: x", f"{BSD} 2025 shop: up"),
+        *(f"{BSD} disk usage: 80", f"{BSD} INF shop[7]: up", f"{BSD} ERROR shop: x", f"{BSD} 2025 shop: up"),
         *(f"{BSD} note: x", "2025-11-04T08:00:01+01:00 disk usage: 80", f"{BSD} CET shop: up", "<404> not found"),
         *("name | size", "id   | name | size", "2025-11-04 | up", "INFO     | up", "Total   | 7"),
     ],
 )
 def test_ordinary_text_is_no_prefix(line):
     """A false host or container would show up in every count by service."""
-    assert {} == fields_of(line)
+    assert {} == fields_of(line) == source_of(SUBJECTS["@service"], line, {})

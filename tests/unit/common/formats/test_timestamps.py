@@ -118,14 +118,18 @@ def test_every_format_may_have_every_zone():
             assert not says_more(written), written
 
 
-@pytest.mark.parametrize("rest", ["pm-db1", "PM-01", "pm.example", "pm2", "pm sshd[7]:", "EST-web", "GET", "UTC=1"])
+@pytest.mark.parametrize(
+    "rest", ["pm-db1", "PM-01", "pm.example", "pm2", "pm sshd[7]:", "EST-web", "GET", "AUDIT", "UTC=1"]
+)
 def test_a_word_after_a_time_is_not_part_of_it(rest):
     """In a member it may be an unknown zone, so that time is not read."""
     assert {ns("2025-11-24T07:00")} == {BERLIN.leading(f"{day}08:00:00 {rest} up") for day in DAYS}
     assert {None} == {as_time(f"{day}08:00:00 {rest}", BERLIN) for day in DAYS}
 
 
-@pytest.mark.parametrize("zone", ["CST", "IST", "Europe/Nowhere", "GMT+25", "+11"])
+@pytest.mark.parametrize(
+    "zone", ["CST", "IST", "PT", "(ET)", "pst", "UYT", "PST8PDT", "Europe/Nowhere", "GMT+25", "+11"]
+)
 def test_a_time_in_an_unclear_zone_is_not_read(zone):
     """The line counts as undated."""
     assert {None} == {BERLIN.leading(f"{day}08:00:00 {zone} up") for day in DAYS}
@@ -135,6 +139,8 @@ def test_the_given_zone_explains_its_own_abbreviation():
     """A zone may also be a member of its own. A date of birth does not stand in for an unreadable time."""
     written, expected = "2025-11-24 08:00:00", ns("2025-11-24T14:00")
 
-    assert expected == Timestamps(ZoneInfo("America/Chicago")).leading(f"{written} CST up")
+    for name in ("CST", "CT", "CST6CDT", "Central Time"):
+        assert expected == Timestamps(ZoneInfo("America/Chicago")).leading(f"{written} {name} up")
+    assert ns("2025-11-24T01:00") == Timestamps(ZoneInfo("Asia/Bangkok")).leading(f"{written} ICT up")
     assert expected == time_in({"datetime": {"date": written, "timezone": "America/Chicago"}}, BERLIN)[1]
     assert time_in({"time": f"{written} CST", "date": "2001-02-03"}, BERLIN)[1] is None

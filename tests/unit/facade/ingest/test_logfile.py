@@ -213,13 +213,22 @@ def test_an_endless_cri_line_is_split_without_loss(http):
     assert "é" * 80_000 == "".join(texts(http))
 
 
-def test_the_pieces_of_a_docker_line_are_joined(http):
+@pytest.mark.parametrize("piece", ["a" * 16_384, "a" * 16_383 + "\ufffd"], ids=["whole", "cut character"])
+def test_the_pieces_of_a_docker_line_are_joined(http, piece):
     """Docker splits at 16 KiB."""
-    post(
-        http, *(json.dumps({"log": text, "stream": "stdout"}, separators=(",", ":")) for text in ("a" * 16_384, "b\n"))
-    )
+    post(http, *(json.dumps({"log": text, "stream": "stdout"}, separators=(",", ":")) for text in (piece, "b\n")))
 
-    assert ["a" * 16_384 + "b"] == texts(http)
+    assert [piece + "b"] == texts(http)
+
+
+@pytest.mark.parametrize("trace", [CRASHES["go"][1], "java.io.IOException: x\n\tat A.b(A.java:1)\n\tat A.c(A.java:2)"])
+def test_stdout_does_not_split_a_trace_on_stderr(http, trace):
+    """Entries keep the order of their first lines."""
+    lines = trace.split("\n")
+    both = [f"{TIME} stderr F {line}\n{TIME} stdout F tick" for line in lines]
+    post(http, *both, f"{LATER} stderr F a", f"{LATER} stdout F b", f"{LATER} stderr F c")
+
+    assert [trace, *["tick"] * len(lines), "a", "b", "c"] == texts(http)
 
 
 @pytest.mark.parametrize("trace", [CRASHES["go"][1], f"{TIME} ERROR no\n\njava.io.IOException: x\n\tat A.b(A.java:1)"])

@@ -2,8 +2,8 @@
 
 import pytest
 
-from common.protocol.search import NO_SEARCH, staged_of
-from common.query import tree
+from common.protocol.search import NO_SEARCH, staged_of, with_numbers
+from common.query import numbers, tree
 from facade.api import query
 from facade.api.read import counts, fields
 from nodes.alerts.destinations.links import group_query
@@ -38,6 +38,29 @@ def test_all_shippers_have_one_service_and_host(store, get, found):
     assert get("fields", name="@host")["fields"][0]["values"] == [{"value": "web-1", "messages": 8}]
     marked = get("messages", q="@service~^sho", **{"with": "matches"})["messages"][2]["matches"]
     assert marked["fields"] == {"_SYSTEMD_UNIT": [[0, 12]]}
+
+
+def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, found):
+    """A stored field of that name keeps its meaning."""
+    store([{"_msg": "a", "level": 50}, {"_msg": "b"}])
+    assert "hint" not in get("messages", q="@level=fatal")
+    store([{"_msg": "c", "@level": "ERROR"}, {"_msg": "d", "@level": "err"}, {"_msg": "e", "@level": 30}])
+    expected = {"=error": "ac", "!=error": "bde", ">=warn": "acd", "=30": "e", ">20": "e", "=*": "acde"}
+
+    assert {rest: "".join(sorted(found(f"@level{rest}"))) for rest in expected} == expected
+    assert found('"@level"=error') == "c"
+
+
+@pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | 7'])
+def test_a_rule_of_the_previous_release_finds_numbers(q, monkeypatch):
+    """It need not be saved again."""
+    current = query.search({"q": q})
+    with monkeypatch.context() as patch:
+        patch.setattr(numbers, "word", lambda text: tree.Contains(tree.Builtin.ANY_TEXT, text))
+        patch.setattr(numbers, "equality", tree.Equals)
+        stored = query.search({"q": q})
+
+    assert with_numbers(stored) == with_numbers(current) == current
 
 
 def test_a_word_finds_the_numbers_that_equal_it(store, get, found):

@@ -1,4 +1,4 @@
-"""A message has the same level whichever release has sealed it."""
+"""A message has the same level, service and host whichever release has sealed it."""
 
 import itertools
 import math
@@ -29,6 +29,8 @@ CHANGED = [
     ("ERROR in job", {"priority": 1}, "fatal", "error"),
     ("ERROR x", {"syslog.severity": "6"}, "info", "error"),
     ("[lvl=2] up", {}, "fatal", None),
+    ("<14>1 - box shop 7 - - ERROR x", {}, "info", "error"),
+    (' ::1 - WRN [04/Nov/2025:08:00:01 +0000] "GET /" 200 5', {}, "warn", None),
     ("fail: no route", {}, None, "error"),
 ]
 
@@ -80,3 +82,34 @@ async def test_unchanged_levels_are_still_counted_without_rows(doubtful, monkeyp
     monkeypatch.delattr(FileReader, "column")
 
     assert await by_level(journal) == {"warn": 1, "debug": 1}
+
+
+async def by_service(journal):
+    """The number of messages of each service."""
+    return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by=("@service",)))).steps[0].values)
+
+
+@pytest.mark.parametrize("indexed_rows", [0, 1_000])
+async def test_a_prefix_without_its_fields_names_the_service_and_the_host(indexed_rows):
+    """No index rules it out, and nothing that is cached outlives an erasure."""
+    texts = ["web-1 | up", "Nov  4 08:00:01 db7 cron: a", "<14>1 - db8 cron - - - b"]
+    rows = [*((text, {}, None, None) for text in texts), *SAME, ("web-2 | up", {"app": "shop"}, None, None)]
+    journal, messages = await sealed_earlier(rows, indexed_rows)
+
+    for query, expected in {"@service=cron": texts[1:], "@host=DB7": texts[1:2], "@service=web*": texts[:1]}.items():
+        page = await search_page(journal, "", 100, search=Search.of(parse(query)))
+        assert [message.msg for message in page.entries] == expected
+    assert await by_service(journal) == {"cron": 2, "web-1": 1, "shop": 1}
+    await commit_own(journal, await journal.plan_erasure(messages[0].id))
+    assert await by_service(journal) == {"cron": 2, "shop": 1}
+
+
+@pytest.mark.parametrize("unnamed", [[], SAME])
+async def test_services_in_fields_are_counted_without_rows(unnamed, monkeypatch):
+    """At once if every message has one, and otherwise from the second time on."""
+    journal, _ = await sealed_earlier([("web-1 | up", {"container": "web-1"}, None, None)] * 3 + unnamed)
+    if unnamed:
+        await by_service(journal)
+    monkeypatch.delattr(FileReader, "column")
+
+    assert await by_service(journal) == {"web-1": 3}
