@@ -67,7 +67,8 @@ ZONE_NAMES = ("tz", "timezone")
 
 _SECONDS = {"epochSecond": "nanoOfSecond", "seconds": "nanos", "secs_since_epoch": "nanos_since_epoch"}
 _TIME_OBJECTS = ({"$date"}, {"date", "timezone", "timezone_type"}, *map(set, _SECONDS.items()))
-_USUAL_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)?")  # converted later, in bulk
+_USUAL_ZONED_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d:?\d\d)")
+_USUAL_TIME = re.compile(f"{_USUAL_ZONED_TIME.pattern}?")
 _DATE = re.compile(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
 _CLOCK_MEMBER = re.compile(r"\d\d?:\d\d")
 _EXACT = re.compile(rf"\d{{9}}|.*?:\d\d[\d.,]*+(?:{HALF_OF_DAY})?(?: \d{{4}})?(?:{ZONE})", re.ASCII)
@@ -84,6 +85,8 @@ class Timestamps:
 
     def __init__(self, zone: times.Zone = UTC, now_ns: Callable[[], int] = time.time_ns) -> None:
         self.zone = zone
+        # Such a time is converted later, in bulk and without this zone.
+        self.is_usual = (_USUAL_TIME if zone is UTC else _USUAL_ZONED_TIME).fullmatch
         self._now_ns = now_ns
         self._last = ("", 0)  # a timestamp and its time, which consecutive lines often share
         self._minute, self._minute_ns = ("", zone), 0  # the same for its minute
@@ -214,7 +217,7 @@ def time_in(
         if has_unread and name in BUSINESS_TIME_NAMES:
             continue
         written = members[name]
-        if type(written) is str and timestamps.zone is UTC and _USUAL_TIME.fullmatch(written):
+        if type(written) is str and timestamps.is_usual(written):
             return (name,), written, written
         used: tuple[str, ...] = (name,)
         if type(written) is dict:
@@ -234,7 +237,7 @@ def time_in(
 def as_time(value: object, timestamps: Timestamps) -> object:
     """A time as RFC 3339 text or as a number since 1970; None if the value is not a plausible time."""
     if isinstance(value, str):
-        return value if timestamps.zone is UTC and _USUAL_TIME.fullmatch(value) else timestamps.of_value(value)
+        return value if timestamps.is_usual(value) else timestamps.of_value(value)
     with suppress(ValueError, OverflowError):
         if isinstance(value, int | float) and times.ns_of_number(value) >= _SINCE_NS:
             return value

@@ -136,6 +136,11 @@ class OpenFile:
             self._blocks.close()
         self._blocks, self._buffer, self._offset = None, bytearray(), 0
 
+    def forget_head(self) -> None:
+        """Free the sample, which its stream has, too. That of a compressed file is slow to read again."""
+        if not self.compression:
+            self._head = None
+
     def close(self) -> None:
         self.release()
         os.close(self._descriptor)

@@ -314,6 +314,7 @@ class Tracker:
         stream.path, stream.family = file.name.path, file.name.family
         self._relatives.add(stream)
         stream.identity, stream.version, stream.is_compressed = file.identity, file.version, bool(file.compression)
+        file.forget_head()
         self.save(stream)
 
     def _evict(self, file: OpenFile) -> None:

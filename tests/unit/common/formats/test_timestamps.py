@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
+from facade.ingest.maker import ns_of
 
 
 def ns(utc):
@@ -114,7 +115,7 @@ def test_every_format_may_have_every_zone():
     for day in DAYS:
         for end, utc in ends.items():
             written, expected = f"{day}08:00:00{end}", ns(f"2025-11-24T{utc}")
-            assert expected == BERLIN.leading(f"{written} ada@shop up") == as_time(written, BERLIN), written
+            assert expected == BERLIN.leading(f"{written} ada@shop up") == ns_of(as_time(written, BERLIN)), written
             assert not says_more(written), written
 
 
