@@ -193,7 +193,7 @@ class _GrowingFile:
         """The index of a line such that no earlier one decides where the last entry starts."""
         data = self._chunk.data
         near = max(0, bisect(offsets, offsets[-1] - 2 * ENTRY_BYTES) - 1)
-        if self._table_head:
+        if self._table_head or self._utf_16:
             return 0
         if any(mark in data for mark in _CONTAINER):  # its wrappers make an entry longer than its text
             return 0 if _CONTINUED.search(data) else near
