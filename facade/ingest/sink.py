@@ -173,6 +173,8 @@ class Upload:
             OutcomeUnknownError: some parts may be stored. After any other ServiceError, none is.
         """
         scheduler, context = self._client.scheduler, request_context.current()
+        sending: deque[Future[BatchOutcome]] = deque()
+        has_stored, first_id = False, ""
 
         def send(batch: PreparedBatch) -> BatchOutcome:
             with request_context.use(context):
@@ -187,8 +189,6 @@ class Upload:
                     raise error
                 yield outcome
 
-        sending: deque[Future[BatchOutcome]] = deque()
-        has_stored, first_id = False, ""
         try:
             for part in _parts(items):
                 batch = self._prepare([(self._producer.topic_of(""), part)])
