@@ -28,12 +28,16 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
                 ranks[name] = _rank(*pairs[owners[name]])
             if (rank := _rank(name, value)) >= ranks[name]:
                 owners[name], ranks[name] = index, rank
-    others = [pair for index, pair in enumerate(pairs) if owners[pair[0]] != index]
-    return unique([pairs[index] for index in owners.values()] + others)
+    members = dict(pairs[index] for index in owners.values())
+    others = [pair for index, pair in enumerate(pairs) if owners[pair[0]] != index and pair[1] != ""]
+    empty = {name: value for name, value in members.items() if value == ""}  # `unique` would replace them
+    return unique([*(members | dict.fromkeys(empty, ())).items(), *others]) | empty
 
 
 def _rank(name: str, value: object) -> int:
-    """2 for the name of a level, 1 for its number or for a time, and 0 for any other value."""
+    """2 for the name of a level, 1 for its number or for a time, -1 for null, and 0 for any other value."""
+    if value is None:
+        return -1
     if not isinstance(value, str | int | float):
         return 0
     if name in TIME_NAMES:

@@ -28,8 +28,8 @@ _ORIGIN = re.compile(
     r"[@_]?((file|log|host|container|service|source|app|input|agent)[._]?(name|path|file|type|tag)"
     r"|(host|container|agent)[._](id|ephemeral_id|hostname|version|ip|mac|architecture|containerized|runtime)"
     r"|(log\.file|host\.os|container\.(image|labels)|ecs)\..*|(docker|kubernetes|k8s)([._].*)?|(?<=@)metadata\..*"
-    r"|log\.(offset|iostream|flags)|file|log|input|agent|host|container|service|(tailed_)?path"
-    r"|offset|source|stream|tags?|p|version|app|job|env(ironment)?|time(stamp)?|date|ts)",
+    r"|log\.(offset|iostream|flags)|file|host|container|service|(tailed_)?path"
+    r"|offset|source|stream|tags?|p|(?<=@)version|app|job|env(ironment)?|time(stamp)?|date|ts)",
     re.IGNORECASE,
 )
 

@@ -24,7 +24,7 @@ from facade.ingest.records import LogRecord, Reading, line_of
 OLD_DEFAULTS = Limits(fields=32, fields_bytes=4_096)
 _NUMBERED = re.compile(r"_\d++(?=\.|\Z)")
 _NUMERAL = re.compile(r"-?\d++(?:\.\d++)?(?:[eE][-+]?\d++)?")
-_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|[":,\[]-?\d++[.eE]|-0|"extra\.|"threefold\.|[^\0-\x7f]')
+_KEPT_SINCE_0_3 = re.compile(r'_\d++\\?[".]|(?:\A|[":,\[])-?\d++[.eE]|-0|"extra\.|"threefold\.|[^\0-\x7f]')
 _FOREIGN = re.compile(r"[^\0-\x7f]+")
 _SUFFIX = re.compile(r"(?:_extracted)++(?=\.|\Z)")
 
@@ -118,11 +118,11 @@ def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept
             continue  # a member of a message that its `fields` contradict
         if name in kept or not _is_repeat(name, fields):
             last[name] = value
-        elif (plain in TIME_NAMES or level_fields((plain,))) and _was_stored_as(value, kept.get(plain)):
-            last[plain] = value  # it displaced a level or a time
+        elif _may_be_displaced(plain) and _was_stored_as(value, kept.get(plain)):
+            last[plain] = value
     return (
         last.keys() == kept.keys()
-        and _was_stored_as(text, kept_text)
+        and _was_stored_as(text, kept_text, is_text=True)
         and all(_was_stored_as(value, kept[name]) for name, value in last.items())
     )
 
@@ -133,26 +133,39 @@ def _is_repeat(name: str, fields: dict[str, object]) -> bool:
     return any(f"{other}.".startswith(f"{stem}.") for stem in stems for other in (*fields, *TEXT_NAMES, *TIME_NAMES))
 
 
-def _was_stored_as(value: object, kept: object) -> bool:
+def _was_stored_as(value: object, kept: object, *, is_text: bool = False) -> bool:
     if not isinstance(value, str) or value == kept:
         return type(value) is type(kept) and value == kept
     if isinstance(kept, str) and "\N{REPLACEMENT CHARACTER}" in kept:
         return _FOREIGN.sub("?", value) == _FOREIGN.sub("?", kept)
     with suppress(ValueError, RecursionError):
         if value.startswith(("[", "{")):
-            return kept in (_last_values(value), line_of(json.loads(value)))
-        return bool(_NUMERAL.fullmatch(value)) and "Infinity" in str(kept) and kept == line_of(float(value))
+            return kept in (
+                _one_value_each(value),
+                _one_value_each(value, _may_be_displaced),
+                line_of(json.loads(value)),
+            )
+        may_be_number = is_text or kept in ("Infinity", "-Infinity")  # in a field, "1.10" is not "1.1"
+        return may_be_number and bool(_NUMERAL.fullmatch(value)) and kept == line_of(json.loads(value))
     return False
 
 
-def _last_values(text: str) -> str:
-    """JSON as a plain decoder reads it, if NAME_2 stands for a second NAME."""
+def _may_be_displaced(name: str) -> bool:
+    """True for the names of levels and times, which 0.3.0 gave to their last value even if that was none."""
+    return name in TIME_NAMES or bool(level_fields((name,)))
+
+
+def _one_value_each(text: str, is_displaced: Callable[[str], bool] = lambda _name: False) -> str:
+    """JSON as a plain decoder reads it, if NAME_2 stands for another NAME."""
 
     def without_repeats(pairs: list[tuple[str, object]]) -> dict[str, object]:
-        names = dict(pairs)
-        return {
-            name: value for name, value in pairs if (plain := _NUMBERED.sub("", name)) == name or plain not in names
-        }
+        members: dict[str, object] = {}
+        for name, value in pairs:
+            if (plain := _NUMBERED.sub("", name)) not in members:
+                members[name] = value
+            elif is_displaced(plain):
+                members[plain] = value
+        return members
 
     return line_of(json.loads(text, object_pairs_hook=without_repeats))
 

@@ -21,6 +21,7 @@ from facade.ingest.records import (
     LogRecord,
     Reading,
     RecordShape,
+    is_blank,
     line_of,
     pop_member,
     record_of,
@@ -87,16 +88,20 @@ class Inference:
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
         """A record for each object or string, with the `shared` members of their envelope as further fields.
 
-        A record without a time gets that of the envelope.
+        A record without a time gets that of the envelope. If all are blank, an envelope with data is the record.
         """
         time = self._time(dict(shared))[1] if shared else None
+        are_blank = True
         for value in values:
             record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
             if isinstance(record, LogRecord):
                 record.shared = shared
                 if time and not record.time:
                     record.time = self.timestamps.leading(record.text) or time
+            are_blank = are_blank and record is None
             yield record
+        if are_blank and not is_blank("", shared):
+            yield self.of_object(dict(shared))
 
     def of_object(self, value: object) -> Inferred:
         """The record of a JSON object; an error for any other value."""

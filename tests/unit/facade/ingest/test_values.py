@@ -109,6 +109,8 @@ def test_a_repeated_list_of_a_protocol_is_refused():
         '"order":7,"lines":[{"sku":"a"},{"sku":"b"}]',
         '"messages":["a","b"]',
         '"msg":"\\n","user":"ada"',
+        '"msg":"","input":"two tickets"',
+        '"msg":"","version":"2.1"',
         '"message":"","log.logger":"refunds"',
         '"msg":"","host":{"name":"db","stopped_by":"zoe"}',
     ],
@@ -125,6 +127,11 @@ def test_the_records_of_a_batch_get_the_time_and_the_values_of_its_envelope():
     body = f'{{"time":"{TIME}","host":"relay","logs":[{{"msg":"a","host":"db"}}]}}'
 
     assert [("a", {"host": "db", "host_2": "relay", "time": TIME}, TIME)] == read(body)
+
+
+def test_an_envelope_with_only_blank_lines_keeps_its_data():
+    """No record would carry it."""
+    assert [{"order": 7}] == [fields for _, fields, _ in read('{"order":7,"logs":[{"msg":""}]}')]
 
 
 def test_fields_over_the_limit_are_kept_as_one_text():
@@ -192,6 +199,10 @@ def test_lines_may_be_appended_in_another_encoding(encoding):
         (b'"msg":"a","u":1,"u":2', "a", '{"u":1}', False),
         (b'"msg":"a","level":"error","level":12', "a", '{"level":12}', True),
         (b'"msg":"a","n":1.00000000000000002', "a", '{"n":1.0,"threefold.numbers":"1.00000000000000001"}', False),
+        (b'"msg":"a","u":"x","u":""', "a", '{"u":""}', True),
+        (b'"msg":"a","v":"1.10"', "a", '{"v":"1.1"}', False),
+        (b'"msg":19.90', "19.9", "", True),
+        (b'"level":"error","level":12', '{"key":"k","level":12}', '{"level":12}', True),
         (b'"n":1.50', '{"key":"k","n":1.5}', '{"n":1.5}', True),
         (b'"msg":"caf\xe9"', "caf\N{REPLACEMENT CHARACTER}", "", True),
     ],
