@@ -23,6 +23,9 @@ _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})
 def stored(marked: str) -> str:
     """The stored form of fields in which each unusual number is between two MARKs. One out of range becomes a text."""
     parts, note = marked.split(MARK), ""
+    if len(parts) == 3 and (shortest := _shortest(parts[1])):  # noqa: PLR2004 (a shortcut for one number)
+        commas = "," * parts[0].count(',"')
+        return f'{parts[0]}{shortest}{parts[2][:-1]}{_NOTE_START}{commas}{parts[1]}"}}'
     for index in range(1, len(parts), 2):
         spelling = parts[index]
         note += "," * parts[index - 1].count(',"')
