@@ -31,6 +31,7 @@ PREFIX = re.compile(
 # RE2 patterns that find at least the lines to which `names_in` gives a host, or any name; also the shapes of these.
 MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
 MAY_NAME_SERVICE = rf"{MAY_NAME_HOST}|^[\w.-]+ +\| "
+_FIELDS = ("host", "program", "process", "container", "time", "stream", "syslog.msgid")
 _SEVERITIES = 8  # the priority of syslog is its facility times this, plus its severity
 _FACILITIES = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
@@ -62,9 +63,8 @@ def split_prefix(line: str) -> tuple[str, dict[str, str]]:
     )
     if _is_false(priority, host, program, container, has_pid=bool(pid)):
         return line, {}
-    parts = {"host": hostname or host, "program": app or tag or program or title, "process": process}
-    parts |= {"container": container, "time": time, "stream": stream, "syslog.msgid": msgid}
-    fields = {name: part for name, part in parts.items() if part and part != "-"}
+    parts = (hostname or host, app or tag or program or title, process, container, time, stream, msgid)
+    fields = {name: part for name, part in zip(_FIELDS, parts, strict=True) if part and part != "-"}
     if priority:
         facility, severity = divmod(int(priority), _SEVERITIES)
         fields["syslog.severity"] = str(severity)

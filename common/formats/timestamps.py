@@ -71,7 +71,11 @@ _USUAL_ZONED_TIME = re.compile(r"20\d\d-\d\d-\d\d[T ]\d\d:[\d:.,]++(?:Z|[+-]\d\d
 _USUAL_TIME = re.compile(f"{_USUAL_ZONED_TIME.pattern}?")
 _DATE = re.compile(r"\d{1,4}[-/. ]\w{1,9}[-/. ]\d{1,4}|[A-Za-z]{3,9} \d\d?,? \d{4}|20\d{6}")
 _CLOCK_MEMBER = re.compile(r"\d\d?:\d\d")
-_EXACT = re.compile(rf"\d{{9}}|.*?:\d\d[\d.,]*+(?:{HALF_OF_DAY})?(?: \d{{4}})?(?:{ZONE})", re.ASCII)
+_EXACT = re.compile(
+    r"[\d-]{10}T\d\d:[\d:.]++(?:Z|[+-]\d\d:\d\d)$"  # the usual case, which this finds faster
+    rf"|\d{{9}}|.*?:\d\d[\d.,]*+(?:{HALF_OF_DAY})?(?: \d{{4}})?(?:{ZONE})",
+    re.ASCII,
+)
 _SINCE_NS = times.SINCE_S * 10**9
 
 

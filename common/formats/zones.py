@@ -34,7 +34,8 @@ HALF_OF_DAY = (
 ZONE = (
     r"[Zz]\b| ?[+-](?:\d\d?:\d\d|[01]\d(?:00|30|45))\b|[+-][01]\d\b"  # -1234 is rather a process id
     rf"| (?:[+-]0\d|[+-]1[0-4](?= \[| 20\d\d\b|[]\":]|,\D|$|.*?[A-Z]:  )|Z){_END}"  # but not -10 degrees
-    r"| \([+-]\d\d:\d\d(?=\))|[ \t]{0,2}+[(\[]?(?=[A-Zcegpu])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
+    r"| \([+-]\d\d:\d\d(?=\))"
+    r"|(?: Uhr)?[ \t]{0,2}+[(\[]?(?=[A-Zcegpu])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
     rf"|{'|'.join(_OFFSETS)}|{_UNCLEAR}|{_REGION}){_END}"
 )
 _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORECASE)
@@ -46,7 +47,7 @@ def zone_in(written: str, default: times.Zone) -> times.Zone:
 
     An abbreviation such as CST is known only if the user has given a zone, which has that name or none at all.
     """
-    name = written.lstrip(" \t([")
+    name = written.removeprefix(" Uhr").lstrip(" \t([")
     if offset := _OFFSET.fullmatch(_OFFSETS.get(name.upper(), name)):
         return times.zone_of(f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}") if offset[1] else UTC
     if "/" in name:

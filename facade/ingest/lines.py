@@ -69,6 +69,7 @@ class LineReader:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
+        self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read. A run of plain texts passes as it is."""
@@ -150,6 +151,8 @@ class LineReader:
                 self._take_time(record, time, logged, Dated.LOGGED)
                 self._add(record, fields)
             text = layer.message or text
+        if self._syslog_line:
+            self._take_syslog_time(record)
         for name, time in self._replaced:  # last, so that they displace no field of the line
             if name in record.fields or name in record.shared:
                 self._add(record, {name: time})
@@ -161,13 +164,21 @@ class LineReader:
         if (written := prefix.pop("time", "")) and not is_before_text:
             self._take_time(record, as_time(written, self._timestamps), written, Dated.LOGGED)
         elif not record.time and "program" in prefix:
-            record.time, record.dated = self._timestamps.leading(line), Dated.GUESSED
+            self._take_syslog_time(record)  # that of an outer layer
+            self._syslog_line = line
         if prefix and (not is_before_text or is_unmistakable(line)):
             self._add(record, prefix)
+
+    def _take_syslog_time(self, record: LogRecord) -> None:
+        line, self._syslog_line = self._syslog_line, ""
+        if line and not record.time:
+            record.time, record.dated = self._timestamps.leading(line), Dated.GUESSED
 
     def _take_members(self, record: LogRecord, members: dict[str, Any], time_names: tuple[str, ...]) -> None:
         names, time, written = time_in(members, self._timestamps, time_names)
         if names:
+            if self._syslog_line and names[-1] in BUSINESS_TIME_NAMES:
+                self._take_syslog_time(record)
             may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
             is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
@@ -182,6 +193,8 @@ class LineReader:
         """Give the record the time of an inner layer if that is the better one; True if so."""
         if not time or (record.time and record.dated is Dated.LOGGED):
             return False
+        if self._syslog_line and not is_exact(written):
+            self._take_syslog_time(record)
         if record.time and record.dated is Dated.SHIPPED:
             if not is_exact(written) or (time_ns := ns_of(time)) not in self._storable_ns:
                 return False

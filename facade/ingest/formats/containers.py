@@ -17,7 +17,8 @@ STREAMS = 16  # limit on the streams with an unfinished line
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
 CUT_CHARACTER_BYTES = 12  # by which a piece may be longer: each byte of a character that is cut becomes U+FFFD
-INTERLEAVED_LINES = 20  # limit on the lines of stdout within an entry of stderr
+INTERLEAVED_LINES = 20  # limit on the lines of stdout between two of an entry of stderr
+INTERLEAVED_CHARACTERS = 1_048_576  # the same for the whole entry; each line counts for 100 more
 TRACE_GAP_NS = 10**9  # a crash or a stack trace is printed at once, so a later line is not part of it
 
 _CRI = re.compile(r"(\d{4}-\d\d-\d\dT[\d:.]++(?:Z|[+-]\d\d:\d\d)) (stdout|stderr) ([PF])(?: |$)")
@@ -53,6 +54,7 @@ class ContainerLines:
         self._stream: Line | None = None  # of these lines
         self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
         self._interleaved: list[tuple[Line, str]] = []  # lines of stdout that wait for the end of an entry of stderr
+        self._interleaved_characters = self._lines_since_stderr = 0
 
     def add(self, value: object) -> Iterator[object]:
         if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):
@@ -99,8 +101,13 @@ class ContainerLines:
         """Let stderr overtake stdout, but only with the lines that continue its entry."""
         first = self._last[0] if self._last else self._waiting[0] if self._waiting else None
         interrupts = first and first.get("stream") == "stderr" and line.get("stream") == "stdout"
-        if interrupts and len(self._interleaved) < INTERLEAVED_LINES:
+        has_room = (
+            self._lines_since_stderr < INTERLEAVED_LINES and self._interleaved_characters < INTERLEAVED_CHARACTERS
+        )
+        if interrupts and has_room:
             self._interleaved.append((line, text))
+            self._interleaved_characters += len(text) + 100
+            self._lines_since_stderr += 1
             return iter(())
         return self._add_after_interleaved(line, text) if self._interleaved else self._add_in_order(line, text)
 
@@ -108,6 +115,7 @@ class ContainerLines:
         if line.get("stream") == "stderr" and not _is_whole(text):
             yield from self._add_in_order(line, text)
             if self._waiting and self._waiting[0] is not line:
+                self._lines_since_stderr = 0
                 return
             if not (self._waiting or self._last):  # it has ended the entry
                 yield from self._release()
@@ -118,6 +126,7 @@ class ContainerLines:
 
     def _release(self) -> Iterator[Line]:
         lines, self._interleaved = self._interleaved, []
+        self._interleaved_characters = self._lines_since_stderr = 0
         for line, text in lines:
             yield from self._add_in_order(line, text)
 

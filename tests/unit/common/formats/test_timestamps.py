@@ -110,6 +110,7 @@ def test_every_format_may_have_every_zone():
         " GMT+5:30": "02:30",
         " \u221203:00": "11:00",
         ":250 -0300": "11:00:00.25",
+        " Uhr MESZ": "06:00",
         " utc": "08:00",
     }
     for day in DAYS:

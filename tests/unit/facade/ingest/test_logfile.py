@@ -225,10 +225,10 @@ def test_the_pieces_of_a_docker_line_are_joined(http, piece):
 def test_stdout_does_not_split_a_trace_on_stderr(http, trace):
     """Entries keep the order of their first lines."""
     lines = trace.split("\n")
-    both = [f"{TIME} stderr F {line}\n{TIME} stdout F tick" for line in lines]
+    both = [f"{TIME} stderr F {line}" + f"\n{TIME} stdout F tick" * 15 for line in lines]
     post(http, *both, f"{LATER} stderr F a", f"{LATER} stdout F b", f"{LATER} stderr F c")
 
-    assert [trace, *["tick"] * len(lines), "a", "b", "c"] == texts(http)
+    assert [trace, *["tick"] * 15 * len(lines), "a", "b", "c"] == texts(http)
 
 
 @pytest.mark.parametrize("trace", [CRASHES["go"][1], f"{TIME} ERROR no\n\njava.io.IOException: x\n\tat A.b(A.java:1)"])
