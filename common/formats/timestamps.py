@@ -51,7 +51,7 @@ _LEADING = re.compile(
     rf")(?P<half>{HALF_OF_DAY}|)(?(day)(?P<year> {_YEAR})?)(?:(?P<zone>{ZONE})|)(?(day)(?P<last_year> {_YEAR})?)"
     r"(?(pair)(?P<logcat> +(?:\d+ +\d+ )?[VDIWEF][ /])?)"
     # The timestamp seems to go on, in a way that is not understood.
-    r"(?(zone)|(?P<unread>\+?\d| \+1[0-4] | ?(?:UTC|GMT)[+-]\d|(?(day) [A-Z]{3,4} \d{4}|(?!))|))"
+    r"(?(zone)|(?P<unread>\+?\d|-\d\b| [+-]\d[]\"]| \+1[0-4] | ?(?:UTC|GMT)[+-]\d|(?(day) [A-Z]{3,4} \d{4}|(?!))|))"
     r"|(?P<epoch>1\d{9}\.\d{3,9}\b))"  # seconds since 1970; an integer could be anything
     # The logs of clusters have a column of seconds: before its date, or between an event and a flag.
     r"|(?:\S++ (?=\d{10} \d{4}\.\d\d\.\d\d )|\d++ (?:\S++ ){3}(?=\d{10} -?[01] ))(?P<seconds>1\d{9})",

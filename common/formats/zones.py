@@ -18,7 +18,7 @@ _UNCLEAR = (
     "|(?:AM|AZ|AZO|BR|CL|FJ|FK|ME|PY|UY|WE|WG)S?T"
     "|(?:AE|AF|AK|ALM|ANA|AQT|AR|BN|BO|BT|CO|CV|EC|FE|FN|GF|GY|HOV|IC|IRK|KG|KRA|MAG|MM|MU|MV|MY|NC|NOV|NP|NZ|OMS"
     "|PE|PET|PG|PH|PHS|SAM|SB|SC|SLS|SR|TAH|TJ|TL|TM|TR|ULA|UZ|VE|VLA|VU|WAS|YAK|YEK)T|[CEMP]ST[5-8][CEMP]DT)"
-    "|ChST|MSD|H[AN][CEPR]|HAEC|p[ds]t|c[ds]t|edt|cest"
+    "|ChST|MSD|H[AN][CEPR]|HAEC|p[ds]t|c[ds]t|edt|ces?t|ees?t"
     r"|(?:[A-Z][a-z.]++ ){1,3}(?:Standard|Daylight|Summer) Time|(?:Pacific|Mountain|Central(?: European)?|Eastern) Time"
 )
 _REGION = (
@@ -35,7 +35,7 @@ ZONE = (
     r"[Zz]\b| ?[+-](?:\d\d?:\d\d|[01]\d(?:00|30|45))\b|[+-][01]\d\b"  # -1234 is rather a process id
     rf"| (?:[+-]0\d|[+-]1[0-4](?= \[| 20\d\d\b|[]\":]|,\D|$|.*?[A-Z]:  )|Z){_END}"  # but not -10 degrees
     r"| \([+-]\d\d:\d\d(?=\))"
-    r"|(?: Uhr)?[ \t]{0,2}+[(\[]?(?=[A-Zcegpu])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
+    r"|(?: Uhr|,(?= ))?[ \t]{0,2}+[(\[]?(?=[A-Zcegpu])(?:(?:UTC?|GMT|utc|gmt)(?: ?[+-]\d\d?(?::?[034][05])?)?"
     rf"|{'|'.join(_OFFSETS)}|{_UNCLEAR}|{_REGION}){_END}"
 )
 _OFFSET = re.compile(r"(?:Z|UTC?|GMT)? ?(?:([+-])(\d\d??):?(\d\d)?)?", re.IGNORECASE)
@@ -47,7 +47,7 @@ def zone_in(written: str, default: times.Zone) -> times.Zone:
 
     An abbreviation such as CST is known only if the user has given a zone, which has that name or none at all.
     """
-    name = written.removeprefix(" Uhr").lstrip(" \t([")
+    name = written.removeprefix(" Uhr").lstrip(", \t([")
     if offset := _OFFSET.fullmatch(_OFFSETS.get(name.upper(), name)):
         return times.zone_of(f"{offset[1]}{offset[2]:0>2}:{offset[3] or '00'}") if offset[1] else UTC
     if "/" in name:

@@ -6,17 +6,18 @@ sent is in a note, the last field, and a response puts it back:
     sent and returned   {"user":"ada","amount":19.90}
     stored              {"user":"ada","amount":19.9,"threefold.numbers":",19.90"}
 
-The note has a comma for each `,"` before a number. It has no names, because a search for a word would find them.
+The note has a comma for each `,"` before a number.
 """
 
 import math
 import re
 from decimal import Decimal
 
-NUMBERS = "threefold.numbers"
+from common.query.text import SPELLINGS
+
 MARK = "\0"  # JSON has this character only as an escape
 
-_NOTE_START = f',"{NUMBERS}":"'
+_NOTE_START = f',"{SPELLINGS}":"'
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 
 

@@ -12,7 +12,7 @@ from common.query import sources
 from common.query.levels import level_of
 from common.query.masking import error_of
 from common.query.stages import Stage, StagedQuery
-from common.query.text import FieldValue, as_text, composed, fields_of, folded
+from common.query.text import SPELLINGS, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
     And,
     Builtin,
@@ -174,7 +174,7 @@ class DecodedMessage:
     @cached_property
     def _texts(self) -> dict[Subject, str]:
         values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self._fields.items()]
-        return {name: value for name, value in values if isinstance(value, str)}
+        return {name: value for name, value in values if isinstance(value, str) and name != SPELLINGS}
 
     @cached_property
     def _all_text(self) -> str:

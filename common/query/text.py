@@ -8,6 +8,8 @@ import json
 import re
 import unicodedata
 
+SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`; words are not searched in it
+
 FieldValue = str | int | float | bool
 
 # Turkish pairs I with a dotless i, and i with a dotted capital, which folds to i and a combining dot. All are equal.

@@ -26,7 +26,8 @@ from common.formats.wrappers import as_unicode
 from common.protocol import spellings
 from common.protocol.content import canonical, is_plain_float
 from common.protocol.search import NAME_CHARACTERS
-from common.protocol.spellings import MARK, NUMBERS
+from common.protocol.spellings import MARK
+from common.query.text import SPELLINGS
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 CUT, DROPPED = "threefold.cut", "threefold.dropped"  # the names of truncated values; the number of dropped fields
@@ -118,7 +119,7 @@ class FieldEncoder:
                 end = f",{self.shared_json[1:]}" if shared else "}"
                 encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
             if MARK in lines or MARK in self.shared_json:
-                if NUMBERS in flat.names or NUMBERS in shared:
+                if SPELLINGS in flat.names or SPELLINGS in shared:
                     raise ValueError("the name of the note is taken")
                 encoded = _with_notes(encoded)
         else:
@@ -139,14 +140,14 @@ def fields_json(fields: Mapping[str, object]) -> str:
     """Flat fields as they are stored."""
     if Numeral not in map(type, fields.values()):
         return canonical(fields)
-    if NUMBERS in fields:  # a message that was read is sent again
-        fields = merged({NUMBERS: {}}, fields)
-        del fields[NUMBERS]
+    if SPELLINGS in fields:  # a message that was read is sent again
+        fields = merged({SPELLINGS: {}}, fields)
+        del fields[SPELLINGS]
     return spellings.stored(_marked(fields))
 
 
 def fields_json_of_each(objects: list[Flat]) -> list[str]:
-    """The same for many objects that have only plain floats, and no field NUMBERS."""
+    """The same for many objects that have only plain floats, and no field SPELLINGS."""
     lines = _encode_lines(objects).decode()
     encoded = lines.split("\n")[:-1]
     return _with_notes(encoded) if MARK in lines else encoded

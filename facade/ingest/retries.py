@@ -14,8 +14,8 @@ from common.config import Limits
 from common.formats.timestamps import CLOCK_NAMES
 from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
-from common.protocol.spellings import NUMBERS
 from common.query.levels import level_fields
+from common.query.text import SPELLINGS
 from common.times import SINCE_S
 from facade.ingest.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
 from facade.ingest.lines import SERILOG_TIME, LineReader
@@ -99,12 +99,12 @@ def same_text(retry: Message, stored: Message | None) -> Message:
 
 def _without_notes(fields: str) -> dict[str, Any]:
     """Decoded fields, without the spellings and the whole names, which 0.3.0 did not store."""
-    return {name: value for name, value in json.loads(fields or "{}").items() if name not in (NUMBERS, NAMES)}
+    return {name: value for name, value in json.loads(fields or "{}").items() if name not in (SPELLINGS, NAMES)}
 
 
 def _have_other_digits(*messages: Message) -> bool:
     """True if each of two messages has a spelled number that the other lacks, although their floats may be equal."""
-    notes = (json.loads(message.fields or "{}").get(NUMBERS, "") for message in messages)
+    notes = (json.loads(message.fields or "{}").get(SPELLINGS, "") for message in messages)
     first, second = ({*str(note).split(",")} - {""} for note in notes)
     return bool(first - second and second - first)
 

@@ -15,7 +15,7 @@ import re2
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
-from common.query.text import composed
+from common.query.text import SPELLINGS, composed
 from common.query.tree import Builtin
 from nodes.query import masking, pruning, sources
 from nodes.query.extraction import ExtractedBatch
@@ -124,12 +124,13 @@ class Evaluator:
         elif may_pass(TEXT_COLUMN):
             yield self._test_texts(term)
         if term.subject is Builtin.ANY_TEXT:
-            for name in batch.columns:
+            for name in (name for name in batch.columns if name != SPELLINGS):
                 if may_pass(FIELD + name) and (mask := self._test_column(term, batch.field(name))).true_count:
                     yield pc.and_(mask, batch.is_text(name))
             if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
                 members = batch.overflow()
-                yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.and_(mask, members.is_text)))
+                members = members.filter(pc.and_(mask, members.is_text))
+                yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.not_equal(members.names, SPELLINGS)))
 
     def _test_numbers(self, term: tree.IsNumber) -> pa.Array:
         batch, index, masks = self._batch, self._index, []

@@ -24,10 +24,10 @@ from common.errors import CostlyQueryError, OverrunError
 from common.formats.wrappers import unwrapped
 from common.protocol.content import Message, canonical
 from common.protocol.search import TOO_COSTLY, Search, search_cost, staged_of, stages_of
-from common.protocol.spellings import NUMBERS, as_sent
+from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
-from common.query.text import fields_of
+from common.query.text import SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
 from facade.auth.seal import NO_SEAL, Seal
@@ -136,7 +136,7 @@ class Highlighter:
         for step in filter(None, done.copy()):  # the thread may still add one
             for subject, found in step.items():
                 spans.setdefault(subject, []).extend(found)
-        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name != NUMBERS}
+        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name != SPELLINGS}
         return Highlights(merged(spans.get(Builtin.TEXT, ())), in_fields, incomplete=not is_complete or UNSET)
 
     def _run_for_a_turn(self, steps: Iterator[_Step], done: list[_Step]) -> bool:

@@ -12,7 +12,7 @@ from common.files import MARKS, why_no_text
 from common.formats.values import Numeral, unique
 from common.protocol.content import canonical, is_plain_float, text_bytes
 from common.protocol.search import NAME_CHARACTERS
-from common.protocol.spellings import NUMBERS
+from common.query.text import SPELLINGS
 from facade.coding import JSON, NDJSON, TEXT, text_of, type_and_charset
 from facade.ingest.fields import FEWEST_ROWS, exceeds, fields_json, fields_json_of_each
 from facade.ingest.jsontext import LENIENT, STRICT, JsonDialect, as_utf8, kind
@@ -149,7 +149,7 @@ def _ordinary_messages(values: list[Any], limits: Limits) -> ExactRun | None:
             and (float not in kinds or all(map(is_plain_float, [item for item in members if type(item) is float])))
             and (Numeral not in kinds or all(math.isfinite(item) for item in members if type(item) is Numeral))
             and all(1 <= len(name) <= NAME_CHARACTERS for name in field_names)
-            and NUMBERS not in field_names
+            and SPELLINGS not in field_names
             and max(map(len, objects)) <= limits.fields
             and not exceeds(fields, limits.fields_bytes)
         )
@@ -226,7 +226,7 @@ def _checked_fields(fields: Mapping[str, object], limits: Limits) -> str:
     if len(fields) > limits.fields:
         raise TooLargeError(f"fields has {len(fields)} members, over the limit of {limits.fields}")
     text = fields_json(fields) if fields else ""
-    if NUMBERS in text and _utf8_bytes(text, "fields") > limits.fields_bytes:
+    if SPELLINGS in text and _utf8_bytes(text, "fields") > limits.fields_bytes:
         text = canonical(fields)  # the note never causes a refusal
     if (length := _utf8_bytes(text, "fields")) > limits.fields_bytes:
         raise TooLargeError(f"fields has {length} bytes of JSON, over the limit of {limits.fields_bytes}")

@@ -112,6 +112,7 @@ def test_every_format_may_have_every_zone():
         ":250 -0300": "11:00:00.25",
         " Uhr MESZ": "06:00",
         " utc": "08:00",
+        **dict.fromkeys((", EET", " eet"), "06:00"),
     }
     for day in DAYS:
         for end, utc in ends.items():
@@ -130,7 +131,7 @@ def test_a_word_after_a_time_is_not_part_of_it(rest):
 
 
 @pytest.mark.parametrize(
-    "zone", ["CST", "IST", "PT", "(ET)", "pst", "UYT", "PST8PDT", "Europe/Nowhere", "GMT+25", "+11"]
+    "zone", ["CST", "IST", "PT", "(ET)", "pst", "UYT", "PST8PDT", "Europe/Nowhere", "GMT+25", "+11", "-3]"]
 )
 def test_a_time_in_an_unclear_zone_is_not_read(zone):
     """The line counts as undated."""

@@ -11,7 +11,8 @@ from common.errors import RequestError
 from common.formats.decoding import text_lines
 from common.formats.values import number
 from common.protocol.content import Message, check_fields
-from common.protocol.spellings import NUMBERS, as_sent
+from common.protocol.spellings import as_sent
+from common.query.text import SPELLINGS
 from facade.ingest.fields import DROPPED, NAMES, REST, json_of
 from facade.ingest.formats import table
 from tests.support.ingest import converted
@@ -37,13 +38,13 @@ def test_a_number_stays_a_number_and_keeps_its_spelling(spelled, count):
     check_fields(fields)
     assert (line, repr(json.loads(spelled))) == (text, repr(json.loads(fields)["a"]))
     assert as_sent(fields).startswith(line.replace("[", '"[').replace("]", ']"')[:-1])
-    assert (NUMBERS in as_sent(fields)) == (spelled in ("1e-999", "0.12345678901234567891"))
+    assert (SPELLINGS in as_sent(fields)) == (spelled in ("1e-999", "0.12345678901234567891"))
 
 
 @pytest.mark.parametrize("note", ["", "2.50", ",,,1.50", "+1.5", '1.50\\"', ",1e999", "1_5e-1"])
 def test_a_note_that_does_not_fit_is_an_ordinary_field(note):
     """A client may send any field."""
-    fields = f'{{"a":1.5,"b":"x,","{NUMBERS}":"{note}"}}'
+    fields = f'{{"a":1.5,"b":"x,","{SPELLINGS}":"{note}"}}'
 
     assert fields == as_sent(fields)
 
@@ -73,9 +74,10 @@ def test_a_spelled_number_is_found_compared_and_summed(http):
 
     for query, count in {"amount=19.50 amount=19.5 19.50 19.5": 1, "amount": 0, "amount>19": 2, "amount<20": 2}.items():
         assert count == len(http.simulate_get("/v1/messages", params={"q": query}).json["messages"])
+    assert not http.simulate_get("/v1/messages", params={"q": '50 OR e3 OR ","'}).json["messages"]
     assert '"sum":1020' in http.simulate_get("/v1/counts?step=all&of=amount").text
     assert '"fields":{"amount":19.50}' in http.simulate_get("/v1/messages").text
-    assert NUMBERS not in http.simulate_get("/v1/fields").text
+    assert SPELLINGS not in http.simulate_get("/v1/fields").text
 
 
 @pytest.mark.parametrize(
