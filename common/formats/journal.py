@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from common.formats.values import AS_WINDOWS_1252, unique
 
 ENTRY_BYTES = 1_048_576  # a longer entry is split, and a longer field is read as lines of text
-ENTRY_FIELDS = 2_048  # so is an entry with more fields; journald accepts half as many
+ENTRY_FIELDS = 2_048  # an entry with more fields is split; journald accepts half as many
 LENGTH_BYTES = 8
 
 is_export = re.compile(rb"\s*+(?:__CURSOR=\S++|__REALTIME_TIMESTAMP=\d++)\r?\n").match

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
-VALUE_CHARACTERS = 40  # of a value are read
+VALUE_CHARACTERS = 40  # only this many characters of a value are read
 
 _SPELLINGS = {
     TRACE: "trace trc trce finest finer silly",

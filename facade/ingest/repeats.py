@@ -26,7 +26,7 @@ MEMORY_BYTES = 32 * 2**20  # of all remembered deliveries: about 900,000 ids
 DELIVERY_BYTES = 2_000  # memory of a delivery without its ids
 WAIT_S, WAITING = 30.0, 8  # limits on the attempts that wait for an earlier one
 BUFFERED_BYTES = 65_536  # the end of a larger body may arrive only with the FIN, however long its client has waited
-SAMPLE_BYTES = 256  # of a body, evenly spread; they rule out nearly all other deliveries
+SAMPLE_BYTES = 256  # bytes sampled evenly from a body; their hash rules out nearly all other deliveries
 CANDIDATES = 8  # running deliveries with the same sample that a request looks at, the oldest first
 SIMILAR = 256  # the same limit for remembered ones, the newest first
 
@@ -127,10 +127,8 @@ class Repeats:
         for delivery in self._running.get(sample, ()):
             first = delivery.attempts[0]
             is_abandoned = not delivery.is_confirmed and all(other.peer.is_gone() for other in delivery.attempts)
-            if (is_abandoned or attempt.peer.is_gone()) and (first.source, first.body) == (
-                attempt.source,
-                attempt.body,
-            ):
+            may_join = is_abandoned or attempt.peer.is_gone()
+            if may_join and (first.source, first.body) == (attempt.source, attempt.body):
                 return delivery
         digest = attempt.digest()
         for delivery in self._remembered_for(attempt, sample):

@@ -58,8 +58,8 @@ def replaces(file: OpenFile, stream: Stream) -> bool:
     """True if a file is a new version of a stream's own, as rsync and editors write it."""
     if stream.path != file.name.path or not stream.identity or not stream.is_all_in(file):
         return False
-    is_telling = stream.length >= SAMPLE_BYTES or (file.length() > stream.length and not stream.gone_at)
-    return stream.version == file.version or (is_telling and not file.repeats_itself())
+    is_conclusive = stream.length >= SAMPLE_BYTES or (file.length() > stream.length and not stream.gone_at)
+    return stream.version == file.version or (is_conclusive and not file.repeats_itself())
 
 
 def may_be_copy(file: OpenFile, original: OpenFile, stream: Stream) -> bool:

@@ -19,7 +19,7 @@ from .state import State
 
 REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
 FEWEST_BYTES = 256
-GROW_AFTER = 1_000  # requests, after which a size that a 413 has halved is doubled again
+GROW_AFTER = 1_000  # a 413 halves the request size; it doubles again every so many requests
 KEYS_S = 23 * 3_600  # nodes remember a key for 24 hours
 
 Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body; raises as `Connection.answer`

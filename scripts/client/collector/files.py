@@ -12,9 +12,9 @@ from .rotation import DELETED_S, Tracker
 from .source import Batch, Chunk, Source, encoded
 from .streams import Stream
 
-PAUSE_S = 1.0  # without a write, after which an entry is complete
+PAUSE_S = 1.0  # idle time after which an entry is complete
 MID_LINE_S = 5.0  # the same if the last line is unfinished, because the writer's buffer may hold more of the entry
-UNFINISHED_S = 300.0  # without a write, after which a line needs no line end
+UNFINISHED_S = 300.0  # idle time after which a line is stored without its line end
 HEAD_BYTES, HEAD_LINES = 8_192, 12  # of a file's start, which tells a facade its encoding and its columns
 LINE_COST, CHUNK_COST = 16, 300  # the least bytes that a line counts for, and those of a chunk's fields
 

@@ -27,11 +27,11 @@ from .reports import Reports
 from .state import State
 from .streams import Stream
 
-LIST_S = 5.0  # between two listings while no known folder changes
-SEARCH_S = 2.0  # for the file of a homeless stream, before a loss is reported
-TRUNCATE_S = 5.0  # after a copy, within which a rotation truncates the original
-DELETED_S, MOVED_S = 5.0, 300.0  # without a write, after which a file that has left the patterns is closed
-SETTLED_S = 60.0  # without a write, after which a rotated file is complete, or else damaged
+LIST_S = 5.0  # interval between listings while no known folder changes
+SEARCH_S = 2.0  # how long the file of a homeless stream is searched for before a loss is reported
+TRUNCATE_S = 5.0  # a rotation truncates the original within this time after copying it
+DELETED_S, MOVED_S = 5.0, 300.0  # idle time after which a file that no pattern lists is closed
+SETTLED_S = 60.0  # idle time after which a rotated file counts as complete, or as damaged
 GONE_STREAMS = 2_000  # limit on the positions that are kept for files that may return, such as on a remounted disk
 SPARE_DESCRIPTORS = 320  # for syslog's connections, the state and requests
 
@@ -65,11 +65,11 @@ class Tracker:
         for stream in self.streams.values():
             self._homeless.setdefault(_inode(stream), []).append(stream)
         self._searched_s: dict[Stream, float | None] = {s: None for s in self.streams.values() if not s.gone_at}
-        self._passed: set[OpenFile] = set()  # they need no stream, until they change or a stream becomes homeless
-        self._undecided: set[OpenFile] = set()  # readable, but they neither have a stream nor are passed
+        self._skipped: set[OpenFile] = set()  # they need no stream, until they change or a stream becomes homeless
+        self._undecided: set[OpenFile] = set()  # readable, but they neither have a stream nor are skipped
         self._list_at_s = self._thorough_at_s = clock()
         limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-        self._most_files = max(limit - SPARE_DESCRIPTORS, limit // 2)
+        self._max_files = max(limit - SPARE_DESCRIPTORS, limit // 2)
         self._is_first = True
 
     def watch(self) -> None:
@@ -99,10 +99,10 @@ class Tracker:
         if self._is_first:
             self._is_first = False
             self._open_renamed()
-        others = [f for f in self._files.values() if f not in self.homes and (f not in self._passed or may_change(f))]
+        others = [f for f in self._files.values() if f not in self.homes and (f not in self._skipped or may_change(f))]
         self._each(self._refresh, sorted(others, key=lambda file: not file.name.is_rotated))
-        self._assign([file for file in others if file not in self._passed])
-        for file in [file for file in self._passed if _is_abandoned(file, now_s)]:
+        self._assign([file for file in others if file not in self._skipped])
+        for file in [file for file in self._skipped if _is_abandoned(file, now_s)]:
             self._close(file)
         for stream, since_s in list(self._searched_s.items()):
             if since_s is None:
@@ -156,7 +156,7 @@ class Tracker:
                 return self._files.get(key)
             if not stat.S_ISREG(status.st_mode):
                 self._reports.unreadable(name.label, "it is no regular file; a pipe can go to `threefold send --parse`")
-            elif len(self._files) >= self._most_files:
+            elif len(self._files) >= self._max_files:
                 self._reports.unreadable(f"all of {name.pattern}", "too many files are open; raise `ulimit -n`")
             else:
                 descriptor = os.open(name.path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
@@ -188,13 +188,13 @@ class Tracker:
                                 self._close(file)
 
     def _close(self, file: OpenFile) -> None:
-        self._passed.discard(file)
+        self._skipped.discard(file)
         del self._files[file.key]
         file.close()
 
     def _refresh(self, file: OpenFile) -> None:
         if file.refresh(self._clock()):
-            self._passed.discard(file)
+            self._skipped.discard(file)
 
     def _follow(self, file: OpenFile) -> None:
         stream, now_s = self.homes[file], self._clock()
@@ -216,7 +216,7 @@ class Tracker:
         rotated = self._each(self._continue_in_copy, [file for file in files if file.name.is_rotated])
         self._each(self._assign_current, [file for file in files if not file.name.is_rotated])
         self._each(self._assign_rotated, rotated)
-        self._undecided = {file for file in self._undecided if file not in self.homes and file not in self._passed}
+        self._undecided = {file for file in self._undecided if file not in self.homes and file not in self._skipped}
 
     def _resume(self, file: OpenFile) -> bool:
         for stream in self._homeless.get(file.identity[0], ()):
@@ -237,7 +237,7 @@ class Tracker:
             return False
         if file.damage:
             self._reports.unreadable(path, file.damage)
-        self._passed.add(file)
+        self._skipped.add(file)
         return True
 
     def _continue_in_copy(self, file: OpenFile) -> bool:
@@ -266,7 +266,7 @@ class Tracker:
         if any(original.is_deleted() for original in originals):
             return  # until its stream is homeless, and takes one of the copies
         if not all(copies.may_be_written_again(file, original) for original in originals):
-            self._passed.add(file)
+            self._skipped.add(file)
             return
         if originals and self._clock() - file.changed_s < TRUNCATE_S:
             return
@@ -283,7 +283,7 @@ class Tracker:
                 self._settle(file, stream)
                 return
         if self._is_history(file):
-            self._passed.add(file)
+            self._skipped.add(file)
         else:
             self._settle(file, None)
 
@@ -322,7 +322,7 @@ class Tracker:
         del self._home_of[stream]
         self._homeless.setdefault(_inode(stream), []).append(stream)
         self._searched_s[stream], self._list_at_s = None, self._clock()
-        self._passed.clear()
+        self._skipped.clear()
         self.save(stream)
 
     def _remove_homeless(self, stream: Stream) -> None:

@@ -17,11 +17,11 @@ class Stream:
         label: the path that its records get.
         start, head: the offset of its first text, and a sample of that in Latin-1.
         offset: all bytes before it are stored.
-        created_ns: that of its first file.
+        created_ns: the creation time of its first file.
         marks: [start, end, CRC-32] of samples of the stored bytes: at each power of two, and the latest ones.
         length: the bytes that it had when it was last seen.
         path, family, identity, version, is_compressed: of its file then. A truncation clears the identity.
-        is_refused: it is no text, so it is skipped.
+        is_refused: a facade refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
         gone_at: when the search for its file was given up, in seconds since 1970; else 0.
     """
