@@ -57,7 +57,10 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
 def _decoded(line: bytes) -> str:
     line = line.lstrip(b"\0").rstrip(b"\r\x1a")  # the hole that logrotate's copytruncate leaves; the end mark of DOS
     if 0 in line and _UTF_16.match(line) and 3 * line.count(0) > len(line):
-        # Big-endian Latin text reads the same without its first byte.
+        # Big-endian text has lost its first NUL, and ends with that of the newline. The wrong order has less ASCII.
         units = line.removeprefix(codecs.BOM_UTF16_LE).removeprefix(codecs.BOM_UTF16_BE + b"\0")
-        return (units + bytes(len(units) % 2)).decode("utf-16-le", "replace").removesuffix("\r")
+        units += bytes(len(units) % 2)
+        readings = units.decode("utf-16-le", "replace"), (b"\0" + units[:-1]).decode("utf-16-be", "replace")
+        best = readings[0] if units[-1] else max(readings, key=lambda text: len(text.encode("ascii", "ignore")))
+        return best.removesuffix("\r")
     return line.decode("utf-8", AS_WINDOWS_1252)

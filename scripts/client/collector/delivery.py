@@ -95,7 +95,7 @@ class Delivery:
     def _amend(self, pending: dict[str, Any], status: int) -> bool:
         """Change a refused request so that it may pass; False if there is no way."""
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
-            self._most_bytes //= 2
+            self._most_bytes, self._requests = self._most_bytes // 2, 0
             self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
                 self._reports.loss("the refused request was tried before, so its lines may be stored twice")
@@ -104,6 +104,7 @@ class Delivery:
         if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != self._query:
             pending["query"] = self._query  # the options of the previous run were wrong
             self._state.set("pending", pending)
+            self._reports.warn("the last run's open request is sent with the new options; if it was stored, it doubles")
             return True
         return False
 
