@@ -23,6 +23,7 @@ from click.shell_completion import get_completion_class
 from common import VERSION, config, files, process
 from common.config import data_folder, expanded
 from common.errors import ConfigError
+from common.formats.values import number
 from scripts.api import ApiError, field_options, own_errors
 from scripts.client import Client
 from scripts.client.client import TRUNCATED
@@ -256,6 +257,7 @@ def main(
             ca_file=str(expanded(certificates)) if certificates else pinned,
             retry_s=retry_s,
             proxy_loopback=False,
+            parse_float=number,
             on_truncated=lambda: click.echo(f"warning: {TRUNCATED}", err=True),
         )
 

@@ -27,13 +27,15 @@ from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError, InvalidMessageError, RequestError, ServiceError, without_pattern
 from common.files import arriving_lines, why_no_text
-from common.protocol.content import Message, MessageId, Text, canonical, content_bytes
-from common.query.text import fields_of
+from common.formats import values
+from common.protocol.content import FIELDS_BYTES, Message, MessageId, Text, canonical, content_bytes
+from common.query.text import SPELLINGS, fields_of
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.topics import DEFAULT, NAME, NAME_RULE, shown_name, stored_name
 from facade.client.client import Client
 from facade.client.posts import Outcome
+from facade.ingest.fields import fields_json
 from facade.scheduler import Scheduler
 from scripts.shared import output
 
@@ -194,6 +196,24 @@ class Line(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 _decoder = msgspec.json.Decoder(Line | list[Line])  # `threefold -o json read` prints an array
+_spelling_decoder = msgspec.json.Decoder(float_hook=values.number)
+
+
+def _decoded(line: str | bytes) -> list[tuple[Line, str]]:
+    """The messages of a line, each with its fields as they are stored. `threefold read` prints numbers as sent."""
+    found = _decoder.decode(line)
+    items = found if isinstance(found, list) else [found]
+    fields = [item.fields for item in items]
+    if any(float in map(type, members.values()) for members in fields):
+        spelled = _spelling_decoder.decode(line)
+        fields = [item.get("fields", {}) for item in (spelled if isinstance(spelled, list) else [spelled])]
+    return list(zip(items, map(_stored, fields), strict=True))
+
+
+def _stored(fields: Mapping[str, object]) -> str:
+    if SPELLINGS not in fields and len((text := fields_json(fields)).encode()) <= FIELDS_BYTES:
+        return text
+    return canonical(fields)
 
 
 def _messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) -> Iterator[Message]:
@@ -201,8 +221,7 @@ def _messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) 
         if not line.strip():
             continue
         try:
-            found = _decoder.decode(line)
-            for item in found if isinstance(found, list) else [found]:
+            for item, fields in _decoded(line):
                 message = Message(item.id, item.msg, topic=stored_name(item.topic) if item.topic else topic)
                 if message.topic not in oldest:
                     raise FatalError(
@@ -210,7 +229,7 @@ def _messages(lines: Iterable[str | bytes], topic: str, oldest: dict[str, str]) 
                         "remove `topic` in the lines; the import is safe to repeat"
                     )
                 if item.fields:  # the conversion checks their length
-                    message = msgspec.convert(message._replace(fields=canonical(item.fields)), Message)
+                    message = msgspec.convert(message._replace(fields=fields), Message)
                 content_bytes(message)  # raises for text that UTF-8 cannot carry
                 if message.id < oldest[message.topic]:
                     when = f"line {number} is from {ids.time_text(message.id)}"

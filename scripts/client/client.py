@@ -71,6 +71,7 @@ class Client:
             token.
         proxy_loopback: HTTP_PROXY and its relatives also apply to a URL on loopback, if the proxy is on loopback, too.
             They never apply to the default URL.
+        parse_float: as in `json.loads`; with `decimal.Decimal`, a number such as 19.90 keeps its digits.
         on_truncated: called when retention has overtaken a reader; by default a TruncatedWarning is issued.
         pause_s: seconds before the first retry; later pauses are longer.
         sleep, clock: replace `time.sleep` and `time.monotonic`.
@@ -90,6 +91,7 @@ class Client:
         url: str | Sequence[str] = "",
         proxy_loopback: bool = True,
         on_truncated: Callable[[], object] | None = None,
+        parse_float: Callable[[str], object] | None = None,
         pause_s: float = FIRST_PAUSE_S,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
@@ -105,6 +107,7 @@ class Client:
             ca_file=ca_file,
             retry_s=retry_s,
             proxy_loopback=proxy_loopback and bool(urls),
+            parse_float=parse_float,
             pause_s=pause_s,
             sleep=sleep,
             clock=clock,
@@ -484,6 +487,7 @@ class Client:
             yield from (message for message in messages if message["id"] not in arrived)
 
     def _events_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
+        decode = json.JSONDecoder(parse_float=self._connection.parse_float).decode
         while True:
             event: dict[str, str] = {}
             with contextlib.suppress(BrokenStreamError):
@@ -495,7 +499,7 @@ class Client:
                     if event.get("event") == "truncated":
                         self._on_truncated()
                     elif "data" in event:
-                        yield json.loads(event["data"]) | {"position": position}
+                        yield decode(event["data"]) | {"position": position}
                     event = {}
             self._connection.pause()
 
@@ -510,7 +514,7 @@ class Client:
 
         path = self._path_since(position, search)
         lines = self._connection.lines(path, {"Accept": LINES}, lambda headers: check(headers.get("X-Truncated")))
-        for message in map(json.loads, filter(None, lines)):
+        for message in map(json.JSONDecoder(parse_float=self._connection.parse_float).decode, filter(None, lines)):
             check(message.get("truncated"))
             yield message
 

@@ -58,6 +58,7 @@ class Connection:
         ca_file: str | os.PathLike[str] | ssl.SSLContext | None = None,
         retry_s: float,
         proxy_loopback: bool = True,
+        parse_float: Callable[[str], object] | None = None,
         pause_s: float = FIRST_PAUSE_S,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
@@ -75,6 +76,7 @@ class Connection:
             ca_file if isinstance(ca_file, ssl.SSLContext) else os.path.realpath(ca_file) if ca_file else None
         )
         self._context = _context(self._ca_file)
+        self.parse_float = parse_float
         self._retry_s = retry_s
         self._pause_s = pause_s
         self._sleep = sleep
@@ -119,7 +121,7 @@ class Connection:
                 (_then(body, meanwhile), {"Content-Length": str(len(body))}) if body and meanwhile else (body, {})
             )
             response = self._request(endpoint, method, path, sent, {**(headers or {}), **more}, timeout_s=timeout_s)
-            return _document(response), response.headers
+            return _document(response, self.parse_float), response.headers
 
         retry_s = self._retry_s if retry_s is None else retry_s
         return self._retry(send, retry_s, is_post=method == "POST", may_repeat=may_repeat)
@@ -273,7 +275,7 @@ def _then(body: bytes, work: Callable[[], object]) -> Iterator[bytes]:
     work()
 
 
-def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
+def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], object] | None = None) -> dict[str, Any]:
     """The JSON object of a successful response, or of a batch in which only some messages are invalid.
 
     Raises:
@@ -282,7 +284,7 @@ def _document(response: urllib3.BaseHTTPResponse) -> dict[str, Any]:
     """
     status, is_success = response.status, response.status < HTTPStatus.MULTIPLE_CHOICES
     try:
-        document = {} if status == HTTPStatus.NO_CONTENT else json.loads(response.data)
+        document = {} if status == HTTPStatus.NO_CONTENT else json.loads(response.data, parse_float=parse_float)
     except ValueError:
         document = None
     if not isinstance(document, dict):  # a proxy may answer with anything

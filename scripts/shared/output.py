@@ -7,6 +7,7 @@ import stat
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import IO, Any, Literal
 
 import click
@@ -17,6 +18,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 
 from common.files import chunks_of
+from common.formats.values import Numeral
 from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.process import discard_output, printable
 from common.topics import DEFAULT
@@ -73,7 +75,7 @@ def _line(message: dict[str, Any]) -> str:
     for name, value in fields.items():  # as JSON, but a single word without quotes
         is_word = isinstance(value, str) and value.isprintable() and " " not in value
         style = _MATCH if name in matches.get("fields", ()) else {"dim": True}
-        line += styled(f"  {name}={value if is_word else json.dumps(value)}", **style)
+        line += styled(f"  {name}={value if is_word else _json(value)}", **style)
     return line + styled("  (not fully highlighted)", dim=True) if matches.get("incomplete") else line
 
 
@@ -255,7 +257,20 @@ def _table(columns: Iterable[str], cells: list[list[str]], title: str | None = N
 
 
 def _document(found: object) -> None:
-    click.echo(json.dumps(found, ensure_ascii=sys.stdout.isatty()))  # JSON escapes C0 itself, and else no C1
+    click.echo(_json(found, ensure_ascii=sys.stdout.isatty()))  # JSON escapes C0 itself, and else no C1
+
+
+def _json(value: Any, *, ensure_ascii: bool = True) -> str:
+    """As `json.dumps`, but a number such as 19.90 keeps its spelling in a message or a list of messages."""
+    encode = partial(_json, ensure_ascii=ensure_ascii)
+    match value:
+        case Numeral():
+            return value.text
+        case [{"id": _}, *_]:
+            return f"[{', '.join(map(encode, value))}]"
+        case {"fields": dict(fields)} | dict(fields) if Numeral in map(type, fields.values()):
+            return "{" + ", ".join(f"{encode(name)}: {encode(member)}" for name, member in value.items()) + "}"
+    return json.dumps(value, ensure_ascii=ensure_ascii)
 
 
 # How far a command is

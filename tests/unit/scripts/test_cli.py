@@ -9,7 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from common import VERSION
-from scripts import cli
+from common.protocol.spellings import as_sent
+from scripts import cli, export
 from scripts.api import ApiError
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond
@@ -28,7 +29,7 @@ class Facade:
     """
 
     def __init__(self, document):
-        self._body = json.dumps(document).encode()
+        self._body = document if isinstance(document, bytes) else json.dumps(document).encode()
         self.asked = []
 
     def __call__(self, environ, start_response):
@@ -66,6 +67,20 @@ def test_a_wrong_option_is_named(arguments, named):
     ended = run("--url", "http://127.0.0.1:9", *arguments)
 
     assert (2, True) == (ended.exit_code, named in ended.output), ended.output
+
+
+@pytest.mark.parametrize("spelling", ["19.90", "1E3", "1234567890.123456789"])
+def test_read_prints_numbers_as_sent_and_import_keeps_them(serve, spelling):
+    """A message that is read and imported is stored with the same bytes."""
+    stored = f'{{"a":{float(spelling)},"threefold.numbers":"{spelling}"}}'
+    message = f'{{"id":"01a20d9f-0df0-7262-9d84-fc76bbb18229","time":"","msg":"x","fields":{as_sent(stored)}}}'
+    url = "http://" + str(serve(Facade(f'{{"messages":[{message}],"next":null}}'.encode())))
+
+    assert f"a={spelling}" in run("--url", url, "read").stdout
+    for form in ("json", "ndjson"):
+        printed = run("--url", url, "-o", form, "read").stdout
+        assert f'"a": {spelling}' in printed
+        assert [stored] == [fields for _, fields in export._decoded(printed)]
 
 
 def test_the_options_of_read_are_the_query(serve):
