@@ -36,7 +36,8 @@ class OpenFile:
         name: under which it was last listed.
         identity: its inode and the generation of that. Device numbers may change at a reboot.
         version: its size on disk and its modification time in nanoseconds, at the last `refresh`.
-        created_ns: when it was created, or last modified if that is earlier; 0 if the file system does not tell.
+        birth_ns: when its inode was created, which no program can backdate; 0 if the file system does not tell.
+        created_ns: the same, or when it was last modified if that is earlier.
         changed_s: when it was last written, on the clock of `refresh`.
         damage: why decompression ended early, or "".
     """
@@ -48,7 +49,8 @@ class OpenFile:
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.version = [status.st_size, status.st_mtime_ns]
-        self.created_ns = min(_created_ns(descriptor), status.st_mtime_ns)
+        self.birth_ns = _created_ns(descriptor)
+        self.created_ns = min(self.birth_ns, status.st_mtime_ns)
         self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
         self.key, self.is_listed = (status.st_dev, status.st_ino), True
         self._blocks: Generator[bytes, None, None] | None = None

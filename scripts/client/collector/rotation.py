@@ -289,7 +289,8 @@ class Tracker:
 
     def _is_history(self, file: OpenFile) -> bool:
         """True for a rotated file that no pattern asks for, and that was complete at the first start."""
-        return not file.name.is_matched and file.version[1] < self._first_used_ns.get(file.name.pattern, 0)
+        written_ns = max(file.version[1], 0 if file.compression else file.birth_ns)  # history may be compressed later
+        return not file.name.is_matched and written_ns < self._first_used_ns.get(file.name.pattern, 0)
 
     def _settle(self, file: OpenFile, stream: Stream | None) -> None:
         """Give a file a homeless stream, or else a new one."""

@@ -284,6 +284,17 @@ def test_a_loss_is_reported_once(machine, remove, capsys):
     assert loss in capsys.readouterr().err
 
 
+def test_a_backdated_file_that_is_rotated_unseen_is_stored(machine):
+    machine.start()
+    machine.run()
+    time.sleep(0.02)  # the clock of file systems lags by a tick
+    os.utime(machine.write("a\n", "app.log.1"), (1e9, 1e9))
+    machine.write("b\n")
+    machine.run()
+
+    assert ["a", "b"] == machine.texts()
+
+
 def test_a_damaged_archive_is_read_as_far_as_possible(machine):
     machine.write(gzip.compress(b"a\nb\n")[:-4], "app.log.1.gz")
     machine.start("*")
