@@ -42,12 +42,14 @@ _UTF_16 = {  # by a byte order mark, or by four Latin characters
     "utf-16-be": re.compile(rb"\xfe\xff|(?:\0[^\0]){4}"),
 }
 
+Base64 = Annotated[bytes, Meta(extra_json_schema={"format": "byte"})]
+
 
 class FileChunk(Struct, frozen=True):
     """Consecutive bytes of a file, or entries that are complete."""
 
-    data: Annotated[bytes, Meta(description="Bytes of a file, from the start of an entry")] = b""
-    head: Annotated[bytes, Meta(description="The start of the file, for its encoding and its columns")] = b""
+    data: Annotated[Base64, Meta(description="Bytes of a file, from the start of an entry")] = b""
+    head: Annotated[Base64, Meta(description="The start of the file, for its encoding and its columns")] = b""
     is_first: Annotated[bool, Meta(description="The data is the start of the file")] = True
     end: Annotated[
         Literal["open", "limit", "pause", "close"],
@@ -56,7 +58,7 @@ class FileChunk(Struct, frozen=True):
             "pause: only a line without an end is left. close: all is taken."
         ),
     ] = "close"
-    entries: Annotated[tuple[bytes, ...], Meta(description="Messages of syslog, or JSON objects")] = ()
+    entries: Annotated[tuple[Base64, ...], Meta(description="Messages of syslog, or JSON objects")] = ()
     fields: Annotated[dict[str, str], Meta(description="Fields of each record", max_length=32)] = {}
 
 

@@ -154,7 +154,7 @@ def test_levels_are_known_in_every_spelling(strict_page, host):
         ("severity", "ERROR2"),
         ("level", 50),
         ("severity_text", "WARNING"),
-        ("log.level", "4"),
+        ("PRIORITY", "4"),
     ]
     levels += [("level", "info"), ("level", "trace"), ("level", "x")]
     post(host, *({"msg": "has a level", "fields": {name: value}} for name, value in levels))
