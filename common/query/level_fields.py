@@ -129,7 +129,7 @@ def is_usual(name: str) -> bool:
 
 
 def spelling(value: str) -> str:
-    """A value as scales list it."""
+    """Normalise a value to the form of a scale's keys."""
     value = COLOUR.sub("", value).strip().lower().removesuffix(".0")
     if value.isdecimal():
         return str(int(value))

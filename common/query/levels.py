@@ -99,7 +99,7 @@ MAY_NAME_LEVEL = (
 )
 _GAP = r"(?:\x1b\[[\d;]*m)*"
 _HINT = rf"{_WORDS}|err|crit|alert|emerg|level|lvl|severity|\b(?:dbg|inf|wrn|ftl)\b|log: |php (?:parse|depr)|[\x1b\n]"
-# An RE2 pattern for the texts whose level may be another by the rules 0. It also finds the shapes of these texts.
+# An RE2 pattern for the texts that version 0 of the rules may give another level. It also matches their shapes.
 MAY_HAVE_CHANGED = (
     r'(?i)\{\s*"|(?:msg|message)=|std(?:out|err) [fp] |<\d+>'  # wrappers
     rf'|\] "(?s:.*)(?:{_HINT})|(?:{_HINT}).*\] "'  # access lines
@@ -139,7 +139,7 @@ def _level_of_line(line: str) -> str:
 
 
 def _level_of_pairs(text: str) -> str:
-    """The number in logfmt that has no message. In a sentence, `level=50` may be that of a battery."""
+    """The numeric level of a logfmt line without a message. In a sentence, `level=50` may be that of a battery."""
     if "=" in text and _NUMBER_IN_PAIR.search(text, 0, START_CHARACTERS):
         return stated_by(logfmt_line(split_prefix(text)[0]) or {}).level
     return ""

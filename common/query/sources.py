@@ -60,7 +60,7 @@ def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> 
 
 
 def name_in_text(subject: Subject, text: str) -> str | None:
-    """The name in the prefix of syslog or Compose, for a line that was stored without the fields of that."""
+    """The name in a syslog or Compose prefix, for a line whose prefix was not stored as fields."""
     service, host = names_in(text)
     name = host if subject is Builtin.HOST else service
     return None if name == "-" else name

@@ -186,7 +186,7 @@ def _fitted(
 ) -> Flat:
     """At most `most` valid fields, with at most `most_bytes` of JSON."""
     fields = with_shared(_repaired(members))
-    if any(len(name) > NAME_CHARACTERS for name in fields):  # by the number of a repeated name
+    if any(len(name) > NAME_CHARACTERS for name in fields):  # the suffix of a repeated name may exceed the limit
         fields = _repaired(fields)
     if not is_text_cut and len(fields) <= most and _json_bytes(fields) <= most_bytes:
         return fields

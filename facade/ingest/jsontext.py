@@ -370,7 +370,7 @@ STRICT = JsonDialect(
     bytes.decode,
     _is_complete,
 )
-# For shippers: NaN is a text, strings may contain control characters, and a repeated name gets a number.
+# For shippers: NaN is a text, strings may contain control characters, and a repeated name becomes NAME_2.
 LENIENT = JsonDialect(
     json.JSONDecoder(
         parse_constant=str, parse_int=_integer_or_text, parse_float=number, object_pairs_hook=object_of, strict=False

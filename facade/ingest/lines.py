@@ -135,7 +135,7 @@ class LineReader:
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
             if prefix:
-                _make_way(prefix, access[0] if access else layer.members)
+                _resolve_prefix_conflicts(prefix, access[0] if access else layer.members)
                 self._take_prefix(record, prefix, text, is_before_text=syntax is PLAIN and not access)
             if syntax is LOGFMT:
                 self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
@@ -230,8 +230,8 @@ class LineReader:
             record.fields = {**labels, **record.fields}
 
 
-def _make_way(prefix: dict[str, Any], members: Mapping[str, Any]) -> None:
-    """Give the members of a line their names in its prefix, whose different values become prefix.NAME."""
+def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]) -> None:
+    """Where a line contradicts its prefix, the line's value keeps the name and the other becomes prefix.NAME."""
     for name in list(filter(members.__contains__, prefix)):
         if name != "time" and isinstance(value := members[name], str | int | float | list) and value != prefix[name]:
             prefix[name], prefix[f"prefix.{name}"] = value, prefix[name]

@@ -186,7 +186,7 @@ def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]
 
 
 def _with_time(fields: Mapping[str, Any], name: str, time: object) -> dict[str, Any]:
-    """The fields, after a time that cannot be that of their record."""
+    """The fields of a record, with its unreadable or future time added as the first field."""
     return {name: None} | merged(fields, {name: time})
 
 

@@ -15,7 +15,7 @@ from facade.ingest.turns import checkpoint
 def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
     """The pairs as a dict. The last value of a name keeps it, as in most decoders; the others get NAME_2 and so on.
 
-    But a level or a time does not yield to a value that is none: slog and zap write an attribute `level` after theirs.
+    Only a level displaces a level, and only a time a time: slog and zap write an attribute `level` after their own.
     """
     if len(members := dict(pairs)) == len(pairs):
         return members

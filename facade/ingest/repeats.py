@@ -63,7 +63,7 @@ class _Delivery:
         self.item_ids = ""  # see `PreparedBatch.item_ids`; empty while nothing can have been stored
         self.node = ""  # set once all messages are stored under these ids
         self.is_confirmed = False  # to a client
-        self.overtaken: Collection[HttpPeer] = ()  # had closed by then, and their bodies were not prepared yet
+        self.overtaken: Collection[HttpPeer] = ()  # closed clients whose bodies were unparsed at the confirmation
         self.digest, self.expires_s = b"", 0.0  # while it is remembered
 
 

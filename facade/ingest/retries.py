@@ -110,7 +110,7 @@ def _have_other_digits(*messages: Message) -> bool:
 
 
 def _is_lossy_version(text: str, fields: dict[str, object], kept_text: str, kept: dict[str, object]) -> bool:
-    """True if 0.3.0 stored a record so: with respelled numbers, and only one value of a repeated name."""
+    """True if 0.3.0 would store a record as `kept`: with respelled numbers, and one value of a repeated name."""
     last: dict[str, object] = {}
     for name, value in fields.items():
         plain = _NUMBERED.sub("", name)
@@ -151,7 +151,7 @@ def _was_stored_as(value: object, kept: object, *, is_text: bool = False) -> boo
 
 
 def _may_be_displaced(name: str) -> bool:
-    """True for the names of levels and times, which 0.3.0 gave to their last value even if that was none."""
+    """True for the names of levels and times, which 0.3.0 gave to their last value even if it was invalid."""
     return name in TIME_NAMES or bool(level_fields((name,)))
 
 

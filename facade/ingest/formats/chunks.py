@@ -101,7 +101,7 @@ class ChunkReader:
         for chunk in request.chunks:
             checkpoint()
             self.results.append(result := ChunkResult())
-            for item in _within(self._of_chunk(chunk, result), message_bytes):
+            for item in _split_oversized(self._of_chunk(chunk, result), message_bytes):
                 size = 1
                 if isinstance(item, RecordRun):
                     size = len(item.texts)
@@ -147,7 +147,7 @@ class ChunkReader:
 
 
 class _GrowingFile:
-    """Parses a chunk as a part of its file. Raises RequestError if the file is no text."""
+    """Parses a chunk as a part of its file. Raises RequestError if the file is not text."""
 
     def __init__(self, chunk: FileChunk, inference: Inference) -> None:
         self._chunk, self._inference = chunk, inference
@@ -264,7 +264,7 @@ def _texts(items: Iterable[Item]) -> set[str]:
     return {item.text if isinstance(item, LogRecord) else "" for item in items}
 
 
-def _within(items: Iterable[Item], message_bytes: int) -> Iterator[Item]:
+def _split_oversized(items: Iterable[Item], message_bytes: int) -> Iterator[Item]:
     """The same items, with several records in place of one whose text would be truncated."""
     for item in items:
         if isinstance(item, LogRecord) and 4 * len(item.text) > message_bytes:

@@ -37,7 +37,7 @@ _CURSOR_BYTES = 512
 
 
 class Journal(QueuedSource):
-    """Reads the journal in `folder`: "" is that of the machine, and None is none. It ends unless it `follows`."""
+    """Reads the journal in `folder` ("": this machine's; None: disabled). With `follows`, it waits for new entries."""
 
     def __init__(self, folder: str | None, state: State, reports: Reports, *, follows: bool) -> None:
         super().__init__(QUEUE_BYTES)
@@ -183,7 +183,7 @@ class Journal(QueuedSource):
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
         ) as process:
             self._processes.append(process)
-            hints = threading.Thread(target=self._pass_on, args=[process.stderr], daemon=True)
+            hints = threading.Thread(target=self._report_hints, args=[process.stderr], daemon=True)
             hints.start()
             try:
                 yield process
@@ -192,7 +192,7 @@ class Journal(QueuedSource):
                 hints.join(RESTART_S)
                 self._processes.remove(process)
 
-    def _pass_on(self, hints: IO[bytes]) -> None:
+    def _report_hints(self, hints: IO[bytes]) -> None:
         for line in hints:
             self._reports.warn(f"journalctl: {line.decode(errors='replace').strip()}")
 

@@ -34,17 +34,17 @@ class Framer:
 
     def __init__(self) -> None:
         self._buffer = bytearray()
-        self._counted = 0  # bytes that the current message still has
+        self._remaining = 0  # bytes of the current length-prefixed message
 
     def add(self, data: bytes) -> Iterator[bytes]:
         """Yield the messages that are complete. No data means that the connection has ended."""
         buffer = self._buffer
         buffer += data
         while buffer:
-            if not self._counted and (count := _COUNT.match(buffer)):
-                self._counted = int(count[1])
+            if not self._remaining and (count := _COUNT.match(buffer)):
+                self._remaining = int(count[1])
                 del buffer[: count.end()]
-            size = self._counted or self._marked_size()
+            size = self._remaining or self._marked_size()
             if min(size, len(buffer)) > MESSAGE_BYTES:
                 size = max(buffer.rfind(mark, MESSAGE_BYTES // 2, MESSAGE_BYTES) for mark in b" \n") + 1
                 size = size or MESSAGE_BYTES
@@ -52,7 +52,7 @@ class Framer:
                 return
             yield bytes(buffer[:size])
             del buffer[:size]
-            self._counted = max(0, self._counted - size)
+            self._remaining = max(0, self._remaining - size)
 
     def _marked_size(self) -> int:
         """The size of the first message with its end mark; over MESSAGE_BYTES if there is none so far."""
@@ -72,7 +72,7 @@ class Syslog(QueuedSource):
         self._reports = reports
         self._selector = selectors.DefaultSelector()
         self._listeners: list[socket.socket] = []
-        self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # the one that was active last is the last
+        self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # least recently active first
         self._dropped, self._report_at_s = 0, 0.0
         self._is_stopping = False
         self._thread = threading.Thread(target=self._run, daemon=True)

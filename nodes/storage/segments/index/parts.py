@@ -85,7 +85,7 @@ class PartIndex:
         self._source.segments.indexes.put(key, value=True, size=ENTRY_BYTES)
 
     def may_have_shape(self, pattern: str) -> bool:
-        """False if an RE2 pattern finds the shape of no text."""
+        """False if no text has a shape that matches an RE2 pattern."""
         joined = self.shapes(layout.TEXT_COLUMN)
         return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
 
@@ -165,7 +165,7 @@ class PartIndex:
         return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
     def _proves_levels(self) -> bool:
-        """True if a cube and the shapes show that the rules 0 have given each message its present level."""
+        """True if a cube and the shapes show that version 0 of the rules gave each message its present level."""
         if self.entry.level_rules or (others := self.entry.overflow_names) is None:
             return False
         if not (found := self.cube(names_read((*self.entry.fields, *others)))):
