@@ -40,7 +40,7 @@ function usePolled(url) {
 /** The URL of the search of a rule, or of the group and the time range of one of its notifications. */
 function searchOf({ query, topic }, { group = {}, from, to } = {}) {
   const terms = Object.entries(group)
-    .filter(([name, value]) => name !== "@pattern" && (value !== null || !name.startsWith("@")))
+    .filter(([name, value]) => name !== "@pattern" && (value !== null || SOURCES.includes(name) || name[0] !== "@"))
     .map(([name, value]) => {
       if (value !== null) return dimensionTerm(name, { value });
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;

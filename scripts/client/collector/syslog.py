@@ -1,5 +1,6 @@
 """Receives syslog on TCP and UDP. It only finds where messages end (RFC 6587); a facade parses them."""
 
+import errno
 import re
 import selectors
 import socket
@@ -26,6 +27,7 @@ _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<\d)")
 _LINE_END = re.compile(rb"[\n\0]")  # Python's SysLogHandler ends a message with NUL
 # Lines without a priority, such as those of a stack trace, continue a message if they arrive with it.
 _MESSAGE_END = re.compile(rb"\0|\n(?=(?:\d{1,9} )?<\d{1,3}>|\Z)")
+_INSIDE_CHARACTER = bytes(range(0x80, 0xC0))  # of UTF-8
 _SO_MEMINFO, _DROPS = 55, slice(32, 36)  # Linux's counters of a socket, and the place of its dropped packets
 
 
@@ -47,7 +49,7 @@ class Framer:
             size = self._remaining or self._marked_size()
             if min(size, len(buffer)) > MESSAGE_BYTES:
                 size = max(buffer.rfind(mark, MESSAGE_BYTES // 2, MESSAGE_BYTES) for mark in b" \n") + 1
-                size = size or MESSAGE_BYTES
+                size = size or max(len(buffer[: MESSAGE_BYTES + 1].rstrip(_INSIDE_CHARACTER)) - 1, MESSAGE_BYTES - 3)
             if data and len(buffer) < size:
                 return
             yield bytes(buffer[:size])
@@ -142,7 +144,13 @@ class Syslog(QueuedSource):
                 last_rounds = last_rounds - 1 if ready else 0
 
     def _accept(self, listener: socket.socket) -> None:
-        connection, address = listener.accept()
+        try:
+            connection, address = listener.accept()
+        except OSError as error:
+            if error.errno in (errno.EMFILE, errno.ENFILE):  # the listener stays readable
+                self._reports.warn("syslog connections must wait: too many files are open; raise `ulimit -n`")
+                time.sleep(WAIT_S)
+            return
         if len(self._connections) >= CONNECTIONS:
             self._reports.warn(f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines")
             self._disconnect(next(iter(self._connections)))

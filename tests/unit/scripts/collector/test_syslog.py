@@ -49,6 +49,11 @@ def test_a_long_message_is_split(length):
     assert (message, MESSAGE_BYTES, b"<1>next") == (b"".join(pieces), max(map(len, pieces)), last)
 
 
+def test_a_long_word_is_split_between_characters():
+    message = "<1>" + "€" * 50_000
+    assert message == "".join(piece.decode() for piece in framed(message.encode(), 50_000))
+
+
 def test_dropped_datagrams_are_reported(tmp_path, capsys):
     address = split(free_addresses(1)[0])
     with closing(State(tmp_path)) as state, closing(Syslog([address], Reports(state), capacity=1)):
