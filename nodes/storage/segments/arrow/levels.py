@@ -5,10 +5,13 @@ from collections.abc import Callable, Iterable, Mapping
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats.wrappers import MAY_WRAP
 from common.query.level_fields import LEVELS, may_state, stated_by
 from common.query.levels import MAY_HAVE_CHANGED, MAY_NAME_LEVEL, level_of
 
 _LEVELS = pa.array(LEVELS)
+_TIME = r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,9})?(?:Z|[+-]\d\d:?\d\d)? {1,2}"
+_USUAL_WORDS = ("INFO", "DEBUG", "WARN", "WARNING", "ERROR")
 
 
 def derived(
@@ -30,11 +33,22 @@ def derived(
         found = pc.if_else(may_differ, found, pc.index_in(earlier, _LEVELS))
         is_open = pc.and_(is_open, may_differ)
     if is_open.true_count:
-        lines = texts().filter(is_open)
+        lines = _shortened(texts().filter(is_open))
         lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
         of_lines = _numbers(level_of(line, {}) for line in lines.dictionary.to_pylist()).take(lines.indices)
         found = pc.replace_with_mask(found, is_open, pc.coalesce(of_lines, found.filter(is_open)))
     return pa.DictionaryArray.from_arrays(found, _LEVELS)
+
+
+def _shortened(lines: pa.Array) -> pa.Array:
+    """Replace each plain line that starts with a time and a level by that word, which is then judged only once."""
+    if not pc.match_substring_regex(lines, _TIME).true_count:
+        return lines
+    may_be_overruled = pc.match_substring_regex(lines, rf'\] "|{MAY_WRAP}')  # access lines and wrappers
+    for word in _USUAL_WORDS:
+        has_word = pc.match_substring_regex(lines, rf"{_TIME}(?:{word}|\[{word}\]) ")
+        lines = pc.if_else(pc.and_not(has_word, may_be_overruled), word, lines)
+    return lines
 
 
 def _of_fields(length: int, fields: Mapping[str, pa.Array]) -> tuple[pa.Array, pa.Array]:
