@@ -1,0 +1,1 @@
+"""Table queries: their language, and the plan that a node carries out."""
