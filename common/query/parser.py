@@ -69,10 +69,12 @@ def parse(query: str, *, has_topics: bool = False) -> Condition | StagedQuery:
     Raises:
         QueryError: the query is not understood, or exceeds a limit.
     """
-    return _QueryParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
+    return QueryParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
 
 
-class _QueryParser:
+class QueryParser:
+    """Parses one search. `common.query.table.parser` extends it."""
+
     def __init__(self, query: str, *, has_topics: bool) -> None:
         self._query = query
         self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
