@@ -1,0 +1,99 @@
+"""The functions of `common.query.quantities` for whole columns of strings, plain or dictionary-encoded.
+
+Each returns floats, with null for a value that it cannot read.
+"""
+
+import contextlib
+import functools
+import string
+from collections.abc import Callable
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.quantities import AMOUNT_AND_UNIT, BLANKS, DURATION, NANOSECONDS, NUMBER, SIZE, SIZE_UNITS, ZERO
+from nodes.storage.segments.arrow import strings
+
+Reader = Callable[[pa.Array], pa.Array]
+
+_AMOUNT_CHARACTERS = "+-0123456789. "
+_UNIT_CHARACTERS = string.ascii_letters + "\u00b5\u03bc "
+
+
+def _for_any_encoding(read: Reader) -> Reader:
+    """Extend a reader of plain strings, of which at least one is not null, to all columns."""
+
+    @functools.wraps(read)
+    def read_column(values: pa.Array) -> pa.Array:
+        if values.null_count == len(values):
+            return pa.nulls(len(values), pa.float64())
+        if not isinstance(values, pa.DictionaryArray):
+            return read(values)
+        if len(values.dictionary) > len(values):
+            return read(values.dictionary_decode())
+        return read_column(values.dictionary).take(values.indices)
+
+    return read_column
+
+
+@_for_any_encoding
+def numbers(values: pa.Array) -> pa.Array:
+    """The numbers that the values spell."""
+    if not strings.content(values).to_pybytes().translate(None, b"0123456789."):  # saves the pattern
+        with contextlib.suppress(pa.ArrowInvalid):
+            return values.cast(pa.float64())
+    return _matching(values, NUMBER).cast(pa.float64())
+
+
+@_for_any_encoding
+def seconds(values: pa.Array) -> pa.Array:
+    """The seconds of durations."""
+    durations = _matching(values, DURATION)
+    total = pc.round(_nanoseconds(pc.ascii_lower(pc.ascii_ltrim(durations, "+-"))))
+    result = pc.divide(total, pc.if_else(pc.starts_with(durations, "-"), -1e9, 1e9))
+    if result.null_count == values.null_count:
+        return result
+    return pc.coalesce(result, _matching(values, ZERO).cast(pa.float64()))
+
+
+@_for_any_encoding
+def sizes(values: pa.Array) -> pa.Array:
+    """The bytes of sizes."""
+    plain = numbers(values)
+    if plain.null_count == values.null_count:
+        return plain
+    texts = pc.ascii_lower(_matching(values, SIZE))
+    units = pc.index_in(pc.ascii_ltrim(texts, _AMOUNT_CHARACTERS), pa.array(list(SIZE_UNITS)))
+    exponents, factors = (pa.array(column).take(units) for column in zip(*SIZE_UNITS.values(), strict=True))
+    amounts = pc.binary_join_element_wise(pc.utf8_rtrim(texts, _UNIT_CHARACTERS), exponents, "")
+    return pc.coalesce(plain, pc.multiply(amounts.cast(pa.float64()), factors))
+
+
+def _matching(values: pa.Array, pattern: str) -> pa.Array:
+    """The values without the blanks around them; null for those that then do not match a pattern."""
+    values = pc.ascii_trim(values, BLANKS)
+    return _where(pc.match_substring_regex(values, f"^{pattern}$"), values)
+
+
+def _nanoseconds(durations: pa.Array) -> pa.Array:
+    """The lengths of valid, unsigned durations in lower case. Most have one part, which needs no slow captures."""
+    factors = _factors(pc.ascii_ltrim(durations, _AMOUNT_CHARACTERS))
+    amounts = pc.utf8_rtrim(_where(factors.is_valid(), durations), _UNIT_CHARACTERS)
+    total = pc.multiply(amounts.cast(pa.float64()), factors)
+    is_compound = pc.and_(durations.is_valid(), total.is_null())
+    if not is_compound.true_count:
+        return total
+    amounts, units, rest = pc.extract_regex(
+        durations.filter(is_compound), f"^{AMOUNT_AND_UNIT} ?(?P<rest>.*)$"
+    ).flatten()
+    first = pc.multiply(amounts.cast(pa.float64()), _factors(units))
+    others = _nanoseconds(_where(pc.not_equal(rest, ""), rest)).fill_null(0.0)
+    return pc.replace_with_mask(total, is_compound, pc.add(first, others))
+
+
+def _factors(units: pa.Array) -> pa.Array:
+    return pa.array(list(NANOSECONDS.values())).take(pc.index_in(units, pa.array(list(NANOSECONDS))))
+
+
+def _where(mask: pa.Array, values: pa.Array) -> pa.Array:
+    return values if mask.true_count == len(values) else pc.if_else(mask, values, pa.scalar(None, pa.string()))
