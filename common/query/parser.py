@@ -81,6 +81,7 @@ class QueryParser:
         self._position = 0
         self._terms = 0
         self._pipe = _STAGE  # what ends a filter
+        self._word_end = _WORD_END  # what may follow a value
 
     def parse(self) -> Condition | StagedQuery:
         if len(self._query) > QUERY_CHARACTERS:
@@ -92,6 +93,9 @@ class QueryParser:
                 if len(found) == stages.STAGES:
                     self._fail(f"a query has at most {stages.STAGES} stages", '| extract "<method> <path> <status>"')
                 found.append(self._stage(kind[1]))
+            elif self._take(r"(?=(?:stats|math|sort|limit)\s)"):
+                reason = "expected extract, regexp or a filter; this stage works only in threefold query and /v1/table"
+                self._fail(reason, "threefold query '| stats count() by host'")
             elif self._take(rf"(?=\Z|{_FOREIGN_STAGE})"):
                 self._fail("expected extract, regexp or a filter; quote a word to search for it", "| ms>100")
             else:
@@ -180,7 +184,7 @@ class QueryParser:
             condition = self._stored_or_derived_level(relation)
         else:
             condition = self._condition(subject, relation)
-        if not self._take(_WORD_END):
+        if not self._take(self._word_end):
             self._fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
         return Not(condition) if operator[0].startswith("!") else condition
 
@@ -245,7 +249,7 @@ class QueryParser:
         start = self._position
         shape = self._quoted()
         shape = (self._word() or None) if shape is None else shape
-        if shape is None or operator not in ("=", "!=") or not self._take(_WORD_END):
+        if shape is None or operator not in ("=", "!=") or not self._take(self._word_end):
             self._fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
         term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
         return term if operator == "=" else Not(term)

@@ -10,14 +10,14 @@ After `stats`, all names are known, so a column such as `sum(size)` needs no quo
 
 import math
 import re
-from typing import Any
+from typing import Any, cast
 
 from msgspec.structs import replace
 
 from common import times
-from common.query import dimensions
+from common.query import dimensions, quantities
 from common.query.parser import DEPTH, TERMS, QueryParser
-from common.query.table.plan import NAME_CHARACTERS, Constant, Formula, Kind, Operation, Schema, Value
+from common.query.table.plan import NAME_CHARACTERS, TIME, Constant, Formula, Kind, Operation, Schema, Value
 from common.query.text import composed
 from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
 
@@ -28,6 +28,7 @@ MATH_EXAMPLE = "| math 100 * errors / n as percent"
 _LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
 _NAME = rf'@shape\([^"()]+\)|{_LETTER}(?:[./-]*{_LETTER})*'
 _NAME_IN_FORMULA = rf"{_LETTER}(?:\.*{_LETTER})*"
+_UNIT_READERS = {"seconds": quantities.seconds, "bytes": quantities.size}
 _WHERE_EXAMPLE = "| where n>100 host=web-*"
 
 
@@ -53,7 +54,9 @@ class ExpressionParser(QueryParser):
         start = self._position
         name = composed(bare[0] if (bare := self._take(pattern)) else self._quoted() or "")
         if not 0 < len(name) <= NAME_CHARACTERS:
-            self._fail(f"a name has at most {NAME_CHARACTERS} characters" if name else "expected a name", example, start)
+            self._fail(
+                f"a name has at most {NAME_CHARACTERS} characters" if name else "expected a name", example, start
+            )
         return name
 
     def _column(self, example: str, pattern: str = _NAME) -> str:
@@ -95,22 +98,20 @@ class ExpressionParser(QueryParser):
         if not unit:
             return Value(source)
         self._close("| stats p99(seconds(dur)), sum(bytes(size))")
-        if self._schema.kind_of(Value(source)) is Kind.TIME:
-            self._fail("a time is a number of milliseconds", "| math (end - start) / 1000 as took_s", start)
+        if self._schema.kind_of(Value(source)) is not Kind.TEXT:
+            self._fail(f"{source} is a number already; times are in milliseconds", "| math ms / 1000 as s", start)
         return Value(source, unit[1])
 
     def _formula(self, depth: int = 0) -> Formula:
         formula = self._product(depth)
-        operator: Any
         while operator := self._take(r"\s*([-+])"):
-            formula = Operation(operator[1], (formula, self._product(depth)))
+            formula = Operation(cast("Any", operator[1]), (formula, self._product(depth)))
         return formula
 
     def _product(self, depth: int) -> Formula:
         formula = self._factor(depth)
-        operator: Any
         while operator := self._take(r"\s*([*/%])"):
-            formula = Operation(operator[1], (formula, self._factor(depth)))
+            formula = Operation(cast("Any", operator[1]), (formula, self._factor(depth)))
         return formula
 
     def _factor(self, depth: int) -> Formula:
@@ -140,6 +141,8 @@ class ExpressionParser(QueryParser):
 
     def _term(self) -> Condition:
         if not self._schema.is_grouped:
+            if self._take(f"(?={TIME}[=!<>])"):
+                self._fail("messages are selected by time with from and to", "from=1h, or --from 1h")
             return super()._term()
         if self._take(r"(?=(?:and|or|not|&&)\s+[^\s=!<>~])"):
             self._fail("the operators are AND, OR and NOT, in capitals", "| where n>100 OR errors>0")
@@ -185,7 +188,11 @@ class ExpressionParser(QueryParser):
 
     def _in_unit_of(self, column: str, text: str, start: int) -> str:
         """A quantity such as `250ms` as a number in the unit of a column."""
-        self._fail(f"expected a plain number for {column}", "| where rate>0.05 n>100", start)
+        read = _UNIT_READERS.get(self._meanings.get(column, ""))
+        if not read or (number := read(text)) is None or not math.isfinite(number):
+            reason = f"expected a plain number for {column}; a unit needs a column of seconds() or bytes()"
+            self._fail(reason, "| stats count() as n, p99(seconds(dur)) as slow | where n>100 slow>250ms", start)
+        return repr(number)
 
 
 def _about(column: str, condition: Condition) -> Condition:

@@ -155,7 +155,8 @@ class _TableParser(ExpressionParser):
         if len(self._stages) == STAGES:
             self._fail(f"a table has at most {STAGES} stages and formulas", EXAMPLE, start)
         if isinstance(stage, Stats):
-            kept = (*stage.by, *(column for column in stage.aggregates if column.function not in ("count", "distinct")))
+            kept: list[Dimension | Aggregate] = [*stage.by]
+            kept += (column for column in stage.aggregates if column.function not in ("count", "distinct"))
             self._meanings = {column.name: self._meaning(column.value) for column in kept}
         elif isinstance(stage, Math):
             self._meanings[stage.name] = self._meaning(stage.formula)
@@ -198,7 +199,8 @@ class _TableParser(ExpressionParser):
 
     def _stats(self) -> Stats:
         aggregates = self._listed(self._aggregate)
-        start, by = self._position, self._bracketed(self._dimension) if self._keyword("by") else ()
+        start = self._position
+        by = self._bracketed(self._dimension) if self._keyword("by") else ()
         others = [dimension for dimension in by if dimension.value.source != TIME]
         if len(others) > DIMENSIONS or len(by) > DIMENSIONS + 1:
             self._fail(f"stats groups by at most {DIMENSIONS} dimensions", _EXAMPLES["stats"], start)

@@ -52,7 +52,7 @@ class Value(PlanNode, frozen=True):
 
     Attributes:
         source: a name, or Builtin.TEXT for the text of a message.
-        unit: the cell is read as a duration or a size, which gives a number. A plain number has this unit already.
+        unit: the text is read as a duration or a size by `common.query.quantities`, which gives a number.
     """
 
     source: Name | Builtin
