@@ -1,7 +1,7 @@
 """A search as it travels from a facade to a node."""
 
 import functools
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -10,13 +10,27 @@ from msgspec.structs import replace
 
 from common.errors import InvalidMessageError, RequestError
 from common.protocol.content import Content
-from common.query import numbers
+from common.query import membership, numbers
 from common.query.cost import cost_of, stage_cost
 from common.query.message import DecodedMessage
 from common.query.sources import SUBJECTS
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Equals, IsNumber, Not, Or, terms
+from common.query.tree import (
+    EVERYTHING,
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    Equals,
+    HasElement,
+    InNetwork,
+    IsNumber,
+    Not,
+    Or,
+    Wildcard,
+    terms,
+)
 
 CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
@@ -46,7 +60,9 @@ class Search(NamedTuple):
 
     @classmethod
     def of(cls, condition: Condition | StagedQuery) -> "Search":
-        return cls(tree=msgspec.json.encode(condition).decode())
+        """The search for a condition, in the terms of 0.3.0 where it has equivalent ones, and if they fit."""
+        tree = msgspec.json.encode(_rewritten(condition, membership.to_wire)).decode()
+        return cls(tree=tree if len(tree) <= TREE_CHARACTERS else msgspec.json.encode(condition).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""
@@ -64,7 +80,7 @@ def staged_of(search: Search) -> StagedQuery:
         operands.append(Contains(Builtin.TEXT, folded(search.contains)))
     if search.tree:
         try:
-            decoded = _decode_tree(search.tree)
+            decoded = _rewritten(_decode_tree(search.tree), membership.from_wire)
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
         if isinstance(decoded, StagedQuery):
@@ -89,20 +105,23 @@ def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
 
 @functools.lru_cache(maxsize=1_024)
 def with_numbers(search: Search) -> Search:
-    """The search of an alert rule as this release would have stored it: up to 0.3.0, a word found no numbers.
+    """The search of an alert rule as this release would have stored it.
 
-    Raises InvalidMessageError like `staged_of`.
+    Up to 0.3.0, a word found no numbers, and `=` no elements or addresses. Raises InvalidMessageError like `staged_of`.
     """
-    if not search.tree or any(isinstance(term, IsNumber) for term, _ in terms(staged_of(search).conditions)):
+    used = terms(staged_of(search).conditions)
+    if not search.tree or any(isinstance(term, IsNumber | HasElement | InNetwork) for term, _ in used):
         return search
     stored = _decode_tree(search.tree)
-    current: Condition | StagedQuery
-    if isinstance(stored, StagedQuery):
-        stages = (replace(stage, condition=_with_numbers(stage.condition)) for stage in stored.stages)
-        current = StagedQuery(_with_numbers(stored.condition), tuple(stages))
-    else:
-        current = _with_numbers(stored)
+    current = _rewritten(stored, _with_numbers)
     return search if current == stored else search._replace(tree=Search.of(current).tree)
+
+
+def _rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Condition]) -> Condition | StagedQuery:
+    if not isinstance(query, StagedQuery):
+        return rewrite(query)
+    stages = (replace(stage, condition=rewrite(stage.condition)) for stage in query.stages)
+    return StagedQuery(rewrite(query.condition), tuple(stages))
 
 
 def _with_numbers(condition: Condition) -> Condition:
@@ -114,7 +133,9 @@ def _with_numbers(condition: Condition) -> Condition:
         case Contains(Builtin.ANY_TEXT, text):
             return numbers.word(text)
         case Equals(subject, text):
-            return numbers.equality(subject, text)
+            return membership.widened(numbers.equality(subject, text))
+        case Wildcard():
+            return membership.widened(condition)
     return condition
 
 

@@ -10,7 +10,19 @@ from collections import Counter
 
 from common.errors import OverrunError
 from common.query.stages import Stage
-from common.query.tree import Condition, HasShape, Pattern, Regex, Subject, Term, Wildcard, WildWord, compiled, terms
+from common.query.tree import (
+    Condition,
+    HasElement,
+    HasShape,
+    Pattern,
+    Regex,
+    Subject,
+    Term,
+    Wildcard,
+    WildWord,
+    compiled,
+    terms,
+)
 
 FIELDS_PER_TEXT = 4  # reading so many fields takes about as long as searching the texts
 SHAPE_COST = 32  # a shape takes 20 ns for a byte as a rule, and 350 ns at worst
@@ -49,13 +61,16 @@ def cost_of(condition: Condition) -> int:
     """The worst-case work for one byte of a message, in searches for one word."""
     by_subject = Counter[Subject]()
     for term, _ in terms(condition):
-        by_subject[term.subject] += term_cost(term)
+        if not isinstance(term, HasElement):  # it adds little to the Equals or Wildcard beside it
+            by_subject[term.subject] += term_cost(term)
     # Different fields are different bytes of a message, so the work on them does not add up.
     of_fields = [by_subject.pop(subject) for subject in list(by_subject) if isinstance(subject, str)]
     return max(1, by_subject.total() + max(of_fields, default=0) + len(of_fields) // FIELDS_PER_TEXT)
 
 
 def term_cost(term: Term) -> int:
+    if isinstance(term, HasElement) and len(term.parts) > 1:
+        return term_cost(Wildcard(term.subject, term.parts))
     if isinstance(term, HasShape):
         return SHAPE_COST
     if isinstance(term, Pattern):

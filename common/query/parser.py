@@ -10,13 +10,14 @@ is a word too, unless it stands alone before a stage. After a stage, no word beg
 """
 
 import json
+import math
 import re
 from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import levels, masking, numbers, sources, stages
+from common.query import levels, masking, membership, numbers, quantities, sources, stages
 from common.query.dimensions import LEVEL, TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
@@ -27,6 +28,7 @@ from common.query.tree import (
     And,
     Builtin,
     Compare,
+    CompareQuantity,
     Condition,
     Contains,
     Equals,
@@ -235,8 +237,8 @@ class QueryParser:
             parts = [*before, text, *([""] if self._take(r"\*") else [])]
         if len(parts) == 1:
             value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
-            return numbers.equality(subject, value)
-        return Wildcard(subject, tuple(map(folded, parts))) if any(parts) else Contains(subject, "")
+            return membership.widened(numbers.equality(subject, value))
+        return membership.widened(Wildcard(subject, tuple(map(folded, parts)))) if any(parts) else Contains(subject, "")
 
     def _pattern(self) -> Condition:
         start, text = self._position, self._quoted()
@@ -271,11 +273,13 @@ class QueryParser:
         if subject is Builtin.LEVEL:
             bound, holds = levels.LEVELS.index(self._level(value, start)), RELATIONS[relation]
             return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
-        if not re.fullmatch(NUMBER, value):
-            self._fail(
-                f"expected a number after {relation}", 'took_ms<2.5, or "a<b" in quotes to search the text', start
-            )
-        return Compare(subject, relation, value)
+        if re.fullmatch(NUMBER, number := value.strip(quantities.BLANKS)):
+            return Compare(subject, relation, number)
+        for kind in ("duration", "size"):
+            if (bound := quantities.READERS[kind](value)) is not None and math.isfinite(bound):
+                return CompareQuantity(subject, relation, kind, bound)
+        example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
+        return self._fail(f"expected a number, a duration or a size after {relation}", example, start)
 
     def _level(self, name: str, start: int) -> str:
         if name.lower() not in levels.NAMES:

@@ -72,3 +72,6 @@ def size(text: str) -> float | None:
     unit = text.lstrip("+-0123456789. ")
     exponent, factor = SIZE_UNITS[unit.lower()]
     return float(text.removesuffix(unit).rstrip() + exponent) * factor
+
+
+READERS = {"number": number, "duration": seconds, "size": size}

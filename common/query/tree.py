@@ -15,11 +15,11 @@ from typing import Annotated, Any, Literal
 import re2
 from msgspec import Meta, Struct
 
-from common.query import masking
+from common.query import arrays, masking, networks, quantities
 from common.query.text import composed, folded
 from common.query.value_shapes import shape_of
 
-NUMBER = r"[-+]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][-+]?[0-9]{1,3})?"  # a text that counts as a number
+NUMBER = quantities.NUMBER
 EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
 PATTERN_INSTRUCTIONS = 3_000  # limit on a compiled regular expression; the class of all letters takes about 1,200
 RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
@@ -147,7 +147,11 @@ class Regex(Term, frozen=True):
         return bool(compiled(self.expression).search(composed(value)))
 
 
-class Compare(Term, frozen=True):
+class ParsingTerm(Term, frozen=True):
+    """A term that reads the value as a quantity, an array or an address; see `nodes.query.parsing_terms`."""
+
+
+class Compare(ParsingTerm, frozen=True):
     """The value is a number, or spells one, and has a relation to `number`."""
 
     relation: Literal["<", "<=", ">", ">="]
@@ -156,7 +160,63 @@ class Compare(Term, frozen=True):
     def accepts(self, value: str) -> bool:
         """Compare as floats, unless they are too coarse."""
         convert = float if abs(float(self.number)) < EXACT_FLOATS else Decimal
+        value = value.strip(quantities.BLANKS)
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
+
+
+class CompareQuantity(ParsingTerm, frozen=True):
+    """The value is a duration or a size, and has a relation to `bound`, which is in seconds or bytes."""
+
+    relation: Literal["<", "<=", ">", ">="]
+    kind: Literal["duration", "size"]
+    bound: float
+
+    def accepts(self, value: str) -> bool:
+        quantity = quantities.READERS[self.kind](value)
+        return quantity is not None and RELATIONS[self.relation](quantity, self.bound)
+
+
+class HasElement(ParsingTerm, frozen=True):
+    """The value is an array with an element that consists of `parts`, which are folded, with anything between them."""
+
+    parts: Annotated[tuple[str, ...], Meta(min_length=1)]
+
+    @property
+    def expression(self) -> str:
+        """The equivalent regular expression."""
+        return arrays.having(arrays.element_of(self.parts))
+
+    def accepts(self, value: str) -> bool:
+        return value.startswith("[") and bool(compiled(self.expression).search(folded(value)))
+
+
+class InNetwork(ParsingTerm, frozen=True):
+    """The value is an IP address in a network, or an array with one. The constructor raises ValueError."""
+
+    network: str
+
+    def __post_init__(self) -> None:
+        if not networks.parsed(self.network):
+            raise ValueError("not a network")
+
+    @property
+    def expression(self) -> str:
+        """The equivalent regular expression."""
+        return networks.expression(self.network)
+
+    def accepts(self, value: str) -> bool:
+        return bool(compiled(self.expression).search(folded(value)))
+
+
+class Unreadable(ParsingTerm, frozen=True):
+    """The value is not of a kind. This term has no syntax: it finds an example for a hint."""
+
+    kind: Literal["number", "duration", "size", "address"]
+
+    def accepts(self, value: str) -> bool:
+        if self.kind == "address":
+            return not compiled(networks.expression(*networks.ALL)).search(folded(value))
+        return quantities.READERS[self.kind](value) is None
 
 
 class Pattern(Term, frozen=True):
@@ -200,7 +260,24 @@ class Or(Expression, frozen=True):
     operands: "tuple[Condition, ...]"
 
 
-Condition = Contains | Equals | IsNumber | Wildcard | WildWord | Regex | Compare | HasShape | Pattern | Not | And | Or
+Condition = (
+    Contains
+    | Equals
+    | IsNumber
+    | Wildcard
+    | WildWord
+    | Regex
+    | Compare
+    | CompareQuantity
+    | HasElement
+    | InNetwork
+    | Unreadable
+    | HasShape
+    | Pattern
+    | Not
+    | And
+    | Or
+)
 EVERYTHING = And(())
 
 

@@ -5,7 +5,8 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from common.query.tree import Contains, Equals, Regex, Term, Wildcard, WildWord
+from common.query import arrays
+from common.query.tree import Contains, Equals, HasElement, Regex, Term, Wildcard, WildWord
 
 MOST_WORDS = 16  # limit on the words of one term
 DEEPEST = 20  # limit on the groups around a word
@@ -46,6 +47,8 @@ def required_by(term: Term) -> Words:
             return Words(needs_all=True, items=(text,) if text else ())
         case Wildcard(parts=parts) | WildWord(parts=parts):
             return Words(needs_all=True, items=tuple(sorted(filter(None, parts), key=len)[-MOST_WORDS:]))
+        case HasElement(parts=parts):
+            return Words(needs_all=True, items=("[", *map(arrays.escaped, filter(None, parts))))
         case Regex(pattern=pattern):
             tokens = [token for token in _TOKEN.finditer(pattern) if token.lastgroup != "flags"]
             if all(token[0] not in ("\\", "[") for token in tokens) and pattern.count("(") <= DEEPEST:

@@ -17,7 +17,7 @@ from common.query import tree
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.text import SPELLINGS, composed
 from common.query.tree import Builtin
-from nodes.query import masking, pruning, sources
+from nodes.query import masking, parsing_terms, pruning, sources
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments.arrow import strings
@@ -31,8 +31,6 @@ LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
 MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
-
-_RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 
 
 def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> pa.Array:
@@ -219,8 +217,8 @@ class Evaluator:
                     results = pc.match_substring_regex(strings.composed(values), term.expression)
                 case tree.HasShape(shape=shape):
                     results = pc.equal(strings.value_shapes(values), shape)
-                case tree.Compare():
-                    results = _compare(term, values)
+                case tree.ParsingTerm():
+                    results = parsing_terms.accepted(term, values)
         return results
 
     def _fold(self, values: pa.Array) -> pa.Array:
@@ -239,16 +237,6 @@ def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
         return results.take(indices)
     accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
     return _any_of(len(indices), (pc.equal(indices, index) for index in accepted))
-
-
-def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
-    numbers, bound = strings.numbers(values), float(term.number)
-    results = _RELATIONS[term.relation](numbers, bound)
-    if abs(bound) < tree.EXACT_FLOATS:
-        return results
-    is_tie = pc.equal(numbers, bound)  # as floats, which cannot tell such large integers apart
-    exact = pa.array(map(term.accepts, values.filter(is_tie).to_pylist()), pa.bool_())
-    return pc.replace_with_mask(results, is_tie, exact)
 
 
 def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:

@@ -14,7 +14,7 @@ from common.query.text import composed
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
-from nodes.query import sources
+from nodes.query import parsing_terms, sources
 from nodes.storage.segments.index import id_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
@@ -31,7 +31,7 @@ _word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
 @functools.lru_cache(maxsize=256)
 def uses_indexes(search: Search) -> bool:
     """False if a search has too many words to use indexes."""
-    terms = [term for term, _ in tree.terms(condition_of(search))]
+    terms = [term for term, _ in tree.terms(condition_of(search)) if not isinstance(term, tree.HasElement)]
     return sum(max(1, len(list(words.required_by(term)))) for term in terms) <= MOST_WORDS
 
 
@@ -100,6 +100,8 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
             (joined := part.shapes(column)) is None or _forms(word).may_be_in(joined)
         )
 
+    if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
+        return False
     required = words.required_by(term)
     if not _holds(required, may_contain):
         return False

@@ -79,6 +79,7 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         hashed_columns=hashed,
         cubes=[dimensions for dimensions, _ in built],
         level_rules=RULES,
+        array_columns=[name for name in sorted(texts & columns.keys() - {TEXT_COLUMN}) if _has_arrays(columns[name])],
     )
     return layout.pack(entry, sections)
 
@@ -119,6 +120,10 @@ def _compressed_bytes(arrays: Iterable[pa.Array]) -> int:
 def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
     """In slices, because some steps hold the interpreter lock."""
     return (strings.folded(values) for chunk in chunks for values in strings.slices(chunk, 1_000_000))
+
+
+def _has_arrays(chunks: Sequence[pa.Array]) -> bool:
+    return any(pc.starts_with(values, "[").true_count for values in chunks)
 
 
 def _has_shapes(values: pa.Array) -> bool:

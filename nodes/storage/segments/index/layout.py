@@ -45,6 +45,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
         hashed_columns: the columns whose IDS also has their whole values.
         cubes: the fields of each cube, the smallest cube first.
         level_rules: the `common.query.levels.RULES` of `levels` and of the cubes.
+        array_columns: the columns of fields in which a value starts with `[`; None up to 0.3.0.
     """
 
     length: int
@@ -58,6 +59,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
     cubes: list[list[str]]
     sections: dict[str, Section] = {}
     level_rules: int = 0
+    array_columns: list[str] | None = None
 
 
 class Values(Struct, frozen=True, array_like=True):

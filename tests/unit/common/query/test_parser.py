@@ -3,6 +3,7 @@
 import pytest
 
 from common.errors import QueryError
+from common.query.membership import widened
 from common.query.parser import parse
 from common.query.tree import EVERYTHING, Builtin, Contains, Equals, Not, Regex
 from tests.fuzz import queries
@@ -39,7 +40,7 @@ def test_pasted_text_is_a_word(word):
 )
 def test_any_name_and_value_can_be_written(query, tree):
     """Quotes make everything literal."""
-    assert tree == parse(query)
+    assert (Not(widened(tree.operand)) if isinstance(tree, Not) else widened(tree)) == parse(query)
 
 
 @pytest.mark.parametrize(

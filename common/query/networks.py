@@ -1,0 +1,76 @@
+"""RE2 patterns for the addresses of an IP network, in lower case. They test a column without parsing each value."""
+
+import functools
+import ipaddress
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+
+from common.query import arrays
+
+Network = ipaddress.IPv4Network | ipaddress.IPv6Network
+
+NOTATION = r"[0-9a-f]*[.:][0-9a-f.:]+/[0-9]{1,3}"
+ALL = ("0.0.0.0/0", "::/0")
+
+_PORT = "(?::[0-9]{1,5})?"
+_MAPPED = "(?::|0:0:0:0:0):ffff:"  # an IPv4 address as a socket for both versions reports it
+
+
+def parsed(text: str) -> Network | None:
+    """The network that a folded text such as `10.0.0.0/8` names, or None. Bits after the prefix are ignored."""
+    try:
+        return ipaddress.ip_network(text, strict=False) if re.fullmatch(NOTATION, text) else None
+    except ValueError:
+        return None
+
+
+@functools.lru_cache(maxsize=256)
+def expression(*networks: str) -> str:
+    """The pattern for an address in any of some valid networks, with or without a port, or an array that has one."""
+    address = "|".join(_addresses(ipaddress.ip_network(network, strict=False)) for network in networks)
+    return rf"^\s*/?(?:{address})\s*$|" + arrays.having(f'"(?:{address})"')  # Java writes the slash
+
+
+def _addresses(network: Network) -> str:
+    first, last = network.network_address, network.broadcast_address
+    if network.version == 4:  # noqa: PLR2004
+        address = r"\.".join(map(_octet, first.packed, last.packed))
+        return rf"(?:(?:{_MAPPED})?{address}|\[{_MAPPED}{address}\]){_PORT}"
+    lowest = first.exploded.split(":")
+    groups = list(map(_group, lowest, last.exploded.split(":")))
+    spellings = [":".join(groups)]
+    for gap in (index for index, group in enumerate(lowest) if group == "0000"):  # the first group that `::` replaces
+        tail, may_omit = "", True
+        for index in range(gap + 1, len(groups)):
+            tail += groups[index] + (":" if index < len(groups) - 1 else "")
+            if may_omit := may_omit and lowest[index] == "0000":
+                tail = f"(?:{tail})?"
+        spellings.append(f"{':'.join(groups[:gap])}::{tail}")
+    return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"
+
+
+def _octet(lowest: int, highest: int) -> str:
+    """The pattern for a range of decimal numbers."""
+    if (lowest, highest) == (0, 255):
+        return "(?:[1-9]?[0-9]|1[0-9][0-9]|2[0-4][0-9]|25[0-5])"
+    last_digits = defaultdict[str, str](str)
+    for number in map(str, range(lowest, highest + 1)):
+        last_digits[number[:-1]] += number[-1]
+    return f"(?:{'|'.join(f'{tens}[{digits}]' for tens, digits in last_digits.items())})"
+
+
+def _group(lowest: str, highest: str) -> str:
+    """The pattern for the groups of four hexadecimal digits that share some leading bits. Zeros may be left out."""
+    if (lowest, highest) == ("0000", "ffff"):
+        return "[0-9a-f]{1,4}"
+    pattern = ""
+    for length, (low, high) in enumerate(zip(lowest, highest, strict=True), 1):
+        pattern += _any_digit(range(int(low, 16), int(high, 16) + 1))
+        if length < len(lowest) and not lowest[:length].strip("0"):
+            pattern = f"(?:{pattern})?"
+    return pattern
+
+
+def _any_digit(digits: Iterable[int]) -> str:
+    return f"[{''.join(f'{digit:x}' for digit in digits)}]"

@@ -1,0 +1,58 @@
+"""Evaluates the terms that parse a value (`tree.ParsingTerm`) on columns, and rules columns out by their index."""
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query import networks, tree
+from nodes.query import quantities
+from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.segments.parquet.columns import FIELD
+
+_RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
+_READERS = {"number": quantities.numbers, "duration": quantities.seconds, "size": quantities.sizes}
+
+
+def accepted(term: tree.ParsingTerm, values: pa.Array) -> pa.Array:
+    """`term.accepts` for each of some strings; null counts as false."""
+    match term:
+        case tree.Compare():
+            return _compare(term, values)
+        case tree.CompareQuantity():
+            return _RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
+        case tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
+            return is_array
+        case tree.HasElement() | tree.InNetwork():
+            return pc.match_substring_regex(strings.folded(values), term.expression)
+        case tree.Unreadable(kind="address"):
+            return pc.invert(pc.match_substring_regex(strings.folded(values), networks.expression(*networks.ALL)))
+        case tree.Unreadable(kind=kind):
+            return pc.and_(values.is_valid(), _READERS[kind](values).is_null())
+    raise NotImplementedError
+
+
+def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
+    """False if the types or the known values of a column show that none of its values passes a term."""
+    entry = part.entry
+    if isinstance(term, tree.HasElement):
+        return column in (entry.text_columns if entry.array_columns is None else entry.array_columns)
+    if not (isinstance(term, tree.Unreadable) and column.startswith(FIELD)):
+        return True
+
+    def is_readable() -> bool:
+        known = part.values(column.removeprefix(FIELD))
+        if column not in entry.text_columns and term.kind in ("number", "size"):
+            return {"true", "false"}.isdisjoint(known.values)  # a hint may miss one boolean among countless numbers
+        return known.is_complete and not accepted(term, pa.array(known.values, pa.string())).true_count
+
+    return not part.is_proven(f"{term.kind} in {column}", is_readable)
+
+
+def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
+    numbers, bound = quantities.numbers(values), float(term.number)
+    results = _RELATIONS[term.relation](numbers, bound)
+    if abs(bound) < tree.EXACT_FLOATS:
+        return results
+    is_tie = pc.equal(numbers, bound)  # as floats, which cannot tell such large integers apart
+    exact = pa.array(map(term.accepts, values.filter(is_tie).to_pylist()), pa.bool_())
+    return pc.replace_with_mask(results, is_tie, exact)

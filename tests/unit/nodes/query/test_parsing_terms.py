@@ -1,0 +1,94 @@
+"""Units, arrays and networks select the same messages in every evaluator, and in the terms of 0.3.0."""
+
+import ipaddress
+import json
+import random
+from contextlib import closing
+
+import msgspec
+import pytest
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.search import Matcher, Search, condition_of, search_cost, with_numbers
+from common.query import tree
+from common.query.cost import TimeBudget
+from common.query.message import DecodedMessage
+from common.query.parser import parse
+from nodes.query import filters
+from nodes.query.watches.prefilter import SharedFilter, prefilter_of
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.segments.arrow.batch import MessageBatch
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.journals import range_of, search_page
+
+ADMINS = ["admin", '["dev", "Admin"]', '[{"a":["x"]},"]","admin",null]']
+FINDS = {
+    "v>1s": ["2m3s", "1100ms"],
+    "v<=1.1s": ["250ms", "1100ms"],
+    "v>10MB": ["1.5 GiB", 20_000_000],
+    "v>11": [" 12 ", 20_000_000],
+    "v=admin": ADMINS,
+    "v=adm*n": ADMINS,
+    "v=443": ["[80,443]"],
+    r'v="é\"\\"': [r'["É\"\\"]'],
+    "v=10.0.0.0/8": ["10.0.0.0/8", "10.255.0.1", "10.0.0.7:8080", "::ffff:10.1.2.3", '["::1","10.0.0.1"]'],
+    "v=2001:DB8::/32": ["2001:0DB8::1", "[2001:db8:1::]:443"],
+}
+NEAR_MISSES = ["[admin]", '["admins","n"]', '[["x","admin","y"]]', json.dumps(['x","admin']), "[4.43]", '["1,443,2"]']
+NEAR_MISSES += ["110.0.0.1", "10.0.0.256", "10.0.0.1.5", "2001:db80::1", "2001:db8::1::2", "slow", True]
+VALUES = list(dict.fromkeys([*(value for values in FINDS.values() for value in values), *NEAR_MISSES]))
+
+
+def messages_with(values):
+    return [Message(ids.new_id(), f"got {value}", canonical({"v": value})) for value in values]
+
+
+@pytest.mark.parametrize("query", FINDS)
+def test_all_evaluators_agree(query):
+    messages = messages_with(VALUES)
+    batch = MessageBatch(messages)
+    for text in (query, f"-{query}", f'| extract "got <w>" | w{query[1:]}'):
+        search = Search.of(parse(text))
+        expected = [(value in FINDS[query]) != text.startswith("-") for value in VALUES]
+        assert list(map(Matcher(search).matches, messages)) == expected
+        assert filters.matching(batch, search).to_pylist() == expected
+        shared = SharedFilter(batch, prefilter_of(frozenset([search])), TimeBudget(60))
+        assert shared.matches(search)[1].to_pylist() == expected
+
+
+@pytest.mark.parametrize("others", [0, 40, 1_500])
+async def test_an_index_skips_no_match(tmp_path, others):
+    """It knows all values of a field with few, and hashes those of a field with many."""
+    messages = messages_with([*VALUES, *(f"other-{number}" for number in range(others))])
+    with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(indexed_rows=0))) as journal:
+        journal.sealing, journal.scan_s = True, float("inf")
+        await journal.commit([range_of(messages)], None)
+        await journal.sealer.seal_all()
+        for condition in (*map(parse, FINDS), tree.Unreadable("v", "size"), tree.Unreadable("v", "address")):
+            search = Search.of(condition)
+            page = await search_page(journal, "", 30, search=search)
+            assert list(page.entries) == list(filter(Matcher(search).matches, messages[:70]))[:30]
+
+
+@pytest.mark.parametrize("query", [query for query in FINDS if query.startswith("v=")])
+def test_an_equality_travels_in_terms_that_the_previous_release_knows(query):
+    search = Search.of(parse(query))
+    sent = msgspec.json.decode(search.tree, type=tree.Condition)
+
+    assert {type(term) for term, _ in tree.terms(sent)} <= {tree.Equals, tree.Wildcard, tree.Regex}
+    assert {value for value in VALUES if DecodedMessage("", canonical({"v": value})).satisfies(sent)} == {*FINDS[query]}
+    assert condition_of(search) == tree.And((parse(query),))
+    assert search_cost(search) <= search_cost(Search.of(sent.operands[0])) + 1
+    assert with_numbers(Search.of(sent.operands[0])) == with_numbers(search) == search
+
+
+@pytest.mark.parametrize(("kind", "bits"), [(ipaddress.IPv4Address, 32), (ipaddress.IPv6Address, 128)])
+def test_a_network_has_exactly_its_addresses(kind, bits):
+    chance = random.Random(59)
+    for prefix in range(0, bits + 1, bits // 64 + 1):
+        base = sum(chance.getrandbits(chance.choice((0, 0, 5, 16))) << shift for shift in range(0, bits, 16))
+        term = tree.InNetwork("v", f"{kind(base)}/{prefix}")
+        for bit in range(bits):
+            address = kind(base ^ 1 << bit)
+            assert term.accepts(chance.choice((str(address), address.exploded))) == (bit < bits - prefix)
