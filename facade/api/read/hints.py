@@ -30,6 +30,7 @@ _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[
 _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
+_TABLE_STAGE = r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(stats|math|where|sort|limit)\s+\S"
 _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 _WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
 _LEADING_STARS = (
@@ -90,6 +91,11 @@ def for_text(wanted: query.Query) -> str:
         return "The range ends before it starts. Relative times count backwards, such as from=2h and to=1h."
     if not (typed := _typed(wanted)):
         return ""
+    if stage := re.search(_TABLE_STAGE, re.split(r"\|\s+(?:extract|regexp)\b", _unquoted(typed))[0]):
+        return (
+            f"Here, {stage[1]} is a word to search for. It is a stage only in /v1/table and on the command line: "
+            "threefold query 'level>=error | stats count() by host'."
+        )
     if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
         return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
     used = (term for term, _ in terms(staged_of(wanted.search).conditions))
@@ -128,6 +134,15 @@ def for_dimensions(services: Services, search: Search, by: Iterable[str], must_e
     if name := _missing_field(services, whole, stored, must_end):
         return f"{_for_field(services, whole, name)}Grouping by it keeps no matches apart."
     return ""
+
+
+def for_missing_field(
+    services: Services, wanted: query.Query, fields: Iterable[str], must_end: Callable[[], bool]
+) -> str:
+    """The hint for the first of some stored fields that no message in the range has; else ""."""
+    whole = _range(wanted)
+    name = _missing_field(services, whole, fields, must_end)
+    return name and _for_field(services, whole, name).rstrip()
 
 
 def _for_field(services: Services, whole: query.Query, name: str) -> str:

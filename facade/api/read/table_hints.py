@@ -1,0 +1,73 @@
+"""The hint of a table: about its conditions, a field that no message has, or values that were skipped."""
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from common.protocol.search import TREE_CHARACTERS, Search, staged_of, stages_of
+from common.protocol.tables import Skipped, Tabulated
+from common.query import quantities, stages
+from common.query.dimensions import TEXT, is_field, shaped_field
+from common.query.sources import SUBJECTS
+from common.query.table.plan import TIME, Math, Plan, Stats, TableStage, Where, sources_of
+from common.query.tree import EVERYTHING, Condition, Or
+from facade.api import query
+from facade.api.read import hints
+from facade.api.services import Services
+
+
+def for_table(
+    services: Services, wanted: query.Query, plan: Plan, reply: Tabulated, must_end: Callable[[], bool]
+) -> str:
+    """The hint for the reply to a plan; "" if nothing looks wrong."""
+    # These conditions are checked like those of the search, but select nothing.
+    if conditions := tuple(_conditions_on_messages(plan)):
+        search = Search.of(stages.combined([staged_of(wanted.search), Or((EVERYTHING, *conditions))]))
+        wanted = replace(wanted, search=search) if len(search.tree) <= TREE_CHARACTERS else wanted
+    if hint := hints.for_search(services, wanted, must_end, has_matches=reply.messages > 0):
+        return hint
+    fields = list(_stored_fields(plan, wanted.search)) if reply.messages else []
+    if hint := hints.for_missing_field(services, wanted, fields, must_end):
+        has_operator = re.search(r"\w[-/]\w", hint)
+        return f"{hint} To compute a value, use math first: | math a / b as c." if has_operator else hint
+    return _for_skipped(reply.skipped[0]) if reply.skipped else ""
+
+
+def _stages_on_messages(plan: Plan) -> Iterator[tuple[TableStage, frozenset[str]]]:
+    """The stages up to the first Stats, each with the names that are computed before it."""
+    computed = frozenset([TIME])
+    for stage in plan.stages:
+        yield stage, computed
+        if isinstance(stage, Stats):
+            return
+        if isinstance(stage, Math):
+            computed |= {stage.name}
+
+
+def _conditions_on_messages(plan: Plan) -> Iterator[Condition]:
+    for stage, computed in _stages_on_messages(plan):
+        for node in stage.aggregates if isinstance(stage, Stats) else [stage]:
+            condition = getattr(node, "condition", EVERYTHING)
+            if condition != EVERYTHING and computed.isdisjoint(sources_of(Where(condition))):
+                yield condition
+
+
+def _stored_fields(plan: Plan, search: Search) -> Iterator[str]:
+    others = {"", *SUBJECTS, *(name for stage in stages_of(search) for name in stage.names)}
+    for stage, computed in _stages_on_messages(plan):
+        names = (name for name in sources_of(stage) if isinstance(name, str) and shaped_field(name) != TEXT)
+        fields = (name if is_field(name) else shaped_field(name) for name in names)
+        yield from (field for field in fields if field not in others and field not in computed)
+
+
+def _for_skipped(skipped: Skipped) -> str:
+    example = skipped.example
+    hint = f"The column {skipped.column} skips values, such as {json.dumps(example, ensure_ascii=False)}."
+    if quantities.number(example) is not None:
+        return f"{hint} It has no unit, or is out of range."
+    if quantities.seconds(example) is not None:
+        return f"{hint} To read durations, write seconds(NAME), as in p99(seconds(dur))."
+    if quantities.size(example) is not None:
+        return f"{hint} To read sizes, write bytes(NAME), as in sum(bytes(size))."
+    return hint
