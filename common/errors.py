@@ -23,6 +23,7 @@ ThreefoldError
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── QueryError              a search query is not understood
 │   ├── CostlyQueryError        a search takes too much processor time
+│   ├── TableLimitError         a table has too many groups, or takes too much memory
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown
 │   ├── ForbiddenError          the token does not permit the operation
@@ -181,6 +182,10 @@ class CostlyQueryError(RequestError):
             f"{reason}. Use fewer or shorter regular expressions and wildcards, and avoid long repetitions: "
             'write msg~"user.*denied" instead of msg~"user.{1,300}denied"'
         )
+
+
+class TableLimitError(RequestError):
+    """Raised when a table is over a limit; the text names the limit, and how to stay below it."""
 
 
 class MediaTypeError(RequestError):

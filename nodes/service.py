@@ -43,6 +43,7 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
+from common.protocol.tables import Tabulate
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.rpc.server import IN_FLIGHT
 from nodes.agreement import Agreement
@@ -127,6 +128,7 @@ class LoggingNode:
             Erase: (erasures.erase, STEP_S),
             **dict.fromkeys(get_args(ScanRequest), (self._reads.scan, STEP_S)),
             Read: (self._reads.read, STEP_S),  # a scan only if it has a search
+            Tabulate: (self._reads.tabulate, STEP_S),
             ReadSince: (self._reads.read_since, STEP_S),
             Match: (self._reads.match, STEP_S),
             Forget: (erasures.forget, STEP_S),

@@ -86,6 +86,7 @@ from common.protocol.replication import (
     Verified,
     Verify,
 )
+from common.protocol.tables import Tabulate, Tabulated
 from common.protocol.transfer import Chunk, FetchedRecords, FetchRecords, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.telemetry.request_context import RequestContext
 
@@ -99,6 +100,7 @@ Request = (
     | Append
     | Erase
     | ScanRequest
+    | Tabulate
     | ReadSince
     | Tail
     | Describe
@@ -135,6 +137,7 @@ Reply = (
     | Appended
     | Erased
     | ScanReply
+    | Tabulated
     | Arrived
     | Tailed
     | Description

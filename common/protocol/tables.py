@@ -8,10 +8,12 @@ from msgspec import Meta
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Vector
-from common.protocol.messages import BaseScan, Ticket, WireReply
+from common.protocol.messages import REASON_CHARACTERS, BaseScan, Ticket, WireReply
 from common.query.table.plan import COLUMNS, Name, Plan
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
+POLL_S = 0.4  # for which a node holds a request while it computes; below PENDING_S
+SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
 EXAMPLE_CHARACTERS = 100  # the example of a skipped value is truncated to this length
 
 Amount = Annotated[int, Meta(ge=0)]
@@ -24,13 +26,15 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
 
     Attributes:
         plan: see `encoded_plan`.
-        result, page: ask for a later page of a table that this node has computed; 0 for a new table.
+        job: a random number that all requests for one table share. A node that does not know it starts to compute.
+        run, page: the `run` of the last reply, and the page wanted of it. Another run answers with its first page.
     """
 
     newest_first: ClassVar[bool] = False
 
     plan: Annotated[str, Meta(max_length=PLAN_CHARACTERS)]
-    result: Ticket = 0
+    job: Ticket = 0
+    run: Ticket = 0
     page: Amount = 0
 
 
@@ -47,19 +51,22 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
 
     Attributes:
         rows: a JSON array of rows, each an array of cells, which a facade passes on without decoding it.
-        result, pages: the number under which the node keeps the table for a short time, and the number of its pages.
+        run: a random number that names this computation. Pages of different runs do not fit together.
+        refusal: the limit that the table exceeds, or "".
+        pages: their number; 0 while the node is computing. Only the first page has the next four attributes.
         messages: the number of messages that the search has selected.
         skipped: for each name with skipped values, also if a later stage has dropped its column.
-        approximate: the columns that are, or are computed from, an approximate percentile.
+        approximate: the columns that are, or are computed from, an approximate percentile or a number from 2**53 on.
         unmatched: the number of messages that did not fit a stage of the search.
         node, vector: as in BaseScanReply.
     """
 
     rows: bytes
-    result: Ticket = 0
+    run: Ticket = 0
+    refusal: Annotated[str, Meta(max_length=REASON_CHARACTERS)] = ""
     pages: Amount = 1
     messages: Amount = 0
-    skipped: Annotated[tuple[Skipped, ...], Meta(max_length=1_000)] = ()
+    skipped: Annotated[tuple[Skipped, ...], Meta(max_length=SKIPPED_COLUMNS)] = ()
     approximate: Annotated[tuple[Name, ...], Meta(max_length=COLUMNS)] = ()
     unmatched: Amount = 0
     node: Annotated[str, Meta(max_length=64)] = ""

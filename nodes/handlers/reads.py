@@ -23,9 +23,11 @@ from common.protocol.messages import (
     Tail,
     Tailed,
 )
+from common.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.query.scanner import Scanner
+from nodes.query.table.jobs import TableJobs
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 
@@ -44,12 +46,17 @@ class ReadHandler:
         self._address = replicator.core.replica.own
         self._journal, self._replicator, self._barrier = journal, replicator, barrier
         self._scanner = Scanner(journal)
+        self._tables = TableJobs(self._address, self._scanner.table)
         self.counts = {"map": 0, "disk": 0}
         self.map: MessageMap | None = None
 
     async def scan(self, request: ScanRequest) -> ScanReply:
         reply, vector = await self._barrier.read(request, lambda: self._scanner.scan(request))
         return cast("ScanReply", structs.replace(reply, node=self._address, vector=vector))
+
+    async def tabulate(self, request: Tabulate) -> Tabulated:
+        reply, vector = await self._barrier.read(request, lambda: self._tables.page(request))
+        return structs.replace(reply, vector=vector)
 
     async def read(self, request: Read) -> Reply:
         began_s = time.perf_counter()

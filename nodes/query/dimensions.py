@@ -1,4 +1,4 @@
-"""The columns by which counts group a batch; see `common.query.dimensions`."""
+"""The columns by which counts and tables group a batch; see `common.query.dimensions`."""
 
 from collections.abc import Sequence
 
@@ -37,7 +37,7 @@ def reads_texts(dimensions: Sequence[str]) -> bool:
 
 def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
     """The key of the group of each message for which a mask is true, as a dictionary array."""
-    joined, *others = (_key_parts(_column(batch, name, mask), characters_of(name)) for name in dimensions)
+    joined, *others = (_key_parts(_encoded(column(batch, name, mask)), characters_of(name)) for name in dimensions)
     for parts in others:
         size = pa.scalar(len(parts.dictionary), pa.int64())
         pairs = pc.add(pc.multiply(joined.indices, size), parts.indices).dictionary_encode()
@@ -48,8 +48,8 @@ def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
     return joined
 
 
-def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
-    """The values of the selected messages as a dictionary array, whose dictionary may have duplicates."""
+def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
+    """The values of the selected messages, as plain strings or with a dictionary that may have duplicates."""
     shaped = shaped_field(dimension)
     if dimension == PATTERN:
         return masking.of_batch(batch, mask)
@@ -61,12 +61,24 @@ def _column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
         columns = [batch.texts()] if shaped == TEXT else columns_named(batch, shaped)
     else:
         columns = sources.columns_of(batch, dimension)
-    if mask.false_count:
-        columns = [column.filter(mask) for column in columns]
-    column = aggregates.compact(aggregates.first_of(columns or [pa.nulls(mask.true_count, pa.string())]))
+    values = first_of(columns, mask)
     if shaped:
-        return pa.DictionaryArray.from_arrays(column.indices, strings.value_shapes(column.dictionary), safe=False)
-    return column
+        values = _encoded(values)
+        return pa.DictionaryArray.from_arrays(values.indices, strings.value_shapes(values.dictionary), safe=False)
+    return values
+
+
+def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
+    """The first value that each selected message has in some columns."""
+    if mask.false_count:
+        columns = [values.filter(mask) for values in columns]
+    if len(columns) > 1:
+        return pc.coalesce(*(values.cast(pa.string()) for values in columns))
+    return columns[0] if columns else pa.nulls(mask.true_count, pa.string())
+
+
+def _encoded(values: pa.Array) -> pa.Array:
+    return aggregates.compact(values.dictionary_encode())
 
 
 def _key_parts(column: pa.Array, characters: int) -> pa.Array:

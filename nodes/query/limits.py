@@ -50,6 +50,25 @@ class ScanLimits:
         self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
         self._is_queued = is_queued
         self._narrowing = narrowing
+        self._forks: list[ScanLimits] = []
+
+    @property
+    def allows_threads(self) -> bool:
+        """False for a costly scan, which must leave the other processors to posts."""
+        return not self._is_queued
+
+    def fork(self) -> "ScanLimits":
+        """The limits for a batch in another thread."""
+        fork = ScanLimits(math.inf)
+        self._forks.append(fork)
+        fork.budget.limit_s, fork.budget.is_cancelled = self.budget.limit_s, self.budget.is_cancelled
+        return fork
+
+    def cancel(self) -> None:
+        """Make all threads of the scan stop after their current step."""
+        self.budget.is_cancelled = True
+        for fork in self._forks:
+            fork.cancel()
 
     def admit(self, cost: int) -> int:
         """Begin a scan whose search has some cost, and return the cost by which to size its windows."""
@@ -108,4 +127,4 @@ async def _attempt(scan: Callable[[ScanLimits], Awaitable[T]], limits: ScanLimit
             raise InvalidMessageError(TOO_COSTLY, Cause.COSTLY_SEARCH) from error
         raise
     finally:
-        limits.budget.is_cancelled = True
+        limits.cancel()

@@ -8,10 +8,12 @@ import importlib
 import itertools
 import pkgutil
 import time
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Executor
 from functools import partial
 from operator import methodcaller
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 from msgspec.structs import replace
@@ -20,71 +22,143 @@ from common import ids
 from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
 from common.protocol.search import condition_of, search_cost, stages_of
 from common.query import tree
-from nodes.query import cuts, filters, pruning, reducers
+from nodes.query import cuts, filters, pruning, reducers, threads
 from nodes.query.limits import ScanLimits
-from nodes.query.reducers.base import Reducer, WindowOverflowError
+from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.values import ABOVE_ALL
 
+THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
     importlib.import_module(_module.name)  # registers its reducer
 
 
-def run(log: Log, request: ScanRequest, limits: ScanLimits) -> BaseScanReply:
-    """The reply to a request. One that ends at its deadline suggests cuts, if the client would divide the rest."""
-    began_s, reducer = time.perf_counter(), Reducer.by_request[type(request)](request, limits)
-    while (reply := _reduce(log, reducer)) is None:
-        limits.budget.check()
-        reducer.cost = NARROWING * max(reducer.cost, 1)
-    if request.scanners and reply.next and limits.is_late() and not limits.budget.is_cancelled:
-        split_ratio = limits.split_s / (time.perf_counter() - began_s)
-        return replace(reply, cuts=cuts.suggest(log, request, reply.next, split_ratio))
-    return reply
+class _Window(NamedTuple):
+    """A window whose batches may be being read.
+
+    Attributes:
+        add: passes it to the reducer, and returns what that does.
+        end: as in ScanWindow.
+        unmatched: after `add`, the ids or times of its messages that did not fit a stage.
+    """
+
+    add: Callable[[], str | None]
+    end: str | None
+    unmatched: list[pa.Array]
 
 
-def _reduce(log: Log, reducer: Reducer[Any]) -> BaseScanReply | None:
-    """The reply of a reducer; None if not even the first window fits into it."""
-    search, limits = reducer.request.search, reducer.limits
-    cursor, unmatched = None, list[pa.Array]()
+class Scan:
+    """The progress of a reducer through the range of its request.
 
-    def with_extracted_fields(batch: Batch) -> Batch:
-        extracted = filters.extracted(batch, search, limits)
-        if extracted.unmatched.true_count:
-            keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
-            unmatched.append(keys.filter(extracted.unmatched))
-        return extracted
+    Attributes:
+        cursor: up to which the reducer has the messages; None at the start and at the end.
+        is_done: the range has ended, or the reply is full.
+        unmatched: the ids or times of the messages that did not fit a stage.
+    """
 
-    for batches, end in _windows(log, reducer):
-        before_window = len(unmatched)
-        try:
-            stop = reducer.add(map(with_extracted_fields, batches) if stages_of(search) else batches)
-        except WindowOverflowError:
-            if cursor is None:
-                return None
-            del unmatched[before_window:]  # the next reply covers this window
-            break
-        cursor = stop or end
-        if stop or reducer.is_full() or limits.is_late():
-            break
-    reply = reducer.finish(cursor)
-    return replace(reply, unmatched=_count_unmatched(unmatched, reducer, cursor)) if unmatched else reply
+    def __init__(self, reducer: Reducer[Any]) -> None:
+        self.reducer, self.unmatched = reducer, list[pa.Array]()
+        self.cursor: str | None = None
+        self.is_done = False
+        self._began_s = time.perf_counter()
+
+    @classmethod
+    def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
+        """The scan for an attempt at a request: that of an earlier attempt if it can continue, else a new one."""
+        if earlier and isinstance(earlier.reducer, ParallelReducer):
+            return earlier
+        return cls(Reducer.by_request[type(request)](request, limits))
+
+    def advance(self, log: Log, limits: ScanLimits) -> None:
+        """Add at least one window, and more until the scan is done or late."""
+        self.reducer.limits = limits
+        while not self.is_done:
+            try:
+                with threads.pool() as pool:  # its threads end before the snapshot does
+                    return self._add_windows(log, pool)
+            except WindowOverflowError:
+                self.is_done = self.cursor is not None  # then the next reply covers this window
+                if not self.is_done:
+                    limits.budget.check()
+                    self.reducer.cost = NARROWING * max(self.reducer.cost, 1)
+        return None
+
+    def reply(self, log: Log) -> BaseScanReply:
+        """The reply so far. One that ends at its deadline suggests cuts, if the client would divide the rest."""
+        request, limits, suggested = self.reducer.request, self.reducer.limits, tuple[str, ...]()
+        if request.scanners and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
+            suggested = cuts.suggest(log, request, self.cursor, limits.split_s / (time.perf_counter() - self._began_s))
+        reply = self.reducer.finish(self.cursor)
+        unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
+        return replace(reply, cuts=suggested, unmatched=unmatched)
+
+    def _add_windows(self, log: Log, pool: Executor) -> None:
+        reducer, limits = self.reducer, self.reducer.limits
+        is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
+        planned, started = _windows(log, reducer, self.cursor), deque[_Window]()
+        for added in itertools.count():
+            ahead = min(added // 2, threads.THREADS) if is_parallel else 0  # a short reply wastes little
+            if not (added and limits.is_late()):
+                for window in itertools.islice(planned, 1 + ahead - len(started)):
+                    started.append(self._start(window, pool if is_parallel else None))
+            if not started:
+                return
+            add, end, unmatched = started.popleft()
+            stop = add()
+            self.unmatched += unmatched
+            self.cursor = stop or end
+            self.is_done = bool(stop) or end is None or reducer.is_full()
+            if self.is_done or limits.budget.is_cancelled:
+                return
+
+    def _start(self, window: ScanWindow, pool: Executor | None) -> _Window:
+        reducer, search, unmatched = self.reducer, self.reducer.request.search, list[pa.Array]()
+
+        def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
+            if not stages_of(search):
+                return batch
+            extracted = filters.extracted(batch, search, limits)
+            if extracted.unmatched.true_count:
+                keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
+                unmatched.append(keys.filter(extracted.unmatched))
+            return extracted
+
+        if not (pool and isinstance(reducer, ParallelReducer)):
+            return _Window(lambda: reducer.add(map(after_stages, window.batches)), window.end, unmatched)
+
+        def prepare(batch: Batch, limits: ScanLimits) -> object:
+            return reducer.prepare(after_stages(batch, limits), limits)
+
+        results: list[Callable[[], object]] = []
+        for batch in window.batches:
+            work = partial(prepare, batch, reducer.limits.fork())
+            results.append(pool.submit(work).result if self._is_worth_a_thread(batch) else work)
+        return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched)
+
+    def _is_worth_a_thread(self, batch: Batch) -> bool:
+        """Only files can be read without the connection, which belongs to the thread of the scan."""
+        if not isinstance(batch, FileBatch) or len(batch) < THREAD_ROWS:
+            return False
+        has_only_index = batch.index and batch.is_whole_part and not stages_of(self.reducer.request.search)
+        return not (has_only_index and batch.index and self.reducer.is_summarised(batch.index))
 
 
-def _windows(log: Log, reducer: Reducer[Any]) -> Iterator[ScanWindow]:
-    """The windows of a reducer's request, without the parts that their indexes rule out."""
+def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
+    """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request, search = reducer.request, reducer.request.search
     condition = condition_of(search) if pruning.uses_indexes(search) else tree.EVERYTHING
     may_match = partial(pruning.may_match, condition)
+    after, before = request.after, request.before or ABOVE_ALL
     return windows(
         log,
-        request.after,
-        request.before or ABOVE_ALL,
+        *((after, cursor or before) if request.newest_first else (cursor or after, before)),
         newest_first=request.newest_first,
-        cost=reducer.limits.admit(search_cost(search)) + reducer.cost,
+        cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or filters.reads_texts(search),
         # An index knows nothing about extracted fields.
         shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),

@@ -3,21 +3,35 @@
 The modules that need pyarrow are imported at the first scan, in its thread.
 """
 
+import asyncio
+import contextlib
+import math
+import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from common import ids
+from common.errors import Cause, InvalidMessageError, OverrunError
 from common.protocol.alerts import Match, Watched
 from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counted, ReadSince, ScanRequest, StepCount
+from common.protocol.search import TOO_COSTLY
 from common.protocol.summaries import SentSummary
+from common.protocol.tables import Tabulate, Tabulated
 from nodes.query import feed, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
+
+if TYPE_CHECKING:
+    from nodes.query.scan import Scan
+    from nodes.query.table.reducer import TableReducer
+
+TABLES = 8  # limit on the tables that are computed at once; others wait
+OVERTIME = 16  # times `scan_s` may a reply take in order to be exact: 4 s, well within a facade's deadline
 
 T = TypeVar("T")
 
@@ -32,18 +46,68 @@ class Scanner:
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._journal, self._queue = journal, ScanQueue()
+        self._tables = asyncio.Semaphore(TABLES)
+        self._large = asyncio.Lock()  # held by the one query that may take much memory
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
         """The reply of the request's reducer, without `node` and `vector`."""
+        scan: Scan | None = None
+        ends_s = time.monotonic() + OVERTIME * self._journal.scan_s * bool(request.ticket)
 
-        def work(log: Log, limits: ScanLimits) -> BaseScanReply:
+        def work(log: Log, limits: ScanLimits) -> BaseScanReply | None:
+            nonlocal scan
             if isinstance(request, Count) and not request.needs_scan:
                 return _count_whole_hours(log, request)
-            from nodes.query import scan  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
 
-            return scan.run(log, request, limits)
+            scan = Scan.of(request, limits, scan)
+            scan.advance(log, limits)
+            continues = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
+            return None if continues else scan.reply(log)
 
-        return await self._run(work, request, is_probe=request.brief)
+        reply, is_large = await self._run(work, request, is_probe=request.brief), False
+        async with contextlib.AsyncExitStack() as held:
+            while reply is None:
+                if scan and not is_large and (is_large := scan.reducer.is_large()):
+                    try:
+                        await asyncio.wait_for(held.enter_async_context(self._large), ends_s - time.monotonic())
+                    except TimeoutError:
+                        scan.is_done = True
+                reply = await self._run(work, request)
+        return reply
+
+    async def table(self, request: Tabulate) -> list[Tabulated]:
+        """The pages of a table about the whole range. Its scan yields the connection to others after each `scan_s`.
+
+        Raises:
+            TableLimitError: the table is too large.
+        """
+        limits, unmatched, is_large = ScanLimits(math.inf), 0, False
+
+        def start() -> "tuple[Scan, TableReducer]":
+            from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.table.reducer import TableReducer  # noqa: PLC0415
+
+            return Scan(reducer := TableReducer(request, limits)), reducer
+
+        def finish() -> list[Tabulated]:
+            from nodes.query.table.answer import pages_of  # noqa: PLC0415 (imports pyarrow)
+
+            return pages_of(reducer, unmatched, limits)
+
+        async with self._tables, contextlib.AsyncExitStack() as held:
+            held.callback(limits.cancel)
+            scan, reducer = await self._journal.request(start)
+            while not scan.is_done:
+                await self._run(scan.advance, request)
+                unmatched += sum(map(len, scan.unmatched))
+                scan.unmatched.clear()
+                if not is_large and (is_large := reducer.is_large()):
+                    await held.enter_async_context(self._large)
+            try:
+                return await self._journal.request(finish)
+            except OverrunError as error:
+                raise InvalidMessageError(TOO_COSTLY, Cause.COSTLY_SEARCH) from error
 
     async def since(self, request: ReadSince, stored: Mapping[int, int], live: Sequence[int]) -> feed.FeedPage:
         """The first messages that a position lacks, in the order of their arrival.
@@ -72,7 +136,11 @@ class Scanner:
         return await self._run(work, None)  # each watch has topics of its own
 
     async def _run(
-        self, work: Callable[[Log, ScanLimits], T], request: ScanRequest | ReadSince | None, *, is_probe: bool = False
+        self,
+        work: Callable[[Log, ScanLimits], T],
+        request: ScanRequest | Tabulate | ReadSince | None,
+        *,
+        is_probe: bool = False,
     ) -> T:
         """Run `work` on a snapshot that has only the topics in which a request may find something."""
         view = partial(views.of_request, topics=request.topics, search=request.search) if request else None

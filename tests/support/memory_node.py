@@ -7,7 +7,7 @@ import uuid
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import InvalidMessageError
+from common.errors import InvalidMessageError, TableLimitError
 from common.protocol import messages
 from common.protocol.admin import HEALTH, Health, Inspect, report
 from common.protocol.content import VectorEntry
@@ -24,6 +24,7 @@ from common.protocol.messages import (
     Tail,
 )
 from common.protocol.replication import InSyncSet, Member, Record, Renew, Renewed
+from common.protocol.tables import Tabulate, Tabulated
 from nodes.handlers import appends
 from nodes.query.scanner import Scanner
 from nodes.storage.db.tables import add_incarnation
@@ -89,7 +90,7 @@ class MemoryNode:
             case Append():
                 ahead = appends.ahead(request.messages, self._now_ms(), self.address)
                 return ahead or await self.append(request)
-            case _ if isinstance(request, messages.Erase | ReadSince | Tail | messages.ScanRequest):
+            case _ if isinstance(request, messages.Erase | ReadSince | Tail | Tabulate | messages.ScanRequest):
                 return await getattr(self, type(request).__name__.lower(), self.scan)(request)
         raise InvalidMessageError(f"a node in memory does not answer {type(request).__name__}")
 
@@ -101,6 +102,15 @@ class MemoryNode:
             records = tuple(record._replace(sequence=number) for number, record in enumerate(erasures, after + 1))
             await self.commit(Range(self.incarnation, after, self._sequence, records))
         return messages.Erased(known=bool(erasures), node=self.address)
+
+    async def tabulate(self, request):
+        """Compute the whole table for each of its pages."""
+        try:
+            pages = await Scanner(self.journal).table(request)
+        except TableLimitError as error:
+            return Tabulated(rows=b"[]", refusal=str(error))
+        page = pages[request.page if request.run == self.incarnation else 0]
+        return replace(page, run=self.incarnation, pages=len(pages), node=self.address)
 
     async def scan(self, request):
         """The reply of a reducer."""

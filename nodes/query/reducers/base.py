@@ -7,12 +7,14 @@ from typing import Any, ClassVar, Generic, TypeVar
 import pyarrow as pa
 
 from common.protocol.messages import BaseScanReply, ScanRequest
+from common.protocol.tables import Tabulate
 from nodes.query import filters
 from nodes.query.limits import ScanLimits
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.parts import PartIndex
 
-RequestT = TypeVar("RequestT", bound=ScanRequest)
+RequestT = TypeVar("RequestT", bound=ScanRequest | Tabulate)
+PreparedT = TypeVar("PreparedT")
 
 
 class WindowOverflowError(Exception):
@@ -24,18 +26,20 @@ class Reducer(ABC, Generic[RequestT]):
 
     Attributes:
         cost: its work for a message, in the unit of `common.query.cost`; windows shrink by it.
+        condition_cost: that of conditions which it tests besides the search; it counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
         stops_at_ids: its `stops` may lie within a millisecond.
     """
 
     by_request: ClassVar[dict[type, type["Reducer[Any]"]]] = {}
-    cost = 0
+    cost = condition_cost = 0
     reads_texts = True
     stops_at_ids = False
 
-    def __init_subclass__(cls, *, answers: type[RequestT]) -> None:
+    def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:
         super().__init_subclass__()
-        cls.by_request[answers] = cls
+        if answers:
+            cls.by_request[answers] = cls
 
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
@@ -50,9 +54,9 @@ class Reducer(ABC, Generic[RequestT]):
             WindowOverflowError: the reply must end before this window. The first window is then made narrower.
         """
 
-    @abstractmethod
     def finish(self, cursor: str | None) -> BaseScanReply:
         """The reply. The scan and the service fill in the fields of BaseScanReply other than `next`."""
+        raise NotImplementedError
 
     def matches(self, batch: Batch) -> pa.Array:
         """Whether the search finds each message of a batch."""
@@ -62,6 +66,14 @@ class Reducer(ABC, Generic[RequestT]):
         """True if the reply has no room for another window."""
         return False
 
+    def is_large(self) -> bool:
+        """True if its state takes so much memory that only one such scan may continue at a time."""
+        return False
+
+    def needs_overtime(self) -> bool:
+        """True if ending the reply here would make the result approximate. Only a ParallelReducer can get more time."""
+        return False
+
     def is_summarised(self, _part: PartIndex, /) -> bool:
         """True if `add` needs only the index of a batch that is this whole part."""
         return False
@@ -69,3 +81,21 @@ class Reducer(ABC, Generic[RequestT]):
     def stops(self, _cursor: str | None, /) -> Sequence[str]:
         """The cursors at which a client may truncate the finished reply, in the order of the scan."""
         return ()
+
+
+class ParallelReducer(Reducer[RequestT], Generic[RequestT, PreparedT]):
+    """A reducer whose batches are read in several threads.
+
+    Its state changes only after a whole window has been read, so its scan can continue on another snapshot.
+    """
+
+    @abstractmethod
+    def prepare(self, batch: Batch, limits: ScanLimits) -> PreparedT:
+        """Read all that `merge` needs of a batch, in any thread, without changing the state."""
+
+    @abstractmethod
+    def merge(self, prepared: Sequence[PreparedT]) -> str | None:
+        """Like `add`, for the prepared batches of one window."""
+
+    def add(self, batches: Iterable[Batch]) -> str | None:
+        return self.merge([self.prepare(batch, self.limits) for batch in batches])

@@ -15,6 +15,7 @@ from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, 
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
 from common.query.reducers.summaries import Summary
 from common.query.steps import step_at
+from common.query.tree import Builtin
 from common.times import zone_of
 from nodes.query import dimensions, sources
 from nodes.query.limits import ScanLimits
@@ -49,7 +50,9 @@ class CountReducer(Reducer[Count], answers=Count):
             raise InvalidMessageError(str(error)) from error
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
-        self._cubes = CubeCounter(request, self._step_at)
+        self._cubes = CubeCounter(
+            request.search, self._step_at, by=[Builtin.LEVEL] if request.by_level else request.by, group=request.group
+        )
         self._finished: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
         self._bytes = 0

@@ -11,8 +11,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from common.protocol.messages import Count
-from common.protocol.search import condition_of
+from common.protocol.search import Search, condition_of
 from common.query import tree
 from common.query.dimensions import LEVEL, TEXT, TOPIC, characters_of, is_field, key_of, shaped_field
 from common.query.reducers.summaries import VALUE_CHARACTERS
@@ -24,6 +23,8 @@ from nodes.query import pruning, sources
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
 
+KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number
+
 
 class StepMatches(NamedTuple):
     """The matches that a part has in one step of time, and how many of them are in each group."""
@@ -33,20 +34,32 @@ class StepMatches(NamedTuple):
 
 
 class CubeCounter:
-    """Answers one request from cubes; `step_at` returns the start and the end of the step that contains a time."""
+    """Counts the matches of one search from cubes.
 
-    def __init__(self, request: Count, step_at: Callable[[int], tuple[int, int]]) -> None:
-        self._request, self._step_at = request, step_at
-        self._condition = condition_of(request.search)
+    Args:
+        step_at: returns the start and the end of the step that contains a time.
+        by, group: as in Count.
+        truncates: False keeps whole values in the keys of `group`.
+    """
+
+    def __init__(
+        self,
+        search: Search,
+        step_at: Callable[[int], tuple[int, int]],
+        *,
+        by: Sequence[tree.Subject] = (),
+        group: Sequence[str] = (),
+        truncates: bool = True,
+    ) -> None:
+        self._step_at, self._group, self._truncates = step_at, group, truncates
+        self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
-        self._by: list[tree.Subject] = [SUBJECTS.get(name, name) for name in request.by]
-        if request.by_level:
-            self._by = [Builtin.LEVEL]
-        self._subjects = {*(term.subject for term in terms), *self._by, *map(_subject_of, request.group)}
+        self._by = [SUBJECTS.get(name, name) if isinstance(name, str) else name for name in by]
+        self._subjects = {*(term.subject for term in terms), *self._by, *map(_subject_of, group)}
         self._fields = [subject for subject in self._subjects if isinstance(subject, str)]
         self._sources = self._subjects.intersection(SUBJECTS.values())
         self._is_possible = (
-            pruning.uses_indexes(request.search)
+            pruning.uses_indexes(search)
             and all(map(pruning.is_cheap, terms))
             and not any(isinstance(term, tree.IsNumber) for term in terms)  # a cube knows no types
             and self._subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
@@ -56,15 +69,17 @@ class CubeCounter:
 
     def steps(self, part: PartIndex) -> list[tuple[int, StepMatches]] | None:
         """(start, matches) for each step, counted over the whole part; None if no cube can answer the request."""
-        if self._is_possible and part not in self._counted:
+        if len(counted := self._counted) > KEPT_PARTS:
+            counted = self._counted = {}  # other threads may still use the old one
+        if self._is_possible and part not in counted:
             fields = [name for name in self._fields if not part.lacks(name)]
             found = part.cube(fields + [name for source in self._sources for name in sources.fields_in(part, source)])
             if Builtin.LEVEL in self._subjects and not part.has_current_levels():
                 found = None
             if found and any(sources.needs_texts(part, source) for source in self._sources):
                 found = None
-            self._counted[part] = found and self._count(*found, part.topic)
-        return self._counted.get(part)
+            counted[part] = found and self._count(*found, part.topic)
+        return counted.get(part)
 
     def _count(self, names: list[str], cube: Cube, topic: str) -> list[tuple[int, StepMatches]] | None:
         stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
@@ -86,7 +101,7 @@ class CubeCounter:
             cube.codes.append(derived[1])
         by_axes = [axes.index(subject) for subject in dict.fromkeys(self._by) if subject in axes]
         matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
-        keys = _keys(cube, axes, self._request.group)
+        keys = _keys(cube, axes, self._group, truncates=self._truncates)
         steps, start = [], 0
         for begin_ms, stop in stops.items():
             within = matches[start:stop]
@@ -110,12 +125,12 @@ def _subject_of(dimension: str) -> tree.Subject:
     return name if (name := shaped_field(dimension)) not in ("", TEXT) else Builtin.TEXT
 
 
-def _keys(cube: Cube, axes: list[tree.Subject], dimensions: Sequence[str]) -> list[str]:
+def _keys(cube: Cube, axes: list[tree.Subject], dimensions: Sequence[str], *, truncates: bool) -> list[str]:
     """The key of the group of each combination; none without dimensions."""
     columns = []
     for name in dimensions:
         if (subject := _subject_of(name)) in axes:
-            axis, length = axes.index(subject), characters_of(name)
+            axis, length = axes.index(subject), characters_of(name) if truncates else None
             values = map(shape_of, cube.values[axis]) if shaped_field(name) else cube.values[axis]
             parts = [*(key_of([value[:length]]) for value in values), key_of([None])]
             columns.append([parts[code] for code in cube.codes[axis]])

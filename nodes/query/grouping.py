@@ -1,0 +1,140 @@
+"""Groups rows with Arrow's hash aggregation, for tables and counts.
+
+A batch is reduced to a *partial*: a table of keys and states, in which a key may repeat. States are merged by sum, min
+or max, so a merged table is a partial too.
+"""
+
+import functools
+import itertools
+from collections.abc import Mapping, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.query import threads
+
+GROUPS = 3_000_000  # limit on the groups of one Grouping
+STATE_BYTES = 400_000_000  # limit on the merged partials of one query
+WAITING_BYTES = 150_000_000  # limit on the partials of one query that are not merged yet
+SMALL_BYTES = 32_000_000  # only one query at a time continues with more than this
+WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
+SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
+PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
+PARTITIONED_ROWS = 100_000  # from this number on
+
+Merges = Mapping[str, str]  # the function that merges each state: "sum", "min" or "max"
+Order = Sequence[tuple[str, str]]  # sort keys, as Arrow takes them
+
+_ONE = pa.scalar(1, pa.int64())
+
+
+class Grouping:
+    """Collects and merges partials. A partial may lack some states.
+
+    Attributes:
+        rows, nbytes: of all partials.
+        groups: the number of rows after the last merge.
+    """
+
+    def __init__(self, keys: Sequence[str], merges: Merges) -> None:
+        self.keys, self.merges = list(keys), merges
+        self.rows = self.nbytes = self.groups = 0
+        self._partials: list[pa.Table] = []
+
+    def add(self, partial: pa.Table) -> None:
+        self._partials.append(partial)
+        self.rows += len(partial)
+        self.nbytes += partial.nbytes
+        may_exceed = self.rows > max(GROUPS, self.groups + WAITING_ROWS)
+        if may_exceed or len(self._partials) > WAITING_PARTIALS:
+            self.merged()
+
+    def merged(self) -> pa.Table:
+        """One row for each group, in any order. It needs at least one partial."""
+        table = pa.concat_tables(self._partials, promote_options="default")
+        if self.rows > self.groups:
+            merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
+            texts = [key for key in self.keys if table[key].type == pa.string()]
+            if texts and len(table) >= PARTITIONED_ROWS:
+                slices = [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
+                self._partials, table = [], None  # each copy is freed when the next one exists
+                slices = threads.each(functools.partial(_partitions, texts=texts), slices)
+                table = pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
+            else:
+                table = merge(table)
+        self._partials, self.rows, self.groups, self.nbytes = [table], len(table), len(table), table.nbytes
+        return table
+
+
+def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
+    """One row for each key, with those of the states that the table has."""
+    states = [name for name in table.column_names if name in merges]
+    groups = table.group_by(keys, use_threads=False).aggregate([(name, merges[name]) for name in states])
+    return groups.rename_columns([*keys, *states])
+
+
+def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], merges: Merges) -> pa.Table:
+    """The partial of some rows, without dictionaries. Rows that nearly all differ are left for the merge."""
+    table = pa.table({**keys, **states})
+    if not any(map(_is_diverse, keys.values())):
+        table = grouped(table, list(keys), merges)
+    return pa.table(list(map(plain, table.columns)), names=table.column_names)
+
+
+def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
+    """The first rows in an order, with nulls last. The first rows of a sample rule out most others without a sort."""
+    if not limit or not len(table):
+        return table[:0]
+    if len(table) > 8 * max(limit, SAMPLE_ROWS):
+        length = max(limit, SAMPLE_ROWS // 2)
+        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(64 * length)])
+        last = pc.sort_indices(sample, order)[limit - 1].as_py()
+        is_before = pa.scalar(value=True)
+        for name, direction in reversed(order):
+            column, bound = table[name], sample[name][last]
+            if bound.is_valid:
+                precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
+                is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
+            else:
+                is_before = pc.or_kleene(column.is_valid(), is_before)
+        table = table.filter(is_before)
+    table = table.combine_chunks()
+    return table.take(pc.sort_indices(table, order)[:limit])
+
+
+def plain(column: pa.Array) -> pa.Array:
+    """A column without dictionary encoding."""
+    return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
+
+
+def ones(length: int) -> pa.Array:
+    """The state that counts rows."""
+    return pa.repeat(_ONE, length)
+
+
+def _is_diverse(column: pa.Array) -> bool:
+    if len(column) < SAMPLE_ROWS:
+        return False
+    sample = (column.indices if isinstance(column, pa.DictionaryArray) else column)[:SAMPLE_ROWS]
+    return len(sample.unique()) > 0.98 * SAMPLE_ROWS
+
+
+def _partitions(table: pa.Table, texts: Sequence[str]) -> list[pa.RecordBatch]:
+    """Divide rows by the last bytes of some columns. Arrow has no hash function; an uneven division is only slower."""
+    (rows,) = table.combine_chunks().to_batches()
+    total = functools.reduce(pc.add, (_last_bytes(rows[name]) for name in texts))
+    numbers = pc.bit_wise_and(total, pa.scalar(PARTITIONS - 1, pa.uint8()))
+    order = pc.sort_indices(numbers)
+    starts = pc.search_sorted(numbers.take(order), pa.array(range(PARTITIONS + 1), pa.uint8())).to_pylist()
+    rows = rows.take(order)
+    return [rows[start:stop] for start, stop in itertools.pairwise(starts)]
+
+
+def _last_bytes(texts: pa.Array) -> pa.Array:
+    """The last byte of each text; 0 for an empty or absent one."""
+    validity, offsets, data = texts.buffers()
+    ends = pa.Array.from_buffers(pa.int32(), len(texts), [validity, offsets[4:]], offset=texts.offset)
+    if not pc.min(lengths := pc.binary_length(texts)).as_py():
+        ends = pc.if_else(pc.equal(lengths, 0), pa.scalar(None, pa.int32()), ends)
+    content = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
+    return content.take(pc.subtract(ends, pa.scalar(1, pa.int32()))).fill_null(0)

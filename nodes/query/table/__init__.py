@@ -1,0 +1,1 @@
+"""Computes the tables that `common.query.table.plan` defines."""

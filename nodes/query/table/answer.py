@@ -1,0 +1,190 @@
+"""Runs the stages after the first Stats, and encodes the rows as pages of JSON."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common import ids
+from common.errors import TableLimitError
+from common.protocol.messages import PAGE_BYTES, REPLY_BYTES
+from common.protocol.tables import SKIPPED_COLUMNS, Skipped, Tabulated
+from common.query.table.plan import Kind, Limit, Math, PlanNode, Sort, SortKey, Stats, TableStage, Where, sources_of
+from nodes.query import quantities
+from nodes.query.grouping import first_rows
+from nodes.query.limits import BATCH_S, ScanLimits
+from nodes.query.table.reducer import TableReducer
+from nodes.query.table.rows import Rows, finite, has_huge, python_numbers
+from nodes.query.table.stats import Aggregation, check_size
+
+ANSWER_BYTES = 200_000_000  # limit on the rows of an answer as JSON
+ROW_BYTES = REPLY_BYTES - PAGE_BYTES  # limit on one of them
+STAGE_ROWS = 32_768  # that a stage takes at once
+ENCODED_CELLS = 8_192  # that are encoded at once, which holds the interpreter lock
+
+
+def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[Tabulated]:
+    """The answer after a complete scan.
+
+    Raises:
+        TableLimitError: the table is too large.
+        OverrunError: a condition takes too long, or `limits` were cancelled.
+    """
+    limits.budget.limit_s = BATCH_S
+    result = _Result(reducer, limits)
+    for stage in reducer.later:
+        limits.budget.check()
+        result.apply(stage)
+    result.sort()
+    kinds, remarks = reducer.schema.columns, reducer.remarks
+    first, *others = _pages(result.table, list(kinds.values()), limits.budget.check)
+    skipped = [Skipped(name, values, remarks.examples[name]) for name, values in remarks.skipped.items()]
+    head = Tabulated(
+        rows=first,
+        messages=reducer.messages,
+        skipped=tuple(skipped[:SKIPPED_COLUMNS]),
+        approximate=tuple(name for name in kinds if name in result.approximate),
+        unmatched=unmatched,
+    )
+    return [head, *(Tabulated(rows=rows) for rows in others)]
+
+
+class _Result:
+    """The table between two stages. It is sorted only when a stage needs the order, because most rows may be dropped.
+
+    Attributes:
+        approximate: the columns that are approximate or rounded, or are computed from such a column.
+    """
+
+    def __init__(self, reducer: TableReducer, limits: ScanLimits) -> None:
+        self._schema, self._remarks, self._limits = reducer.schema, reducer.remarks, limits
+        self.approximate = set[str]()
+        self._order: list[SortKey] = []  # that the rows should have; equal rows are in order already
+        self._is_selection_approximate = False
+        for stage in reducer.earlier:
+            if isinstance(stage, Math) and (stage.name in self._remarks.rounded or self._reads_approximate(stage)):
+                self.approximate.add(stage.name)
+        self._finish(reducer.aggregation)
+
+    def apply(self, stage: TableStage) -> None:
+        self._schema.apply(stage)
+        self._remarks.rounded.clear()
+        if isinstance(stage, Where | Sort):
+            self._is_selection_approximate |= self._reads_approximate(stage)
+        match stage:
+            case Sort(keys):
+                self._order = [*keys, *self._order]
+            case Limit(rows):
+                self.sort(rows)
+            case Stats(aggregates):
+                if any(aggregate.function in ("first", "last") for aggregate in aggregates):
+                    self.sort()
+                aggregation = Aggregation(stage, self._schema.columns)
+                for some in self._slices():
+                    aggregation.add(aggregation.partials(some))
+                self._finish(aggregation)
+            case Math(name):
+                if any(key.name == name for key in self._order):
+                    self.sort()
+                self._transform(stage)
+                is_approximate = self._reads_approximate(stage) or self._is_rounded(name)
+                self.approximate = self.approximate | {name} if is_approximate else self.approximate - {name}
+            case Where():
+                self._transform(stage)
+
+    def sort(self, limit: int | None = None) -> None:
+        """Put the rows in order, and keep the first ones."""
+        limit = len(self.table) if limit is None else min(limit, len(self.table))
+        if not self._order or len(self.table) < 2:  # noqa: PLR2004
+            self.table, self._order = self.table[:limit], []
+            return
+        columns, order = {"row": pa.arange(0, len(self.table))}, []
+        for key in dict.fromkeys(self._order):
+            for column in _sort_columns(self.table[key.name].combine_chunks()):
+                order.append((str(len(order)), "descending" if key.descending else "ascending"))
+                columns[order[-1][0]] = column
+        self.table, self._order = self.table.take(first_rows(pa.table(columns), order, limit)["row"]), []
+
+    def _finish(self, aggregation: Aggregation) -> None:
+        self.table: pa.Table = aggregation.finish()
+        stats = aggregation.stats
+        self._order = [SortKey(dimension.name) for dimension in stats.by]
+        self.approximate = aggregation.approximate | {
+            column.name
+            for column in (*stats.by, *stats.aggregates)
+            if self._is_selection_approximate or self._reads_approximate(column) or self._is_rounded(column.name)
+        }
+
+    def _reads_approximate(self, node: PlanNode) -> bool:
+        return not self.approximate.isdisjoint(sources_of(node))
+
+    def _is_rounded(self, name: str) -> bool:
+        return name in self._remarks.rounded or (self.table[name].type == pa.float64() and has_huge(self.table[name]))
+
+    def _transform(self, stage: Math | Where) -> None:
+        batches = []
+        for rows in self._slices():
+            rows.apply(stage)
+            batches.append(pa.record_batch(rows.columns))
+        empty = dict.fromkeys(self._schema.columns, pa.nulls(0))
+        self.table = pa.Table.from_batches(batches) if batches else pa.table(empty)
+        check_size(self.table.nbytes)
+
+    def _slices(self) -> Iterator[Rows]:
+        start = 0
+        for batch in filter(len, self.table.to_batches(STAGE_ROWS)):
+            self._limits.budget.check()
+            yield (rows := Rows(dict(zip(batch.column_names, batch.columns, strict=True)), self._limits.budget, start))
+            self._limits.start_batch(len(batch))
+            self._remarks.add(rows.remarks)
+            start += len(batch)
+
+
+def _sort_columns(cells: pa.Array) -> list[pa.Array]:
+    """The columns whose order, with nulls last, is the order of cells."""
+    if cells.type != pa.string():
+        return [cells]
+    slices = (cells.slice(start, STAGE_ROWS) for start in range(0, len(cells), STAGE_ROWS))
+    numbers = finite(pa.concat_arrays(list(map(quantities.numbers, slices))))
+    if numbers.null_count == len(numbers):
+        return [cells]
+    return [pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers), cells]
+
+
+def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None]) -> Iterator[bytes]:
+    """At least one JSON array of rows."""
+    page, page_bytes, total_bytes = list[bytes](), 0, 0
+    for batch in filter(len, table.to_batches(ENCODED_CELLS // len(kinds))):
+        check()
+        for rows in _encoded(batch, kinds):
+            if page and page_bytes + len(rows) > PAGE_BYTES:
+                yield b"[%b]" % b",".join(page)
+                page, page_bytes = [], 0
+            page.append(rows)
+            page_bytes += len(rows)
+            total_bytes += len(rows)
+            if total_bytes > ANSWER_BYTES:
+                raise TableLimitError(
+                    f"the answer has over {ANSWER_BYTES // 10**6} MB; add a stage such as | limit 1000"
+                )
+    yield b"[%b]" % b",".join(page)
+
+
+def _encoded(batch: pa.RecordBatch, kinds: Sequence[Kind]) -> Iterator[bytes]:
+    """The rows as JSON without the outer brackets, in pieces that fit into a reply."""
+    if len(batch) == 1 or batch.nbytes <= PAGE_BYTES:
+        rows = msgspec.json.encode(list(zip(*map(_python_cells, batch.columns, kinds), strict=True)))[1:-1]
+        if len(rows) <= ROW_BYTES:
+            yield rows
+            return
+    if len(batch) == 1:
+        raise TableLimitError(f"one row has over {ROW_BYTES // 10**6} MB; ask for fewer columns with long texts")
+    yield from _encoded(batch[: len(batch) // 2], kinds)
+    yield from _encoded(batch[len(batch) // 2 :], kinds)
+
+
+def _python_cells(cells: pa.Array, kind: Kind) -> Sequence[object]:
+    if kind is Kind.TIME:
+        return [None if time_ms is None else ids.text_of_ms(time_ms) for time_ms in cells.cast(pa.int64()).to_pylist()]
+    return python_numbers(cells) if kind is Kind.NUMBER else cells.to_pylist()
