@@ -90,6 +90,11 @@ class Api:
         with own_errors():
             yield from self._client.find(query)
 
+    def table(self, query: Mapping[str, str]) -> dict[str, Any]:
+        """The `columns` and `rows` for the parameters of `/v1/table`."""
+        with own_errors():
+            return self._client.find_table(query)
+
     def follow(
         self, after: str, search: Mapping[str, str] | None = None, *, shown: Iterable[str] = ()
     ) -> Iterator[dict[str, Any]]:

@@ -37,6 +37,7 @@ from scripts.commands.read import FOLLOW_S, get, read, tail
 from scripts.commands.search import query
 from scripts.commands.send import Duration, bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
+from scripts.commands.table import table
 from scripts.commands.terminal import NAME, Terminal, form_option
 from scripts.shared import output, selection
 from scripts.shared.trust import PinnedContext, pinned_context
@@ -56,7 +57,7 @@ __all__ = [
 ]
 
 SHELLS = ("bash", "zsh", "fish")
-CLIENT_COMMANDS = (send, collect, read, tail, count, fields, patterns, get, erase, alerts, status, top, bench)
+CLIENT_COMMANDS = (send, collect, read, tail, count, table, fields, patterns, get, erase, alerts, status, top, bench)
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")
@@ -207,10 +208,10 @@ def _with_connection_options(command: click.Command) -> click.Command:
     "-o",
     "--output",
     "form",
-    type=click.Choice(output.FORMATS),
+    type=click.Choice([*output.FORMATS, "csv"]),
     default="table",
     show_default=True,
-    help="Output format.",
+    help="Output format; csv only for `query`.",
 )
 @click.option("--data", type=click.Path(path_type=Path), help="Data folder of `threefold serve` on this machine.")
 @click.option("--engine", type=click.Choice(["hazelcast", "embedded"]), help="Engine of `serve`, `cluster` and `demo`.")
@@ -233,6 +234,8 @@ def main(
     name = context.invoked_subcommand
     if engine and name not in WITH_ENGINE:
         raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
+    if form not in output.FORMATS and name != table.name:
+        raise click.UsageError(f"-o {form} applies to {table.name}, not to {name}")
     if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *(command.name for command in CLIENT_COMMANDS)):
         raise click.UsageError(f"--data does not apply to {name}")
     # A later option takes precedence over an earlier one, which may come from a shell alias.

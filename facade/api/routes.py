@@ -26,6 +26,7 @@ from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertReques
 from facade.api.page import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
+from facade.api.read import table
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
 from facade.api.route import ErrorFormat, Named, Operation, Route
@@ -55,6 +56,8 @@ from facade.api.schema import (
     PatternList,
     StoredMessage,
     StoredReply,
+    Table,
+    TableRequest,
     Text,
     TopicList,
 )
@@ -240,6 +243,34 @@ ROUTES: Mapping[str, Route] = {
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
                 **_SELECTION,
             },
+        ),
+    ),
+    "/v1/table": Route(
+        get=Operation(
+            table.get,
+            Scope.READ,
+            "getTable",
+            "Compute a table with the stages stats, math, where, sort and limit",
+            {200: {JSON: Table}},
+            (400, 414, 503),
+            query={
+                **_SELECTION,
+                "q": (_SELECTION["q"][0], "A query with stats, such as `level>=warn | stats count() as n by host`"),
+                "step": (Annotated[str, Meta(pattern=f"^({table.STEP})?$")], "Also group by time, such as 100ms or 5m"),
+                "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
+            },
+            response_headers=_NODE,
+        ),
+        post=Operation(
+            table.post,
+            Scope.READ,
+            "postTable",
+            "Compute a table, with the parameters in the body; stores nothing",
+            {200: {JSON: Table}},
+            (400, 413, 503),
+            {JSON: TableRequest, table.FORM: TableRequest},
+            query=_TOPICS,
+            response_headers=_NODE,
         ),
     ),
     "/v1/fields": Route(

@@ -186,6 +186,30 @@ class Counts(Struct, frozen=True):
     sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
 
 
+class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"}):
+    """The parameters of `GET /v1/table`."""
+
+    q: Annotated[str, Meta(description="A query with `stats`", examples=["| stats count() as n by level"])]
+    since: Annotated[str, Meta(description="Only messages at or after this time", examples=["1h"])] | UnsetType = UNSET
+    until: Annotated[str, Meta(description="Only messages before this time", examples=["now"])] | UnsetType = UNSET
+    step: Annotated[str, Meta(description="Also group by time", examples=["5m"])] | UnsetType = UNSET
+    tz: Annotated[str, Meta(description="The time zone of the steps", examples=["UTC"])] | UnsetType = UNSET
+    topic: Annotated[str | list[str], Meta(description="Only these topics", examples=["default"])] | UnsetType = UNSET
+
+
+class Table(Struct, frozen=True, kw_only=True):
+    """The whole answer to a query with `stats`."""
+
+    columns: Annotated[list[str], Meta(description="Names of the columns")]
+    messages: Annotated[int, Meta(description="Number of messages that the search has selected")]
+    skipped: Annotated[dict[str, int], Meta(description="By column: values that were no numbers")] | UnsetType = UNSET
+    approximate: Annotated[list[str], Meta(description="Columns from approximate percentiles")] | UnsetType = UNSET
+    unmatched: Unmatched | UnsetType = UNSET
+    hint: Hint | UnsetType = UNSET
+    # Last, so that the encoded rows of a node can be appended.
+    rows: Annotated[list[list[str | float | None]], Meta(description="A cell for each column; null if it is absent")]
+
+
 class ListedValue(Struct, frozen=True):
     """A frequent value of a field."""
 

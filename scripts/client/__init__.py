@@ -19,6 +19,7 @@ from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
 from .search import Results
 from .summaries import Bin, Counts, Field, Fields, Group, Pattern, Patterns, Step
+from .tables import Table
 
 __all__ = [
     "Bin",
@@ -37,6 +38,7 @@ __all__ = [
     "Results",
     "Sent",
     "Step",
+    "Table",
     "TruncatedWarning",
     "UnavailableError",
 ]

@@ -44,6 +44,7 @@ from .summaries import (
     count_parameters,
     read_counts,
 )
+from .tables import TABLE_TIMEOUT_S, Table
 
 __all__ = ["BATCH_BYTES", "BATCH_MESSAGES", "PAGE_MESSAGES", "Client", "Message", "Sent", "Value", "encoded"]
 
@@ -369,6 +370,18 @@ class Client:
         )
         return Counts.of(self.find_counts({"q": query, **time_parameters(since, until), **asked}, on_progress))
 
+    def table(self, query: str, *, since: Time = "", until: Time = "", step: str = "", tz: str = "") -> Table:
+        """Compute a table from the matching messages.
+
+        Args:
+            query: such as `level>=warn | stats count() as n by host | sort n desc | limit 10`.
+            since: the start, as for `read`.
+            until: the end, which is not included.
+            step: also group by time, in steps such as `100ms` or `5m`.
+            tz: as for `count`.
+        """
+        return Table.of(self.find_table({"q": query, "step": step, "tz": tz, **time_parameters(since, until)}))
+
     def fields(
         self, query: str = "", *, since: Time = "", until: Time = "", name: str = "", top: int = VALUES
     ) -> Fields:
@@ -392,6 +405,11 @@ class Client:
     def find_counts(self, query: Parameters, on_progress: OnProgress | None = None) -> dict[str, Any]:
         """As `count`, with the parameters and the JSON of `GET /v1/counts`."""
         return read_counts(self._connection, {**self._topics, **query}, on_progress)
+
+    def find_table(self, query: Parameters) -> dict[str, Any]:
+        """As `table`, with the parameters and the JSON of `/v1/table`."""
+        body, headers = json.dumps(dict(query)).encode(), {"Content-Type": "application/json"}
+        return self._connection.answer("POST", self._path("table"), body, headers, timeout_s=TABLE_TIMEOUT_S)[0]
 
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""

@@ -52,7 +52,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
 
     To see which endpoint has become slow, and when: count --by '@shape(path)' --of rt --step 10m
     """
-    tz = tz or _local_zone()
+    tz = tz or local_zone()
     bounds = query(since=given.pop("since"), until=given.pop("until"))
     parameters = {**search, **bounds, **count_parameters(top=top, tz=tz, bins=bins or 0, **given)}
     with SearchProgress() as progress:
@@ -94,9 +94,9 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
         cells = []
         for name, field in summary.fields.items():
             mark = "~" if field.approximate else ""
-            values = [f"{_cell(value)} ({mark}{number})" for value, number in field.values.items()]
+            values = [f"{cell(value)} ({mark}{number})" for value, number in field.values.items()]
             more = ["…"] if sum(field.values.values()) < field.messages else []
-            cells.append([_cell(name), str(field.messages), ", ".join(values + more)])
+            cells.append([cell(name), str(field.messages), ", ".join(values + more)])
         output.rows(("field", "messages", "top values"), cells)
     else:
         output.listing(document, "fields", terminal.form)
@@ -109,7 +109,7 @@ def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zo
     """Print a row for each step and group. Its bar shows what they are sorted by, or how the median changes."""
     has_times = any(step.time for step in steps)
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
-    header = [*(["time"] if has_times else []), *map(_cell, dimensions), "messages", *statistics]
+    header = [*(["time"] if has_times else []), *map(cell, dimensions), "messages", *statistics]
     labels, charted = len(header) - len(statistics) - 1, sort or ("p50" if has_times and "p50" in statistics else "")
     cells, lengths = [], []
     for step in steps:
@@ -145,7 +145,7 @@ def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> Non
         lengths += [it.messages for it in step.distribution]
     if cells:
         click.echo()
-        _print_table(["time"] if steps[0].time else [], [f"{_cell(field)} from", "below", "messages"], cells, lengths)
+        _print_table(["time"] if steps[0].time else [], [f"{cell(field)} from", "below", "messages"], cells, lengths)
 
 
 def _print_table(
@@ -214,7 +214,7 @@ def _rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, Mapping
 
 
 def _label(value: str | None) -> str:
-    return "(none)" if value is None else _cell(value)
+    return "(none)" if value is None else cell(value)
 
 
 def _figure(number: float | None) -> str:
@@ -224,12 +224,12 @@ def _figure(number: float | None) -> str:
     return f"{number:.3g}" if abs(number) < 1 else str(round(number, 2)).removesuffix(".0")
 
 
-def _cell(text: str) -> str:
+def cell(text: str) -> str:
     """A text as a table cell: as JSON if it is empty or has control characters, which would break the row."""
     return json.dumps(text) if not text or re.search(r"[\x00-\x1f\x7f-\x9f]", text) else text
 
 
-def _local_zone() -> str:
+def local_zone() -> str:
     """The name of this machine's time zone, or else its current offset."""
     name = (os.environ.get("TZ") or os.path.realpath("/etc/localtime")).removeprefix(":").rpartition("zoneinfo/")[2]
     try:

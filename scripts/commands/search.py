@@ -19,7 +19,7 @@ from scripts.client.search import Parameters
 from scripts.shared.output import FORMATS
 
 EXCERPT = 35  # characters that are shown on each side of a syntax error
-_SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o({'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -v or -A5
+_SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o(csv|{'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -A5
 
 Item = TypeVar("Item")
 

@@ -6,6 +6,7 @@ A route, parameter or media type that is new in the table raises KeyError here u
 import itertools
 import json
 import re
+from urllib.parse import quote
 
 from common import ids
 from common.protocol.content import UUID, Message
@@ -78,7 +79,17 @@ _RULES = [
     '{"query":"@topic=payroll","notify":["ops"],"absent":"2d"}',
     '{"query":"","notify":["ops"],"by":"@topic"}',
 ]
+_TABLES = [
+    *(f"{text} | stats count()" for text in _QUERIES),
+    "| stats sum(user), max(salary), count() if (grade=1) by @pattern",
+    "| stats count(), distinct(user), p99(took), last(msg), min(@time) by @topic, level",
+]
 _BODIES = {
+    "/v1/table": [
+        *(json.dumps({"q": _TABLES[-1], "topic": topic}) for topic in ("payroll", "", [], ["audit", "default"])),
+        f"q={_TABLES[-1]}&topic=payroll",
+        *(json.dumps({"q": text}) for text in _TABLES),
+    ],
     "/v1/alerts/{name}": _RULES,
     "/v1/alerts/{name}/preview": _RULES,
     "/v1/alerts/{name}/mute": ['{"for":"0s"}'],
@@ -120,6 +131,8 @@ def requests(path, operation):
     if operation.id == "putAlert":  # all tokens share the names of rules, so this one is refused
         paths.remove("/v1/alerts/foreign")
     queries = ["", *(f"?{name}={value}" for name in operation.query for value in _PARAMETERS[name])]
+    if operation.id == "getTable":
+        queries = [f"{query or '?'}&q={quote(_TABLES[-1])}" for query in queries]
     accepted = sorted({media_type for answers in operation.answers.values() for media_type in answers}) or ["*/*"]
     extras = [{}, *({name: _HEADERS[name]} for name in operation.headers)]
     bodies = _BODIES[path] if operation.body else [""]

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from common import times
 from common.query import dimensions, quantities
 from common.query.parser import DEPTH, TERMS, QueryParser
+from common.query.stages import Stage
 from common.query.table.plan import NAME_CHARACTERS, TIME, Constant, Formula, Kind, Operation, Schema, Value
 from common.query.text import composed
 from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
@@ -33,12 +34,13 @@ _WHERE_EXAMPLE = "| where n>100 host=web-*"
 
 
 class ExpressionParser(QueryParser):
-    """The base of the parser of tables, which keeps `_schema` and `_meanings` up to date."""
+    """The base of the parser of tables, which keeps `_schema`, `_meanings` and `_extractions` up to date."""
 
     def __init__(self, query: str, *, has_topics: bool) -> None:
         super().__init__(query, has_topics=has_topics)
         self._schema = Schema()
         self._meanings: dict[str, str] = {}  # LEVEL or a unit, for the columns that are known to hold that
+        self._extractions: list[Stage] = []
         self._factors = 0
 
     def _keyword(self, word: str) -> bool:
@@ -94,7 +96,8 @@ class ExpressionParser(QueryParser):
             source = self._name(example, pattern)
             if self._take(r"\("):
                 self._fail(f"expected a field, seconds(FIELD) or bytes(FIELD), not {source}(…)", example, start)
-            source = RESERVED.get(self._query[start : self._position], source)
+            if not any(source in stage.names for stage in self._extractions):
+                source = RESERVED.get(self._query[start : self._position], source)
         if not unit:
             return Value(source)
         self._close("| stats p99(seconds(dur)), sum(bytes(size))")
@@ -161,7 +164,7 @@ class ExpressionParser(QueryParser):
         if self._take(r"(?=[=~<>|)\s]|\Z)"):
             self._fail(f"expected a value after {operator}", _WHERE_EXAMPLE)
         relation, kind = operator.removeprefix("!"), self._schema.columns[column]
-        if self._meanings.get(column) == dimensions.LEVEL:
+        if kind is Kind.TEXT and self._meanings.get(column) == dimensions.LEVEL:
             condition = _about(column, self._condition(Builtin.LEVEL, relation))
         elif kind is Kind.TEXT or (relation == "=" and self._take(r"(?=\*(?![^\s)|]))")):
             condition = self._condition(column, relation)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from common.query import dimensions, stages
 from common.query.parser import QUERY_CHARACTERS
 from common.query.reducers.summaries import PERCENT
-from common.query.stages import Stage, StagedQuery
+from common.query.stages import StagedQuery
 from common.query.table.expressions import MATH_EXAMPLE, RESERVED, ExpressionParser
 from common.query.table.plan import (
     COLUMNS,
@@ -97,7 +97,6 @@ class _TableParser(ExpressionParser):
         self._pipe, self._word_end = r"\|", r"(?![^\s)|])"
         self._step_ms, self._adds_time = step_ms, bool(step_ms)
         self._selection: list[Condition] = []
-        self._extractions: list[Stage] = []
         self._stages: list[TableStage] = []
         self._filters: list[str] = []
 

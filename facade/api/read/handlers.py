@@ -27,7 +27,7 @@ def get_logs(services: Services, request: falcon.Request, response: falcon.Respo
     first = next(scan)
     response.content_type = falcon.MEDIA_JSON
     response.set_header("X-Logging-Node", first.node)
-    _stream(request, response, responses.logs(services.client, scan, first), services.streams if first.next else None)
+    stream(request, response, responses.logs(services.client, scan, first), services.streams if first.next else None)
 
 
 def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -123,7 +123,7 @@ def _since(
                 f"{name}=now returns no lines; request a JSON page, whose `next` is the current position"
             )
         response.content_type = coding.NDJSON
-        _stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
+        stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return
     limit, wait_s = query.limit(params), feed.wait_s(params)
     page = reader.page(limit)
@@ -181,7 +181,7 @@ def _everything(services: Services, request: falcon.Request, response: falcon.Re
     presenter = _presenter(services, wanted)
     response.set_header("X-Logging-Node", first.node)
     response.content_type = coding.NDJSON
-    _stream(request, response, responses.ndjson(scan, first, presenter), services.streams)
+    stream(request, response, responses.ndjson(scan, first, presenter), services.streams)
 
 
 def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
@@ -200,10 +200,10 @@ def _send_events(
     response.content_type = EVENTS
     response.cache_control = ["no-store"]
     response.set_header("X-Accel-Buffering", "no")  # else nginx holds events back until 4 KiB have come
-    _stream(request, response, events.with_refusal(chunks), services.streams)
+    stream(request, response, events.with_refusal(chunks), services.streams)
 
 
-def _stream(
+def stream(
     request: falcon.Request,
     response: falcon.Response,
     chunks: Generator[bytes, None, None],

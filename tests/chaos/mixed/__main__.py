@@ -41,6 +41,7 @@ ACTIVITIES = {
     "history": (Client.browse, 0.3),
     "newest": (Client.read_newest, 0.5),
     "counts": (Client.count, 0.7),
+    "tables": (Client.tabulate, 1.5),
     "look-ups": (Client.look_up, 0.2),
     "consumer": (Client.consume, 0.1),
     "flood": (Client.flood, 2.0),

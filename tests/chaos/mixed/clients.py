@@ -280,6 +280,15 @@ class Client:
                 self._ledger.count(query, total, began_s)
                 return
 
+    def tabulate(self):
+        """Count each host's messages in such a period, by adding up the steps in a second `stats`."""
+        query = self._filtered(Query(*sorted([self._protected_ms(), self._protected_ms() + MINUTE_MS])))
+        began_s, q = time.monotonic(), "| stats count() as n by @time, host | stats sum(n) by host"
+        if reply := self._call("GET", _path("/v1/table", query, q=q, step=self._chance.choice(["10ms", "1m"]))):
+            by_host, host = dict(reply.document["rows"]), query.host or self._chance.choice(HOSTS)
+            self._ledger.count(query, sum(by_host.values()), began_s)
+            self._ledger.count(query._replace(host=host), by_host.get(host, 0), began_s)
+
     def look_up(self):
         """Read a message of any age by its id."""
         if entry := self._draw():

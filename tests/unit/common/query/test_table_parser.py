@@ -22,6 +22,7 @@ BY_HOST = "| stats count() as n by host"
         ("| stats count() | sort by (count desc)", '| stats count() | sort "count()" desc'),
         ("| stats sum(a-b) | math sum(a-b)/2 as x", '| stats sum("a-b") as "sum(a-b)" | math "sum(a-b)" / 2 as x'),
         (f"{BY_HOST} | math n-1-n*-n/3 as x", f"{BY_HOST} | math (n - 1) - ((n * (0 - n)) / 3) as x"),
+        ('| extract "x <msg>" | stats count() by msg', '| extract "x <msg>" | stats count() by "msg"'),
         ("| stats max(bytes(a)) as m | where m>2KiB", "| stats max(bytes(a)) as m | where m>2048.0"),
         ("| stats count() by level | where level=WARNING", "| stats count() by @level as level | where level=warn"),
     ],

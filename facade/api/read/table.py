@@ -1,0 +1,143 @@
+"""`GET` and `POST /v1/table`: the rows that a query with `stats` computes."""
+
+import dataclasses
+import re
+from collections.abc import Generator, Sequence
+from typing import NamedTuple
+from urllib.parse import parse_qsl
+
+import falcon
+import msgspec
+from msgspec import UNSET
+
+from common.errors import RequestError, TooLargeError
+from common.protocol.search import NO_SEARCH, TREE_CHARACTERS, Search, staged_of, stages_of
+from common.protocol.tables import PLAN_CHARACTERS, Tabulate, Tabulated, encoded_plan
+from common.query import stages
+from common.query.table.parser import EXAMPLE, TableQuery, parse_table
+from common.query.tree import EVERYTHING
+from common.times import zone_of
+from facade.api import query, topics
+from facade.api.read import table_hints
+from facade.api.read.handlers import stream
+from facade.api.responses import CHUNK_BYTES
+from facade.api.schema import Table
+from facade.api.services import Services
+from facade.client.tables import tabulate
+
+PARAMETERS = ("step", "tz", "from", "to", *query.SEARCH)
+STEP = "([1-9][0-9]{0,5})(ms|[smhd])|all"
+FORM = "application/x-www-form-urlencoded"
+BODY_BYTES = 65_536
+
+_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+_BODY_EXAMPLE = '{"q": "| stats count() by host", "from": "1h"}'
+_decode_body = msgspec.json.Decoder(dict[str, str | int | float | list[str] | None]).decode
+
+
+class Question(NamedTuple):
+    """What a client asks: which messages, the parsed query, and the request to a node."""
+
+    messages: query.Query
+    table: TableQuery
+    request: Tabulate
+
+
+def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    _answer(services, request, response, request.params)
+
+
+def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Like `get`, with further parameters in a JSON object or a form."""
+    in_body = _parameters_in(request.bounded_stream.read(BODY_BYTES + 1))
+    if twice := sorted(in_body.keys() & request.params.keys() - {query.TOPIC}):
+        raise RequestError(f"{twice[0][:40]} is given both in the URL and in the body")
+    if query.TOPIC in in_body:
+        services = services.within(topics.named_in_body(services, request, query.topic_names(in_body)))
+    _answer(services, request, response, {**request.params, **in_body})
+
+
+def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
+    """What the parameters ask for. If `q` is repeated, the last one has the table, and the others narrow its search.
+
+    Raises:
+        RequestError: a parameter is unknown or not valid; the error names it and what is allowed.
+    """
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    if not (step := re.fullmatch(STEP, given.get("step") or "all")):
+        raise RequestError(f"step must be a number of ms, s, m, h or d, such as 5m, not {given['step'][:40]!r}")
+    if tz := given.get("tz", "")[:64]:
+        try:
+            zone_of(tz)
+        except ValueError as error:
+            raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
+    if not (queries := parameters.get("q")):
+        raise RequestError(f"a table needs a query with stats, such as q={EXAMPLE}")
+    *narrowing, text = [queries] if isinstance(queries, str) else queries
+    step_ms = int(step[1]) * _UNITS_MS[step[2]] if step[1] else 0
+    table = parse_table(text, step_ms=step_ms, tz=tz if step_ms else "", has_topics=has_topics)
+    selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
+    wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics)
+    others = staged_of(wanted.search)
+    whole = stages.combined([others if others.stages else others.condition, table.search])
+    if isinstance(whole, stages.StagedQuery) and len(whole.stages) > stages.STAGES:
+        raise RequestError(f"the queries have at most {stages.STAGES} stages extract and regexp together")
+    search, plan = NO_SEARCH if whole == EVERYTHING else Search.of(whole), encoded_plan(table.plan)
+    if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
+        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+    wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
+    return Question(wanted, table, Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan))
+
+
+def _parameters_in(body: bytes) -> query.Parameters:
+    """The parameters in a body. Its media type is ignored, because `curl -d` calls JSON a form."""
+    if len(body) > BODY_BYTES:
+        raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
+    lists: dict[str, list[str]] = {}
+    try:
+        text = body.decode("utf-8-sig").strip()
+        if re.match(r"[\w.%@-]+=|\Z", text):
+            for name, item in parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=1_000):
+                lists.setdefault(name, []).append(item)
+        else:
+            members = ((name, value) for name, value in _decode_body(text).items() if value is not None)
+            lists = {name: value if isinstance(value, list) else [str(value)] for name, value in members}
+    except (ValueError, RecursionError) as error:
+        raise RequestError(f"the body must be a form, or like {_BODY_EXAMPLE}: {str(error)[:200]}") from error
+    if not all(lists.values()):
+        raise RequestError('a list in the body needs a value, such as "topic": ["audit"]')
+    return {name: values[0] if len(values) == 1 else values for name, values in lists.items()}
+
+
+def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
+    question, context = parse(given, has_topics=services.has_topics), request.context
+    pages = tabulate(services.client, question.request, context.timing, context.must_end)
+    first, plan = pages[0], question.table.plan
+    without_rows = Table(
+        columns=list(plan.schema().columns),
+        messages=first.messages,
+        skipped={skipped.column: skipped.values for skipped in first.skipped} or UNSET,
+        approximate=list(first.approximate) or UNSET,
+        unmatched=first.unmatched if stages_of(question.request.search) else UNSET,
+        hint=table_hints.for_table(services, question.messages, plan, first, context.must_end) or UNSET,
+        rows=[],
+    )
+    response.set_header("X-Logging-Node", first.node)
+    response.content_type = falcon.MEDIA_JSON
+    chunks = _chunks(services, without_rows, pages)
+    if len(pages) == 1:
+        response.data = b"".join(chunks)
+    else:
+        response.append_header("Vary", "Accept-Encoding")
+        stream(request, response, chunks, services.streams)
+
+
+def _chunks(services: Services, without_rows: Table, pages: Sequence[Tabulated]) -> Generator[bytes, None, None]:
+    """The JSON of a table. Its rows are copied as the node has encoded them."""
+    yield msgspec.json.encode(without_rows).removesuffix(b"]}")
+    for number, inner in enumerate(filter(None, (page.rows[1:-1] for page in pages))):
+        rows = b"," + inner if number else inner
+        for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
+            yield rows[start : start + CHUNK_BYTES]
+    yield b"]}"

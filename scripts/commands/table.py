@@ -1,0 +1,96 @@
+"""`threefold query`: the table that a query with `stats` computes."""
+
+import csv
+import json
+import re
+import sys
+from collections.abc import Iterator
+
+import click
+from rich.cells import cell_len
+
+from common.process import printable
+from scripts.client import Table
+from scripts.client.search import Parameters
+from scripts.client.tables import Cell
+from scripts.commands.count import cell, local_zone
+from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
+from scripts.commands.terminal import Terminal, read_topics_option
+from scripts.shared import output
+
+WIDEST_COLUMN = 80  # a longer cell is printed whole, but does not widen the other rows
+
+_FORMULA = re.compile(r"(?![-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?\Z)(\s*[-=+@]|[\t\r])")  # for a spreadsheet
+
+
+@click.command("query", cls=SearchCommand)
+@click.option("--step", metavar="LENGTH", help="Also group by time, in steps such as 100ms, 5m or 1d.")
+@click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
+@click.option("--from", "--since", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
+@click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")
+@read_topics_option
+@click.option("-o", "--output", "form", type=click.Choice([*output.FORMATS, "csv"]), help="Output format.")
+@click.pass_obj
+def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str | None, **given: str | None) -> None:
+    """Compute a table from the messages that match QUERY.
+
+    \b
+    Whose error rate is the highest?
+      'service=api | stats count() as n, count() if (level>=error) as errors
+       by customer | math errors / n as rate | where n>100 | sort rate desc
+       | limit 10'
+
+    The functions are count, distinct, sum, mean, min, max, first, last, and percentiles such as p99.
+    """  # noqa: D301 (click keeps the lines after a backspace)
+    with SearchProgress():
+        document = terminal.client().find_table({**search, **query((), tz=tz or local_zone(), **given)})
+    result = Table.of(document)
+    match form or terminal.form:
+        case "json":
+            output.record(document, "json")
+        case "ndjson":
+            encode = json.JSONEncoder(ensure_ascii=sys.stdout.isatty()).encode
+            sys.stdout.writelines(encode(row) + "\n" for row in result)
+        case "csv":
+            writer = csv.writer(sys.stdout)
+            writer.writerow(printable(name, sys.stdout) for name in result.columns)
+            writer.writerows(map(_csv_cell, row) for row in result.rows)
+        case _ if sys.stdout.isatty():
+            sys.stdout.writelines(_aligned_lines(result))
+        case _:
+            sys.stdout.write("\t".join(map(cell, result.columns)) + "\n")
+            sys.stdout.writelines("\t".join(map(_exact, row)) + "\n" for row in result.rows)
+    sys.stdout.flush()
+    notify_about_query(result.hint, result.unmatched)
+    if result.skipped:
+        notify("note", f"skipped values: {', '.join(f'{count:,} in {name}' for name, count in result.skipped.items())}")
+    if result.approximate:
+        notify("note", f"approximate: {', '.join(result.approximate)}")
+
+
+def _aligned_lines(result: Table) -> Iterator[str]:
+    """The lines for a terminal. A table of rich would take minutes for a million rows."""
+    columns = []
+    for place, name in enumerate(result.columns):
+        texts = [cell(name), *(_rounded(row[place]) for row in result.rows)]
+        width = min(max(map(cell_len, texts)), WIDEST_COLUMN)
+        pad = str.ljust if any(isinstance(row[place], str) for row in result.rows) else str.rjust
+        columns.append([pad(text, width + len(text) - cell_len(text)) for text in texts])
+    return ("  ".join(row).rstrip() + "\n" for row in zip(*columns, strict=True))
+
+
+def _rounded(value: Cell) -> str:
+    """A number has three decimals, or four significant digits if it is small."""
+    if isinstance(value, float):
+        return f"{value:.4g}" if abs(value) < 1 else str(round(value, 3))
+    return _exact(value) or "(none)"
+
+
+def _exact(value: Cell) -> str:
+    return "" if value is None else cell(str(value))
+
+
+def _csv_cell(value: Cell) -> Cell:
+    if not isinstance(value, str):
+        return value
+    return printable(f"'{value}" if _FORMULA.match(value) else value, sys.stdout)
