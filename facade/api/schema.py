@@ -203,7 +203,7 @@ class Table(Struct, frozen=True, kw_only=True):
     columns: Annotated[list[str], Meta(description="Names of the columns")]
     messages: Annotated[int, Meta(description="Number of messages that the search has selected")]
     skipped: Annotated[dict[str, int], Meta(description="By column: values that were no numbers")] | UnsetType = UNSET
-    approximate: Annotated[list[str], Meta(description="Columns from approximate percentiles")] | UnsetType = UNSET
+    approximate: Annotated[list[str], Meta(description="Columns that may not be exact")] | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
     # Last, so that the encoded rows of a node can be appended.

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-TABLE_TIMEOUT_S = 75.0  # above the time for which a facade waits for a table
+TABLE_TIMEOUT_S = 3_600.0  # a facade sends nothing until a node has read the whole range
 
 Cell = str | int | float | None
 
@@ -18,7 +18,7 @@ class Table:
         rows: a cell for each column. Values of fields and times are texts, and an absent value is None.
         messages: the number of messages that the search has selected.
         skipped: by column, the number of values that could not be read as numbers.
-        approximate: the columns that come from an approximate percentile.
+        approximate: the columns that come from an approximate percentile, or from numbers of 2**53 and more.
         hint, unmatched: as in `Results`.
     """
 

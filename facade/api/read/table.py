@@ -14,7 +14,7 @@ from common.errors import RequestError, TooLargeError
 from common.protocol.search import NO_SEARCH, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Tabulate, Tabulated, encoded_plan
 from common.query import stages
-from common.query.table.parser import EXAMPLE, TableQuery, parse_table
+from common.query.table.parser import TableQuery, parse_table
 from common.query.tree import EVERYTHING
 from common.times import zone_of
 from facade.api import query, topics
@@ -27,6 +27,7 @@ from facade.client.tables import tabulate
 
 PARAMETERS = ("step", "tz", "from", "to", *query.SEARCH)
 STEP = "([1-9][0-9]{0,5})(ms|[smhd])|all"
+DEFAULT_QUERY = "| stats count()"
 FORM = "application/x-www-form-urlencoded"
 BODY_BYTES = 65_536
 
@@ -72,8 +73,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
             zone_of(tz)
         except ValueError as error:
             raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
-    if not (queries := parameters.get("q")):
-        raise RequestError(f"a table needs a query with stats, such as q={EXAMPLE}")
+    queries = parameters.get("q", DEFAULT_QUERY)
     *narrowing, text = [queries] if isinstance(queries, str) else queries
     step_ms = int(step[1]) * _UNITS_MS[step[2]] if step[1] else 0
     table = parse_table(text, step_ms=step_ms, tz=tz if step_ms else "", has_topics=has_topics)

@@ -15,7 +15,7 @@ from tests.support.commands import objects, on_terminal, run, table, url
 ROWS = [["-5", 1], ["=1+1", 1 / 3], ['a,"b"\r\x1b[2J', 2], [None, None]]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def q(host):
     """A query whose rows are ROWS, with one skipped value."""
     word = uuid.uuid4().hex
