@@ -15,7 +15,7 @@ from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
 from nodes.query import parsing_terms, sources
-from nodes.storage.segments.index import id_filter, shapes
+from nodes.storage.segments.index import address_filter, id_filter, number_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet.columns import FIELD
@@ -26,6 +26,8 @@ PYTHON_COST, PYTHON_VALUES = 32, 32  # limits on a term that is tested on each v
 
 _forms = functools.lru_cache(maxsize=4 * MOST_WORDS)(shapes.forms_of)
 _word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
+_number_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(number_filter.keys_of_word)
+_address_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(address_filter.keys_of_word)
 
 
 @functools.lru_cache(maxsize=256)
@@ -62,6 +64,8 @@ def _may_pass(term: tree.Term, part: PartIndex) -> bool:
         return not is_cheap(term) or any(map(term.accepts, values))
     columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
     if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
+        if not _word_keys(term.text) and not _may_be_in_texts(term.text, part):
+            return False
         core, known = _forms(term.text).core, part.all_shapes()
         columns = [column for column in columns if core in known.get(column, core)]
     return any(may_pass_column(term, column, part) for column in columns)
@@ -93,11 +97,13 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
 
 
 def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
-    """False if the shapes, the ids or the values of a column show that none of its values passes a term."""
+    """False if the shapes, the filters or the values of a column show that none of its values passes a term."""
 
     def may_contain(word: str) -> bool:
-        return _may_have(_word_keys(word), column, part) and (
-            (joined := part.shapes(column)) is None or _forms(word).may_be_in(joined)
+        return (
+            _may_have(_word_keys(word), column, part)
+            and ((joined := part.shapes(column)) is None or _forms(word).may_be_in(joined))
+            and (column not in part.entry.text_columns or _may_be_in_texts(word, part))
         )
 
     if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
@@ -110,7 +116,9 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
         return values is None or _holds(required, lambda word: word.encode() in values)
     if values is not None:
         return shapes.SEPARATOR + term.text.encode() + shapes.SEPARATOR in values
-    return column not in part.entry.hashed_columns or _may_have(id_filter.keys_of_value(term.text), column, part)
+    if column in part.entry.hashed_columns:
+        return _may_have(id_filter.keys_of_value(term.text), column, part)
+    return _may_have_digits(term.text[: number_filter.NUMBER_PREFIX], part)
 
 
 def may_have_number(term: tree.IsNumber, column: str, part: PartIndex) -> bool:
@@ -142,6 +150,16 @@ def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.A
 
 def _may_have(keys: list[id_filter.Alternatives], column: str, part: PartIndex) -> bool:
     return not keys or (bits := part.ids(column)) is None or id_filter.may_have(bits, keys)
+
+
+def _may_be_in_texts(word: str, part: PartIndex) -> bool:
+    """False if no text column has the addresses and the long numbers in a word."""
+    keys = _address_keys(word)
+    return (not keys or address_filter.may_have(part.addresses(), keys)) and _may_have_digits(word, part)
+
+
+def _may_have_digits(word: str, part: PartIndex) -> bool:
+    return not (keys := _number_keys(word)) or number_filter.may_have(part.numbers(), keys)
 
 
 def _holds(required: Words | str, has: Callable[[str], bool]) -> bool:

@@ -6,11 +6,12 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.batches import batched
 from common.protocol.summaries import SENT_VALUES
 from common.query.levels import RULES
 from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.arrow import strings
-from nodes.storage.segments.index import cubes, id_filter, layout, shapes
+from nodes.storage.segments.index import address_filter, cubes, excerpts, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD
 
@@ -21,6 +22,10 @@ SAMPLE, SAMPLE_SHARE = 2_000, 0.8  # it also has none if that share of a sample 
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
+# Limit on the filters of numbers and addresses together: bytes for each row, and for a part with very few rows.
+FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.42, 200
+ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
+SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
 
 def input_of(group: pa.RecordBatch) -> pa.RecordBatch:
@@ -52,11 +57,14 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
     texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
-    all_shapes = {}
+    all_shapes, all_excerpts = {}, []
     for name, chunks in columns.items():
         if name not in texts and name not in hashed:
+            all_excerpts.append(shapes.joined(pc.utf8_slice_codeunits(chunks[0], 0, number_filter.NUMBER_PREFIX)))
             continue
-        found, ids = _index_words(chunks, rest, is_hashed=name in hashed)
+        found, ids, column_excerpts = _index_words(chunks, rest, is_hashed=name in hashed)
+        if name in texts:
+            all_excerpts += column_excerpts
         if ids:
             sections[layout.IDS + name] = ids
         if found is not None:
@@ -64,6 +72,7 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
             if name == TEXT_COLUMN:
                 sections[layout.SHAPE_CODES] = found.indices.cast(pa.int16()).buffers()[1].to_pybytes()
     sections[layout.SHAPES] = msgspec.msgpack.encode(all_shapes)
+    sections |= _numbers_and_addresses(all_excerpts, len(table), rest)
 
     levels = table["level"].combine_chunks()
     built = cubes.build(table["time"].combine_chunks().view(pa.int64()), levels, fields, rest)
@@ -86,19 +95,36 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
 
 def _index_words(
     chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool
-) -> tuple[pa.Array | None, bytes]:
-    """The shape of each value as a dictionary array, or None if they are too diverse; and the filter of their ids."""
+) -> tuple[pa.Array | None, bytes, list[bytes]]:
+    """The shape of each value as a dictionary array, or None if they are too diverse; the id filter; the excerpts."""
     keys, found, has_shapes, has_filter = list[pa.Array](), [], _has_shapes(chunks[0]), True
+    column_excerpts = []
     for folded in _folded(chunks):
+        column_excerpts.append(excerpt := excerpts.of(folded))
         if has_filter:
-            keys += [id_filter.grams_in(folded), *([id_filter.hashes_in(folded)] if is_hashed else [])]
+            keys += [id_filter.grams_in(excerpt), *([id_filter.hashes_in(folded)] if is_hashed else [])]
             has_filter = sum(map(len, keys)) <= id_filter.MOST_KEYS
         if has_shapes:
             found.append(shapes.shapes_of(folded))
         rest()
     joined = pa.concat_arrays(found) if found else None
     is_worth = joined is not None and _are_small(joined.dictionary, chunks)
-    return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING
+    return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING, column_excerpts
+
+
+def _numbers_and_addresses(all_excerpts: Sequence[bytes], rows: int, rest: Callable[[], None]) -> dict[str, bytes]:
+    """The sections NUMBERS and ADDRESSES."""
+    most_bytes = max(LEAST_FILTER_BYTES, int(FILTER_ROW_BYTES * rows))
+    address_bytes = int(ADDRESS_SHARE * most_bytes)
+    bits, keys = 0, pa.array([], pa.uint64())
+    for some in batched(all_excerpts, len, max_bytes=SLICE_BYTES, max_items=len(all_excerpts)):
+        excerpt = b" ".join(some)
+        bits |= number_filter.bits_in(excerpt)
+        if not address_filter.are_too_many(keys, address_bytes):
+            keys = pa.concat_arrays([keys, address_filter.keys_in(excerpt)]).unique()
+        rest()
+    addresses = address_filter.build(keys, address_bytes)
+    return {layout.ADDRESSES: addresses, layout.NUMBERS: number_filter.build(bits, most_bytes - len(addresses))}
 
 
 def _are_small(distinct_shapes: pa.Array, chunks: Sequence[pa.Array]) -> bool:
@@ -118,8 +144,7 @@ def _compressed_bytes(arrays: Iterable[pa.Array]) -> int:
 
 
 def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
-    """In slices, because some steps hold the interpreter lock."""
-    return (strings.folded(values) for chunk in chunks for values in strings.slices(chunk, 1_000_000))
+    return (strings.folded(values) for chunk in chunks for values in strings.slices(chunk, SLICE_BYTES))
 
 
 def _has_arrays(chunks: Sequence[pa.Array]) -> bool:

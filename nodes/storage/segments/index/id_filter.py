@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.arrow import strings
+from nodes.storage.segments.index.excerpts import as_array, uint
 
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
@@ -29,11 +29,11 @@ Keys = tuple[int, ...]  # 64 bits each
 Alternatives = tuple[Keys, ...]  # a filter must have all keys of one of them
 
 
-def grams_in(folded: pa.Array) -> pa.Array:
-    """The keys of the grams in some folded texts. A run may go on into the next text, which only shifts its grams."""
-    data = strings.content(folded)
-    marks = data.to_pybytes().translate(_IS_HEX).replace(b"\1" * GRAM, b"\2" + b"\1" * (GRAM - 1))
-    is_start = pc.equal(pa.Array.from_buffers(pa.uint8(), len(marks), [None, pa.py_buffer(marks)]), _uint(2, 8))
+def grams_in(excerpt: bytes) -> pa.Array:
+    """The keys of the grams in an excerpt. A run may go on into the next text, which only shifts its grams."""
+    data = pa.py_buffer(excerpt)
+    marks = excerpt.translate(_IS_HEX).replace(b"\1" * GRAM, b"\2" + b"\1" * (GRAM - 1))
+    is_start = pc.equal(as_array(marks), uint(2, 8))
     if not is_start.true_count:
         return pa.array([], pa.uint64())
     offsets = pa.concat_arrays([pc.indices_nonzero(is_start).cast(pa.int32()), pa.array([data.size], pa.int32())])
@@ -45,7 +45,7 @@ def hashes_in(folded: pa.Array) -> pa.Array:
     """The keys of some whole folded values; two for each, so that few absent values seem present."""
     values = folded.filter(pc.invert(pc.match_substring_regex(folded, _TWO_GRAMS))).cast(pa.binary())
     hashes = pa.array(list(map(zlib.crc32, values.to_pylist())), pa.uint64())
-    return pa.concat_arrays([hashes, pc.shift_left(hashes, _uint(24))])
+    return pa.concat_arrays([hashes, pc.shift_left(hashes, uint(24))])
 
 
 def build(keys: Iterable[pa.Array]) -> bytes:
@@ -53,12 +53,16 @@ def build(keys: Iterable[pa.Array]) -> bytes:
     distinct = pa.concat_arrays(keys).unique()
     if not len(distinct):
         return b""
-    size = max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8)
-    marks, is_set = pa.repeat(_uint(0, 8), len(distinct)), pa.repeat(pa.scalar(value=False), 8 * size)
+    return of_size(distinct, max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8))
+
+
+def of_size(keys: pa.Array, size: int) -> bytes:
+    """A filter of `size` bytes for some keys."""
+    is_set = pa.repeat(pa.scalar(value=False), 8 * size)
     for multiplier in _MULTIPLIERS:
-        hashes = pc.shift_right(pc.multiply(distinct, _uint(multiplier)), _uint(32))
-        bits = pc.shift_right(pc.multiply(hashes, _uint(8 * size)), _uint(32)).view(pa.int64())
-        is_set = pc.or_(is_set, pc.scatter(marks, bits, max_index=8 * size - 1).is_valid())
+        hashes = pc.shift_right(pc.multiply(keys, uint(multiplier)), uint(32))
+        bits = pc.shift_right(pc.multiply(hashes, uint(8 * size)), uint(32)).cast(pa.int32())
+        is_set = pc.or_(is_set, pc.inverse_permutation(bits, max_index=8 * size - 1).is_valid())
     return bytes(is_set.buffers()[1][:size])
 
 
@@ -90,7 +94,3 @@ def may_have(bits: bytes, required: Iterable[Alternatives]) -> bool:
         return True
 
     return all(bits and any(all(map(has, keys)) for keys in alternatives) for alternatives in required)
-
-
-def _uint(number: int, bits: int = 64) -> pa.Scalar:
-    return pa.scalar(number, f"uint{bits}")

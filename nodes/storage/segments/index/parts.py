@@ -13,6 +13,7 @@ from common.query.levels import MAY_HAVE_CHANGED, RULES
 from common.query.text import folded
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index import layout, shapes
+from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.layout import MAGIC, TRAILER, Cube, PartEntry, Values
 from nodes.storage.segments.store import Segments
 
@@ -122,6 +123,19 @@ class PartIndex:
             return self._section(layout.IDS + column, bytes)
         return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
 
+    @property
+    def is_current(self) -> bool:
+        """False for an index of 0.3.0, which lacks `numbers` and `addresses`."""
+        return layout.NUMBERS in self.entry.sections
+
+    def numbers(self) -> bytes:
+        """The `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
+        return self._section(layout.NUMBERS, bytes, is_bulky=True) if self.is_current else EVERYTHING
+
+    def addresses(self) -> bytes:
+        """The `address_filter` of the text columns."""
+        return self._section(layout.ADDRESSES, bytes) if self.is_current else EVERYTHING
+
     def values(self, field: str) -> Values:
         """The values of one of `entry.fields`."""
         return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
@@ -184,17 +198,20 @@ class PartIndex:
     def _distinct_shapes(self) -> pa.Array:
         return self.derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
 
-    def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1) -> T:
+    def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
+        """A decoded section. A bulky one is cached like `derived`."""
         (segments, file, read_at, end), section = self._source, self.entry.sections[name]
 
         def load() -> tuple[T, int]:
-            data = read_at(end - section.offset, end - section.offset + section.size)
+            data = read_at(end - section.offset, end - section.offset + section.size) if section.size else b""
             if zlib.crc32(data) != section.crc:
                 raise segments.report(file, "the checksum of its index is wrong")
             if section.size < section.full_size:
                 data = _ZSTD.decompress(data, section.full_size, asbytes=True)
             return decode(data), growth * section.full_size + ENTRY_BYTES
 
+        if is_bulky:
+            return segments.decoded.get((file, (name, self.rows.start)), load)
         return segments.indexes.get((file, self.rows.start, name), load)
 
 
