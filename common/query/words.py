@@ -65,8 +65,10 @@ def _alternatives(tokens: list[re.Match[str]]) -> Words:
         if token and token.lastgroup == "literal":
             literal += token[0][-1]
             continue
-        # The last character may be repeated, or be folded together with a combining mark after it.
-        items += filter(None, [literal[:-1].lower()])
+        # The last character may be repeated, and a letter may be folded together with a combining mark after it.
+        if literal[-1:].isalpha() or (token and token.lastgroup == "repeat"):
+            literal = literal[:-1]
+        items += filter(None, [literal.lower()])
         literal = ""
         if token and token.lastgroup == "open":
             group = _alternatives(tokens)

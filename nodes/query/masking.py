@@ -10,6 +10,30 @@ from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.shapes import shapes_of
 
 SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the interpreter lock
+CACHE_BYTES, ENTRY_BYTES = 8_000_000, 150  # limit on the _FormCache; its memory for a shape, besides the characters
+
+
+class _FormCache:
+    """The forms of recent shapes, for all threads. Most shapes recur in every part, and masking is slow."""
+
+    def __init__(self) -> None:
+        self._forms: dict[str, str] = {}
+        self._size_bytes = 0
+
+    def of_shapes(self, shapes: pa.Array) -> pa.Array:
+        """The form of each of some distinct shapes, as a dictionary array."""
+        if self._size_bytes > CACHE_BYTES:
+            self._forms, self._size_bytes = {}, 0
+        known, wanted = self._forms, shapes.to_pylist()  # another thread may replace the dict
+        if missing := [shape for shape in wanted if shape not in known]:
+            unknown = pa.array(missing, pa.string())
+            forms = _of_shapes(unknown).dictionary_decode()
+            known.update(zip(missing, forms.to_pylist(), strict=True))
+            self._size_bytes += unknown.nbytes + forms.nbytes + ENTRY_BYTES * len(missing)
+        return pa.array([known[shape] for shape in wanted], pa.string()).dictionary_encode()
+
+
+_CACHE = _FormCache()
 
 
 def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
@@ -38,8 +62,10 @@ def _with_errors(found: pa.Array, errors: pa.Array) -> pa.Array:
 def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
     if (shapes := batch.shapes()) is None:
         return of_texts(batch.texts() if mask is None else batch.texts_where(mask))
+    if mask is None and batch.is_whole_part:
+        return _CACHE.of_shapes(shapes.dictionary).take(shapes.indices)
     used = (shapes.indices if mask is None else shapes.indices.filter(mask)).dictionary_encode()
-    return _of_shapes(shapes.dictionary.take(used.dictionary)).take(used.indices)
+    return _CACHE.of_shapes(shapes.dictionary.take(used.dictionary)).take(used.indices)
 
 
 def of_texts(texts: pa.Array) -> pa.Array:

@@ -109,7 +109,7 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
         return False
     required = words.required_by(term)
-    if not _holds(required, may_contain):
+    if not _holds(required, may_contain) or (column == TEXT_COLUMN and not _may_share_a_shape(required, part)):
         return False
     values = part.folded_values(column.removeprefix(FIELD)) if column.startswith(FIELD) and required.items else None
     if not isinstance(term, tree.Equals):
@@ -136,20 +136,29 @@ def may_have_number(term: tree.IsNumber, column: str, part: PartIndex) -> bool:
 def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
     """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
     none = pa.repeat(pa.scalar(value=False), len(distinct))
-
-    def may_have(required: Words | str) -> pa.Array:
-        if isinstance(required, str):
-            return functools.reduce(pc.or_, map(part.shapes_containing, _forms(required).variants))
-        combine, start = (pc.and_, pc.invert(none)) if required.needs_all else (pc.or_, none)
-        return functools.reduce(combine, map(may_have, required.items), start)
-
     is_exact = isinstance(term, tree.Contains) and _forms(term.text).is_literal
     passes = part.shapes_containing(term.text.encode()) if is_exact else none  # type: ignore[attr-defined]
-    return passes, pc.and_not(may_have(words.required_by(term)), passes)
+    return passes, pc.and_not(_shapes_with(words.required_by(term), distinct, part), passes)
 
 
 def _may_have(keys: list[id_filter.Alternatives], column: str, part: PartIndex) -> bool:
     return not keys or (bits := part.ids(column)) is None or id_filter.may_have(bits, keys)
+
+
+def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
+    """False if no single text has all that is required. Among many shapes, each word alone often occurs."""
+    if len(list(required)) <= 1 or part.shapes(TEXT_COLUMN) is None:
+        return True
+    return bool(_shapes_with(required, part.distinct_shapes(), part).true_count)
+
+
+def _shapes_with(required: Words | str, distinct: pa.Array, part: PartIndex) -> pa.Array:
+    """Whether the texts of each of the `distinct` shapes may have some words."""
+    if isinstance(required, str):
+        return functools.reduce(pc.or_, map(part.shapes_containing, _forms(required).variants))
+    start = pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(distinct))
+    masks = (_shapes_with(item, distinct, part) for item in required.items)
+    return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks, start)
 
 
 def _may_be_in_texts(word: str, part: PartIndex) -> bool:

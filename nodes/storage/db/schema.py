@@ -24,6 +24,8 @@ FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
+INDEX_VERSION = 2  # of search indexes, in the column `has_index`. 0.3.0 writes 1, and accepts any but 0.
+LACKS_INDEX = f"has_index < {INDEX_VERSION}"
 LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
 NO_ROLLBACK = "no_rollback"  # in `meta` if manifests or new segments need not be readable for the version of format 6
 IS_YOUNG = "young"  # in `meta` if no version of format 6 or lower has made the journal
@@ -151,7 +153,7 @@ _DERIVED_INDEXES = (
     "CREATE INDEX IF NOT EXISTS claim_pages_by_topic ON claim_pages (topic, last_id, size_bytes) WHERE topic <> ''",
     "CREATE INDEX IF NOT EXISTS segments_by_tier ON segments (tier, last_arrival)",
     "CREATE INDEX IF NOT EXISTS segments_by_stem ON segments (stem, first_id, last_id)",
-    "CREATE INDEX IF NOT EXISTS segments_without_index ON segment_states (name) WHERE NOT has_index",
+    f"CREATE INDEX IF NOT EXISTS segments_without_index_{INDEX_VERSION} ON segment_states (name) WHERE {LACKS_INDEX}",
     "CREATE INDEX IF NOT EXISTS wasteful_segments ON segments (tier, last_arrival) WHERE urgent OR messages < length",
     "CREATE INDEX IF NOT EXISTS topic_segments_by_first_id ON segments (topic, first_id, last_id)",
     "CREATE INDEX IF NOT EXISTS topic_segments_by_last_id ON segments (topic, last_id, first_id)",

@@ -19,6 +19,7 @@ import msgspec
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords, Record
 from nodes.storage.db.connections import UnusableError
+from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.db.tables import insert_many
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Entry, Segment, Span
@@ -110,7 +111,7 @@ def write(
             last_key_ms=key_time_bounds(with_keys(run))[1] if keys else 0,
             messages=count,
             has_claims=True,  # they are added when it is sealed
-            has_index=True,
+            has_index=INDEX_VERSION,
         )
         sequences = header.sequences or (header.first, header.first + count - 1)
         checksums = checksums_of(*packed.columns)

@@ -56,7 +56,7 @@ class Segment(NamedTuple):
             that `recent` does not step over thousands of them in each commit.
         stale: the number of cut-offs that may cover rows which `mask` still shows.
         has_claims: the claims of its keys were added to nodes.storage.segments.claims.
-        has_index: it is known to have a search index, or to need none.
+        has_index: `schema.INDEX_VERSION` if it is known to have the present search index, or to need none; else less.
     """
 
     name: str
@@ -78,7 +78,7 @@ class Segment(NamedTuple):
     newest_arrival: int = 0
     stale: int = 0
     has_claims: bool = False
-    has_index: bool = False
+    has_index: int = 0
 
     @property
     def is_archived(self) -> bool:
@@ -343,9 +343,9 @@ def keyed(connection: sqlite3.Connection, since_ms: int, before: str, *, only_wi
 
 
 def unindexed(connection: sqlite3.Connection, tier: Tier) -> Iterator[Segment]:
-    """The files or objects without `has_index`, the newest first."""
+    """The files or objects that may lack the present index, the newest first."""
     bounds = ("0", ":") if tier is Tier.FILE else (f"{HISTORY}/", f"{HISTORY}0")
-    condition = "NOT has_index AND segment_states.name BETWEEN ? AND ? ORDER BY segment_states.name DESC"
+    condition = f"{schema.LACKS_INDEX} AND segment_states.name BETWEEN ? AND ? ORDER BY segment_states.name DESC"
     return _select(connection, f"{_BY_STATE} {condition}", *bounds)
 
 
@@ -522,7 +522,9 @@ def mark_claimed(connection: sqlite3.Connection, name: str) -> None:
 
 
 def mark_indexed(connection: sqlite3.Connection, names: Iterable[str]) -> None:
-    connection.executemany("UPDATE segment_states SET has_index = 1 WHERE name = ?", [(name,) for name in names])
+    connection.executemany(
+        "UPDATE segment_states SET has_index = ? WHERE name = ?", [(schema.INDEX_VERSION, name) for name in names]
+    )
 
 
 def _stems(message_id: str) -> list[str]:

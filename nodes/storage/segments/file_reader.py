@@ -48,7 +48,7 @@ OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
 FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
-TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 6, 1 / 2, 1
+TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 4, 1 / 2, 1
 TAIL_BYTES = 32_768  # at least
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key

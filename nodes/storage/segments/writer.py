@@ -14,6 +14,7 @@ import pyarrow.parquet as pq
 
 from common.protocol.content import Message
 from common.query.levels import RULES
+from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import fields
 from nodes.storage.segments.arrow.batch import Batch, shown_names
 from nodes.storage.segments.arrow.fields import FieldArrays
@@ -171,7 +172,7 @@ class FileWriter:
             messages=footer.starts[-1],
             newest_arrival=last_arrival,
             has_claims=True,
-            has_index=True,
+            has_index=INDEX_VERSION,
         )
         return Encoded(data, segment, _joined(self._spans))
 

@@ -5,6 +5,7 @@ import zlib
 from common import ids
 from nodes.storage.archive.manifest import SLOTS, ArchiveManifest, Head, Slot
 from nodes.storage.db import tables
+from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Span
 from nodes.storage.values import HOUR_MS, Range
@@ -22,7 +23,19 @@ def entries(count, rows, until_ms, *, step_ms=HOUR_MS, content=CONTENT, is_archi
         arrival = after - (2**62 if is_archived else 0)
         bounds = ids.first_id(first_ms), ids.last_id(first_ms + step_ms - 1), arrival + 1, arrival + rows
         segment = Segment(
-            name, len(content), 0, rows, 287 * rows, *bounds, "", "", 0, 0, rows, has_claims=True, has_index=True
+            name,
+            len(content),
+            0,
+            rows,
+            287 * rows,
+            *bounds,
+            "",
+            "",
+            0,
+            0,
+            rows,
+            has_claims=True,
+            has_index=INDEX_VERSION,
         )
         yield segment, [Span(ORIGIN, after, after + rows)], [(first_ms // HOUR_MS, rows, rows)]
 

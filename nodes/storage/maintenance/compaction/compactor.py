@@ -210,11 +210,17 @@ class Compactor:
         return has_merged or is_held_back
 
     async def add_index(self) -> bool:
-        """Rewrite a file of an earlier version, which gives it a search index; False if none is left."""
-        if not (segment := await self._unindexed.next()):
+        """Rewrite a file of an earlier version, which gives it the present search index; False if none is left.
+
+        For a large file it only starts a large merge, and returns False until `merge` has finished that.
+        """
+        if self._large.is_running or not (segment := await self._unindexed.next()):
             return False
         self._indexed += 1
-        await self._rewrite([segment.name], only_wasteful=False)
+        if merge_policy.rewrite_of(segment, self._journal.sizes).is_large:
+            await self._start_large_rewrite(segment.name)
+        else:
+            await self._rewrite([segment.name], only_wasteful=False)
         await self.sweep()
         return True
 
@@ -292,6 +298,14 @@ class Compactor:
                     merge = merge_policy.rewrite_of(sources[0], self._journal.sizes)._replace(sources=sources)
                     urgently = partial(Replacement.prepare, self._journal, self._sealer, self._urgent_pace.rest)
                     await (await (urgently if sources[0].urgent else self._prepare)(merge)).finish()
+
+    async def _start_large_rewrite(self, name: str) -> None:
+        async with self.lock:
+            segment = await self._journal.in_background(lambda log: catalog.find(log.sql, name))
+            if segment and segment.messages and self._is_replaceable(segment) and not self._large.is_running:
+                with contextlib.suppress(ChangedError):
+                    merge = merge_policy.rewrite_of(segment, self._journal.sizes)
+                    await self._large.start(merge, eager=bool(self._compactions))
 
     async def _merge_next(self, *, eager: bool, allows_large: bool) -> bool:
         if allows_large and self._large.is_running:

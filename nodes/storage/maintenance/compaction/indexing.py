@@ -1,4 +1,4 @@
-"""Finds the segments of earlier versions that lack a search index, and loads the newest indexes into their cache."""
+"""Finds the segments of earlier versions that lack the present search index, and preloads the newest indexes."""
 
 import asyncio
 import contextlib
@@ -6,7 +6,6 @@ import itertools
 
 from common.errors import StoreError
 from nodes.storage.log.snapshot import Log
-from nodes.storage.maintenance.compaction.merge_policy import is_large
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
@@ -18,7 +17,7 @@ PRELOADED_PARTS, PRELOADED_BYTES = 200, 24_000_000  # limits on the indexes that
 
 
 class UnindexedSegments:
-    """Goes through the segments of one tier whose `has_index` is not set, the newest first."""
+    """Goes through the segments of one tier that may lack the present index, the newest first."""
 
     def __init__(self, journal: JobHost, tier: Tier) -> None:
         self._journal, self._tier = journal, tier
@@ -52,12 +51,14 @@ class UnindexedSegments:
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
-        """True if a segment needs an index and has none. Large objects always have one, so they are not fetched."""
-        limits = self._journal.sizes
-        if segment.messages < limits.indexed_rows or (segment.is_archived and is_large(segment, limits)):
+        """True if a segment needs an index and has none, or that of an earlier version."""
+        if segment.messages < self._journal.sizes.indexed_rows:
             return False
         return await self._journal.in_background(
-            lambda log: bool(catalog.find(log.sql, segment.name)) and not log.file_reader(segment).indexes
+            lambda log: (
+                bool(catalog.find(log.sql, segment.name))
+                and not any(part.is_current for part in log.file_reader(segment).indexes)
+            )
         )
 
     async def _mark(self, names: list[str]) -> None:

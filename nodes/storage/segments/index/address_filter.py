@@ -5,6 +5,7 @@ in the first group and end in the last. So a key reaches from the last digit of 
 digits of the last: "110.1.2.34" has the keys "0.1.2.3" and "0.1.2.34", and the word "10.1.2.3" needs the former.
 """
 
+import itertools
 import re
 from collections.abc import Sequence
 
@@ -30,7 +31,7 @@ _HIGH_BITS = pa.array([(256**length - 1) >> 64 for length in range(KEY_BYTES + 1
 
 def keys_in(excerpt: bytes) -> pa.Array:
     """The hashed keys of an excerpt."""
-    data = excerpts.as_array(b"".join([b" ", excerpt, b" " * KEY_BYTES]))
+    data = excerpts.as_array(b"".join([b" ", excerpt, b" " * 2 * KEY_BYTES]))
     breaks = pc.indices_nonzero(pc.invert(pc.or_(is_between(data, "0", "9"), is_between(data, "a", "f"))))
     marks = data.take(breaks)
     is_separator = pc.or_(pc.equal(marks, uint(ord("."), 8)), pc.equal(marks, uint(ord(":"), 8)))
@@ -78,9 +79,12 @@ def may_have(bits: bytes, keys: Sequence[int]) -> bool:
 
 
 def _halves(data: pa.Array, starts: pa.Array) -> tuple[pa.Array, pa.Array]:
-    """The KEY_BYTES from each start on, as two numbers."""
-    sizes = pa.repeat(pa.scalar(KEY_BYTES, pa.int32()), len(starts))
-    windows = pa.ListViewArray.from_arrays(starts.cast(pa.int32()), sizes, data).flatten()
-    aligned = pa.concat_arrays([windows]).buffers()[1]  # adjacent windows are flattened to a slice of `data`
-    halves = pa.Array.from_buffers(pa.uint64(), 2 * len(starts), [None, aligned])
-    return halves.take(pa.arange(0, len(halves), 2)), halves.take(pa.arange(1, len(halves), 2))
+    """The KEY_BYTES from each start on, as two numbers. They lie in three aligned words."""
+    words = pa.Array.from_buffers(pa.uint64(), len(data) // 8, data.buffers())
+    places, shifts = pc.shift_right(starts, uint(3)), pc.shift_left(pc.bit_wise_and(starts, uint(7)), uint(3))
+    factors = pc.shift_left(uint(2), pc.subtract(uint(63), shifts))  # Arrow ignores a shift by 64
+    low, high = (
+        pc.bit_wise_or(pc.shift_right(word, shifts), pc.multiply(following, factors))
+        for word, following in itertools.pairwise(words[offset:].take(places) for offset in range(3))
+    )
+    return low, high

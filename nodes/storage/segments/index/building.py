@@ -105,9 +105,9 @@ def _index_words(
             keys += [id_filter.grams_in(excerpt), *([id_filter.hashes_in(folded)] if is_hashed else [])]
             has_filter = sum(map(len, keys)) <= id_filter.MOST_KEYS
         if has_shapes:
-            found.append(shapes.shapes_of(folded))
+            found.append(shapes.zeroed(folded))
         rest()
-    joined = pa.concat_arrays(found) if found else None
+    joined = shapes.of_zeroed(pa.concat_arrays(found)) if found else None
     is_worth = joined is not None and _are_small(joined.dictionary, chunks)
     return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING, column_excerpts
 

@@ -108,7 +108,9 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     """Compress and join the sections of a part."""
     data, placed = bytearray(), {}
     for name, content in sections.items():
-        stored = content if name.startswith(IDS) else compressed(content, BITMAP_LEVEL if name == NUMBERS else ZSTD_LEVEL)
+        stored = (
+            content if name.startswith(IDS) else compressed(content, BITMAP_LEVEL if name == NUMBERS else ZSTD_LEVEL)
+        )
         placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
         data += stored
     return BuiltPart(msgspec.structs.replace(entry, sections=placed), bytes(data))

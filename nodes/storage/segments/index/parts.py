@@ -104,13 +104,17 @@ class PartIndex:
             return None
         codes = [None, self._section(layout.SHAPE_CODES, pa.py_buffer)]
         indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
-        return pa.DictionaryArray.from_arrays(indices, self._distinct_shapes(), safe=False)
+        return pa.DictionaryArray.from_arrays(indices, self.distinct_shapes(), safe=False)
+
+    def distinct_shapes(self) -> pa.Array:
+        """The dictionary of `text_shapes`, which must be known."""
+        return self.derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
 
     def shapes_containing(self, word: bytes) -> pa.Array:
         """Whether each shape in the dictionary of `text_shapes` contains a word."""
 
         def search() -> pa.Array:
-            distinct = self._distinct_shapes()
+            distinct = self.distinct_shapes()
             if word in self.all_shapes()[layout.TEXT_COLUMN]:
                 return pc.match_substring(distinct, word)
             return pa.repeat(pa.scalar(value=False), len(distinct))
@@ -194,9 +198,6 @@ class PartIndex:
             elif stated_by(fields) != (level, True):
                 return False
         return not (needs_texts and self.may_have_shape(MAY_HAVE_CHANGED))
-
-    def _distinct_shapes(self) -> pa.Array:
-        return self.derived(b"shapes", lambda: shapes.split(self.all_shapes()[layout.TEXT_COLUMN]))
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
         """A decoded section. A bulky one is cached like `derived`."""

@@ -49,11 +49,19 @@ def forms_of(word: str) -> WordForms:
 
 def shapes_of(folded: pa.Array) -> pa.Array:
     """The shapes of some folded texts without nulls, as a dictionary array."""
+    return of_zeroed(zeroed(folded))
+
+
+def zeroed(folded: pa.Array) -> pa.Array:
+    """The texts with 0 for each digit, as a dictionary array. That leaves few to the slow regular expression."""
     _, offsets, data = folded.buffers()
-    # Equal digits make most texts equal, which leaves few to the slow regular expression.
     zeros = pa.py_buffer(data.to_pybytes().translate(_TO_ZERO))
-    coarse = pa.StringArray.from_buffers(len(folded), offsets, zeros, offset=folded.offset).dictionary_encode()
-    return pc.replace_substring_regex(coarse.dictionary, _RUN, "0").dictionary_encode().take(coarse.indices)
+    return pa.StringArray.from_buffers(len(folded), offsets, zeros, offset=folded.offset).dictionary_encode()
+
+
+def of_zeroed(texts: pa.Array) -> pa.Array:
+    """The shapes for a result of `zeroed`."""
+    return pc.replace_substring_regex(texts.dictionary, _RUN, "0").dictionary_encode().take(texts.indices)
 
 
 def joined(shapes: pa.Array) -> bytes:
@@ -69,4 +77,4 @@ def is_among(shape: bytes, shapes: bytes) -> bool:
 
 def split(shapes: bytes) -> pa.Array:
     """The inverse of `joined`, for at least one shape."""
-    return pc.split_pattern(pa.array([shapes], pa.binary()), SEPARATOR).values.view(pa.string())
+    return pa.array(shapes.split(SEPARATOR), pa.binary()).view(pa.string())

@@ -8,9 +8,10 @@ import random
 import re
 import sqlite3
 from collections import Counter, defaultdict
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 
 import duckdb
+import pyarrow as pa
 import pytest
 from msgspec.structs import replace
 from pyarrow import parquet
@@ -32,7 +33,7 @@ from nodes.query.scanner import Scanner
 from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index import building, id_filter, layout
+from nodes.storage.segments.index import address_filter, building, excerpts, id_filter, layout, number_filter
 from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -77,6 +78,14 @@ PIECES = [
 ]
 FEW = ["web", "Web", "db-1", "", "é", "x" * 120, 200, 500, 503.5, "500", True]
 NAMES = ["service", "status", "level", "trace_id", "user", "took", "é", "e\u0301", "rare", "never"]
+LOW_LIMITS = [
+    (building, "FEW_SHAPE_BYTES", 500),
+    (building, "SENT_VALUES", 20),
+    (building, "HASHED_FIELDS", 2),
+    (pruning, "PYTHON_VALUES", 3),
+    (id_filter, "MOST_KEYS", 150),
+    (excerpts, "FEW_BYTES", 0),
+]
 
 
 def hex_id(rng):
@@ -86,9 +95,15 @@ def hex_id(rng):
     return rng.choice([digits[: rng.choice([7, 8, 15, 16, 23, 32, 40])], uuid, digits[:32].upper()])
 
 
+def number_or_address(rng):
+    groups = [str(rng.randrange(10 ** rng.randint(1, 3))) for _ in range(rng.choice([4, 4, 5]))]
+    return rng.choice([".".join(groups), "2001:DB8::" + ":".join(groups[2:]), "".join(groups), ":".join(groups)])
+
+
 def odd_text(rng):
     """Pieces without separators, so that words run into numbers and ids."""
-    return "".join(hex_id(rng) if rng.random() < 0.1 else rng.choice(PIECES) for _ in range(rng.randrange(7)))
+    makers = rng.choices([hex_id, number_or_address, lambda rng: rng.choice(PIECES)], [1, 2, 8], k=rng.randrange(7))
+    return "".join(make(rng) for make in makers)
 
 
 def odd_message(rng, time_ms):
@@ -100,6 +115,7 @@ def odd_message(rng, time_ms):
         "trace_id": hex_id(rng),
         "user": rng.choice([odd_text(rng), rng.getrandbits(40)]),
         rng.choice(["container_name", "unit"]): rng.choice(["/web", "web.service", "-"]),
+        "order": rng.getrandbits(30) * rng.choice([1, -1, 0.5]),
         "took": rng.choice([0, -1.5, 12, "7", "slow"]),
         rng.choice(["é", "e\u0301"]): rng.choice(FEW),
     }
@@ -257,16 +273,70 @@ def patched(owner, name, value):
         yield
 
 
+def as_in_0_3_0():
+    """Within the block, indexes are written without numbers and addresses."""
+    pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES)
+    return patched(layout, "pack", lambda entry, parts: pack(entry, {n: parts[n] for n in parts if n not in added}))
+
+
+@pytest.mark.parametrize(("count", "most_bytes"), [(1, 200), (40, 200), (500, 1_500), (500, 200_000)])
+def test_filters_have_every_substring_within_their_size(count, most_bytes, monkeypatch):
+    """A word may begin and end anywhere in a number, an address or an id."""
+    monkeypatch.setattr(excerpts, "FEW_BYTES", 0)
+    rng = random.Random(count)
+    texts = [folded(odd_text(rng) + number_or_address(rng)) for _ in range(count)]
+    excerpt = excerpts.of(pa.array(texts))
+    bitmap = number_filter.build(number_filter.bits_in(excerpt), most_bytes)
+    addresses = address_filter.build(address_filter.keys_in(excerpt).unique(), most_bytes)
+    grams = id_filter.build([id_filter.grams_in(excerpt)])
+
+    assert max(len(layout.compressed(bitmap, layout.BITMAP_LEVEL)), len(addresses)) <= most_bytes
+    for word in {text[rng.randrange(len(text)) :][:length] for text in texts for length in (6, 7, 9, 12, 20, 99)}:
+        assert number_filter.may_have(bitmap, number_filter.keys_of_word(word)), word
+        assert not (keys := address_filter.keys_of_word(word)) or address_filter.may_have(addresses, keys), word
+        assert id_filter.may_have(grams, id_filter.keys_of_word(word)), word
+
+
+@pytest.mark.parametrize("is_large", [False, True])
+async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased_one(tmp_path, is_large):
+    path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=200)
+    text, fields = "order {} from {} by 2001:db8::{}", '{{"peer":"192.168.7.{}"}}'
+    messages = [Message(ids.new_id(), text.format(5550000, "10.1.2.4", 7), fields.format(1)) for _ in range(600)]
+    rare = messages[300] = Message(messages[300].id, text.format(9876543210, "110.1.2.34", 85), fields.format(25))
+    queries = ["8765432", "654321", "10.1.2.3", "2001:DB8::8", "192.168.7.2", 'msg~"order 987654"']
+
+    async def parts_left():
+        def count(log):
+            parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
+            return {sum(pruning.may_match(parse(query), part) for part in parts) for query in queries}
+
+        return await journal.in_background(count)
+
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal, as_in_0_3_0():
+        journal.sealing = True
+        await journal.commit([range_of(messages)], None)
+        await (journal.compactor.compact() if is_large else journal.sealer.seal_all())
+    execute(path, "UPDATE segment_states SET has_index = 1")
+    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
+        for expected in ({3}, {1}):
+            assert expected == await parts_left()
+            for query in queries:
+                assert [rare.id] == await searched(journal, Search.of(parse(query)))
+            while await journal.compactor.add_index() or await journal.compactor.merge():
+                pass
+        await commit_own(journal, await journal.plan_erasure(rare.id))
+        await journal.compactor.compact()
+        assert {0} == await parts_left()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
     rng, messages, time_ms = random.Random(seed), [], START_MS
     if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
-        monkeypatch.setattr(building, "FEW_SHAPE_BYTES", 500)
-        monkeypatch.setattr(building, "SENT_VALUES", 20)
-        monkeypatch.setattr(pruning, "PYTHON_VALUES", 3)
-        monkeypatch.setattr(id_filter, "MOST_KEYS", 150)
+        for limit in LOW_LIMITS:
+            monkeypatch.setattr(*limit)
     sizes = SegmentLimits(segment_rows=60, group_rows=24, indexed_rows=0, has_id_hashes=False)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
@@ -276,7 +346,8 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
         journal.sizes = sizes._replace(indexed_rows=1_000, has_id_hashes=True) if number == 4 else sizes
-        await journal.sealer.seal_all()
+        with as_in_0_3_0() if number == 5 else nullcontext():
+            await journal.sealer.seal_all()
         while number == 3 and await journal.compactor.merge(eager=True):
             pass
     messages.sort()
