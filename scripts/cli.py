@@ -30,6 +30,7 @@ from scripts.client.client import TRUNCATED
 from scripts.client.errors import HttpsRequiredError
 from scripts.commands.alerts import alerts
 from scripts.commands.collect import collect
+from scripts.commands.compare import compare
 from scripts.commands.count import count, fields
 from scripts.commands.erase import erase
 from scripts.commands.patterns import patterns
@@ -57,7 +58,23 @@ __all__ = [
 ]
 
 SHELLS = ("bash", "zsh", "fish")
-CLIENT_COMMANDS = (send, collect, read, tail, count, table, fields, patterns, get, erase, alerts, status, top, bench)
+CLIENT_COMMANDS = (
+    send,
+    collect,
+    read,
+    tail,
+    count,
+    table,
+    fields,
+    patterns,
+    compare,
+    get,
+    erase,
+    alerts,
+    status,
+    top,
+    bench,
+)
 WITH_ENGINE = ("cluster", "demo", "serve")  # the commands that have `--engine`
 # The commands that act on a host of `threefold serve` if one runs, or if `--data` names its folder.
 ON_SERVED_HOST = ("backup", "cluster", "export", "import", "restore")

@@ -27,6 +27,7 @@ from facade.api.page import PAGES
 from facade.api.query import LIMIT
 from facade.api.read import handlers as read
 from facade.api.read import table
+from facade.api.read.compare import Comparison, Reference, compare_messages
 from facade.api.read.counts import PERCENTILES, SORT
 from facade.api.read.feed import WAIT_S
 from facade.api.route import ErrorFormat, Named, Operation, Route
@@ -299,6 +300,21 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "new_since": (_Moment, "Only patterns that no match had before this time, not even before `from`"),
                 "top": (_Top, "Maximum patterns, by default 50"),
+                **_SELECTION,
+            },
+        ),
+    ),
+    "/v1/compare": Route(
+        get=Operation(
+            compare_messages,
+            Scope.READ,
+            "compareMessages",
+            "The values and patterns that stand out in the matches, against the other messages and the time before",
+            {200: {JSON: Comparison}},
+            (400, 414, 503),
+            query={
+                "against": (Reference, "With `others`, the time before `from` is ignored; by default `both`"),
+                "top": (_Top, "Maximum findings, by default 10"),
                 **_SELECTION,
             },
         ),

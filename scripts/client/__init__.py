@@ -14,6 +14,7 @@ import sys
 
 from . import connection, search, summaries
 from .client import Client
+from .comparisons import Comparison, Finding
 from .errors import Error, HintWarning, RefusedError, TruncatedWarning, UnavailableError
 from .handler import Handler, configuration, exits, sender
 from .messages import Message, Sent
@@ -24,10 +25,12 @@ from .tables import Table
 __all__ = [
     "Bin",
     "Client",
+    "Comparison",
     "Counts",
     "Error",
     "Field",
     "Fields",
+    "Finding",
     "Group",
     "Handler",
     "HintWarning",

@@ -15,6 +15,7 @@ from urllib.parse import quote
 
 from . import alerts, erasures
 from .alerts import Duration
+from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
 from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection, split_urls
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
@@ -389,6 +390,16 @@ class Client:
         asked = {"q": query, "top": str(top)} | ({"name": name} if name else {})
         return Fields.of(self.find_fields(asked | time_parameters(since, until)))
 
+    def compare(
+        self, query: str = "", *, since: Time = "", until: Time = "", against: str = "both", top: int = FINDINGS
+    ) -> Comparison:
+        """The values and patterns that stand out in the matches, against the other messages and the time before.
+
+        With `against="others"`, or without `since`, it also lists what has always gone with the matches.
+        """
+        asked = {"q": query, "against": against, "top": str(top)}
+        return Comparison.of(self.find_comparison(asked | time_parameters(since, until)))
+
     def patterns(
         self, query: str = "", *, since: Time = "", until: Time = "", new_since: Time = "", top: int = PATTERNS
     ) -> Patterns:
@@ -414,6 +425,10 @@ class Client:
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""
         return self._connection.answer("GET", self._path("fields", query))[0]
+
+    def find_comparison(self, query: Parameters) -> dict[str, Any]:
+        """As `compare`, with the parameters and the JSON of `GET /v1/compare`."""
+        return self._connection.answer("GET", self._path("compare", query), timeout_s=COMPARISON_TIMEOUT_S)[0]
 
     def find_patterns(self, query: Parameters) -> dict[str, Any]:
         """As `patterns`, with the parameters and the JSON of `GET /v1/patterns`."""

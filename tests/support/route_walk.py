@@ -46,6 +46,7 @@ _PARAMETERS = {  # what follows the `=`
     "field.NAME": ["x"],
     "from": _TIMES,
     "to": _TIMES,
+    "against": ["others&q=user=u1", "both&q=login"],
     "new_since": _TIMES,
     "after": [OTHERS[0].id, OWN[-1].id],
     "with": ["level,matches,text&q=login"],

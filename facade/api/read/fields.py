@@ -1,7 +1,6 @@
 """`GET /v1/fields`: the fields of the matching messages, with their most frequent values."""
 
 import time
-from collections import defaultdict
 from collections.abc import Callable
 
 from msgspec import UNSET
@@ -15,7 +14,8 @@ from facade.api import query
 from facade.api.responses import SEARCH_S
 from facade.api.schema import FieldList, ListedField, ListedValue
 from facade.client.client import Client
-from facade.client.scans import DividedScan, Merger
+from facade.client.scans import DividedScan
+from facade.client.surveys import FieldMerger
 
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
@@ -44,7 +44,7 @@ def survey(
 ) -> FieldList:
     """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
     # A reply has only the frequent values, so counts that are exact in one reply may be approximate in a sum.
-    scan, merger = DividedScan(client, request, Surveyed, timing, probes=False), _FieldMerger()
+    scan, merger = DividedScan(client, request, Surveyed, timing, probes=False), FieldMerger()
     is_sample = scan.merge(merger, SEARCH_S, must_end, clock) is not None
     listed = [
         _field(name, summary, top, is_partial=is_sample or any(name not in names for names in merger.truncated))
@@ -53,20 +53,6 @@ def survey(
     ]
     is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
     return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())
-
-
-class _FieldMerger(Merger[Surveyed]):
-    def __init__(self) -> None:
-        self.messages = 0
-        self.fields: dict[str, Summary] = defaultdict(Summary)
-        self.truncated: list[set[str]] = []  # the names in each reply that has left others out
-
-    def add(self, reply: Surveyed) -> None:
-        self.messages += reply.messages
-        for name, summary in reply.fields:
-            summary.add_to(self.fields[name])
-        if reply.has_more:
-            self.truncated.append({name for name, _ in reply.fields})
 
 
 def _field(name: str, summary: Summary, top: int, *, is_partial: bool) -> ListedField:

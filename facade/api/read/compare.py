@@ -1,0 +1,200 @@
+"""`GET /v1/compare`: the field values and patterns that are over-represented in a selection."""
+
+from typing import Annotated, Literal, NamedTuple
+
+import falcon
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
+
+from common import ids
+from common.errors import RequestError
+from common.protocol.messages import Page, Read
+from common.telemetry.metrics import Timing
+from facade.api import query
+from facade.api.read import hints
+from facade.api.schema import Hint
+from facade.api.services import Services
+from facade.client.client import Client
+from facade.client.scans import DividedScan
+from facade.compare import terms
+from facade.compare.counting import ClusterSource, Period
+from facade.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model
+from facade.compare.ranking import Candidate, Ranking
+from facade.compare.statistics import CLEAR, MatchCounts, excess_score
+
+OWN_PARAMETERS = ("against", "top")
+PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
+TOP = 10  # findings by default
+EARLIER_LENGTHS = 3  # of the range; a longer time before it adds little certainty
+SHORTEST_EARLIER_MS = 600_000
+DEFAULT_RANGE_MS = 3_600_000  # without a query and a start, the range is the newest quarter of the log, up to this
+FEWEST_EARLIER = 20  # messages, or matches after a steep rise, that make the time before a reference
+
+Reference = Literal["both", "others"]
+_Share = Annotated[float, Meta(ge=0, le=1)]
+
+
+class ComparedPeriod(Struct, frozen=True, rename={"since": "from"}):
+    """A time range that was examined."""
+
+    since: Annotated[str, Meta(description="Its start")]
+    to: Annotated[str, Meta(description="Its end, which is excluded")]
+    matches: Annotated[int, Meta(description="Number of messages that match the search")]
+    others: Annotated[int, Meta(description="Number of other messages")]
+
+
+class Finding(Struct, frozen=True):
+    """A value or a pattern that is over-represented among the matches in the range."""
+
+    field: Annotated[str, Meta(description="A field, or a dimension such as `@pattern`")]
+    value: Annotated[str, Meta(description="Its value")]
+    within: Annotated[dict[str, str], Meta(description="Another field and its value, if the finding is limited to it")]
+    query: Annotated[str, Meta(description="The terms that select its messages; add them to the search")]
+    kind: Annotated[str, Meta(description="How it stands out: risen, new, higher, grown or symptom")]
+    matches: Annotated[int, Meta(description="Number of its matches in the range")]
+    share: Annotated[_Share, Meta(description="Its share of the matches in the range")]
+    share_others: Annotated[_Share | None, Meta(description="Its share of the other messages in the range, if any")]
+    share_before: Annotated[_Share | None, Meta(description="Its share of the matches in the time before, if any")]
+    rate: Annotated[_Share, Meta(description="The share of its messages in the range that match")]
+    rate_before: Annotated[_Share | None, Meta(description="The same in the time before, if it had messages")]
+
+
+class Comparison(Struct, frozen=True):
+    """What is different about the matches in a time range."""
+
+    findings: Annotated[list[Finding], Meta(description="At most `top`, the likeliest cause first")]
+    against: Annotated[str, Meta(description="What the matches were compared with: others, before or both")]
+    range: Annotated[ComparedPeriod | None, Meta(description="Null if it has no messages")]
+    before: Annotated[ComparedPeriod | None, Meta(description="The time before the range, if it was examined")]
+    more_findings: Annotated[bool, Meta(description="Weaker findings or candidates were left out")]
+    approximate: Annotated[bool, Meta(description="A limit has left something out; `notes` says what")]
+    notes: Annotated[list[str], Meta(description="What was left out or assumed, in sentences for people")]
+    hint: Hint | UnsetType = UNSET
+
+
+class CompareQuestion(NamedTuple):
+    """What a client asks: the selection, whether the time before counts, and the limit on the findings."""
+
+    messages: query.Query
+    uses_history: bool
+    top: int
+
+
+def compare_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    client, context, has_topics = services.client, request.context, services.has_topics
+    question = parse(request.params, has_topics=has_topics)
+    source = ClusterSource(client, question.messages.search, context.timing, context.must_end, has_topics=has_topics)
+    answer = compare(client, question, source, context.timing)
+    hint = hints.for_search(services, question.messages, context.must_end, has_matches=source.total.matches > 0)
+    response.data = msgspec.json.encode(replace(answer, hint=hint or UNSET))
+
+
+def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQuestion:
+    """What the parameters ask for; raises RequestError."""
+    query.refuse_unknown(parameters, PARAMETERS)
+    given = query.options(parameters)
+    others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(others, has_topics=has_topics)
+    if (against := given.get("against", "both")) not in ("both", "others"):
+        raise RequestError(f"against must be both or others, not {against[:40]!r}")
+    if against == "others" and not wanted.search:
+        raise RequestError("without a query there are no other messages; add one, such as level>=error")
+    return CompareQuestion(wanted, against == "both", query.number(given, "top", TOP))
+
+
+def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:
+    """Answer a question; raises UnavailableError or CostlyQueryError."""
+    periods, notes = _periods(client, question, timing), list[str]()
+    source.survey(periods)
+    total = source.total
+    examined = [
+        ComparedPeriod(ids.text_of_ms(period.from_ms), ids.text_of_ms(period.to_ms), int(matches), int(others))
+        for period, (matches, others) in zip(source.periods, (total.recent, total.earlier), strict=False)
+    ]
+    if is_shortened := source.periods[:1] != periods[:1]:
+        notes.append(f"Only the messages since {examined[0].since} were examined, because the range has too many.")
+    if periods and not (question.messages.after or question.messages.search):
+        notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
+    if (against := _against(total)) is Against.OTHERS:
+        source.forget_earlier()
+
+    findings, has_more = list[Finding](), False
+    if total.matches < FEWEST_MATCHES:
+        notes.append(f"A comparison needs at least {FEWEST_MATCHES} matches in the range, not {total.matches}.")
+    elif against is Against.OTHERS and not total.others:
+        notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
+    else:
+        ranking = Ranking(Model(against, source.total), source.fields(against), source, client.scheduler.paced)
+        findings = [_finding(candidate, ranking.total, source.terms) for candidate in ranking.findings()]
+        has_more = ranking.has_more or len(findings) > question.top
+        if against is Against.OTHERS and question.uses_history:
+            reason = "There are too few matches before the range" if question.messages.after else "There is no start"
+            notes.append(f"{reason}, so the matches were compared only with the other messages.")
+        elif against is Against.BOTH and not findings and _has_risen(total):
+            notes.append("Matches have become more frequent, but with no value clearly more than with the rest.")
+    return Comparison(
+        findings=findings[: question.top],
+        against=against.value,
+        range=examined[0] if examined else None,
+        before=examined[1] if len(examined) > 1 else None,
+        more_findings=has_more,
+        approximate=is_shortened or source.is_partial,
+        notes=[*notes, *source.notes()],
+    )
+
+
+def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[Period]:
+    """The range and the time before it, each from its first message to its last, if it has any."""
+
+    def span(after: str, before: str) -> Period | None:
+        times = []
+        for newest_first in (False, True):
+            request = Read(after=after, before=before, limit=1, newest_first=newest_first)
+            with DividedScan(client, request, Page, timing, wanted=1) as scan:
+                if not (entry := next((entry for page in scan for entry in page.entries), None)):
+                    return None
+            times.append(ids.time_ms(entry.id))
+        return Period(times[0], min(times[1] + 1, ids.HIGHEST_MS))
+
+    wanted = question.messages
+    if not (recent := span(wanted.after, wanted.before)):
+        return []
+    if not (wanted.after or wanted.search):
+        recent = recent._replace(from_ms=recent.to_ms - min(max(recent.length_ms // 4, 1), DEFAULT_RANGE_MS))
+    if not (question.uses_history and (history := span("", ids.first_id(recent.from_ms)))):
+        return [recent]
+    length_ms = max(EARLIER_LENGTHS * recent.length_ms, SHORTEST_EARLIER_MS)
+    return [recent, history._replace(from_ms=max(history.from_ms, history.to_ms - length_ms))]
+
+
+def _against(total: MatchCounts) -> Against:
+    """The references that have enough messages."""
+    if sum(total.earlier) < FEWEST_EARLIER or (total.earlier_matches < FEWEST_EARLIER and _has_risen(total)):
+        return Against.OTHERS
+    return Against.BOTH if total.others and total.earlier_others else Against.BEFORE
+
+
+def _has_risen(total: MatchCounts) -> bool:
+    return excess_score(total.recent, total.earlier, LEAST_RATIO) > CLEAR
+
+
+def _finding(candidate: Candidate, total: MatchCounts, speller: terms.Terms) -> Finding:
+    (first, *others), counts = candidate.group, candidate.counts
+    return Finding(
+        field=first.field,
+        value=terms.shown(first),
+        within={value.field: terms.shown(value) for value in others},
+        query=speller.query(candidate.group),
+        kind=candidate.kind.value,
+        matches=int(counts.matches),
+        share=_share(counts.matches, total.matches) or 0.0,
+        share_others=_share(counts.others, total.others),
+        share_before=_share(counts.earlier_matches, total.earlier_matches),
+        rate=_share(counts.matches, sum(counts.recent)) or 0.0,
+        rate_before=_share(counts.earlier_matches, sum(counts.earlier)),
+    )
+
+
+def _share(part: float, whole: float) -> float | None:
+    return float(f"{min(part / whole, 1):.4g}") if whole else None

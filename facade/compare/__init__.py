@@ -1,0 +1,1 @@
+"""Finds what is over-represented in a selection of messages; see DESIGN.md."""

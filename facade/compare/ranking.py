@@ -1,0 +1,422 @@
+"""Ranks the values that stand out in a selection. It gets all counts from a CountSource; DESIGN.md has the reasons."""
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple, Protocol
+
+from common.query.dimensions import PATTERN
+from common.query.reducers.templates import Paced
+from facade.compare import statistics
+from facade.compare.model import (
+    FAR_MORE,
+    FEWEST_MATCHES,
+    LEAST_RATIO,
+    Against,
+    Expected,
+    FindingKind,
+    Group,
+    Model,
+    Trait,
+)
+from facade.compare.statistics import CLEAR, NOTABLE, MatchCounts, Split, excess_score, odds, p_value, rise_score
+
+FALSE_ALARMS = 0.01  # the chance that a comparison of unchanged data names anything
+CANDIDATES = 24  # limit on the single values that are examined closely, and on the pairs
+CANDIDATES_OF_FIELD = 8
+SUSPECTS = 12  # values that are combined with those of other fields, even if chance explains them alone
+FEW_VALUES = 300  # limit on the values of a field by which candidates are broken down
+SUSPECTS_OF_FIELD = 4
+NEW_TRIALS = 4  # for each new value. They are few, and likelier causes than others
+NESTED = 0.9  # a value lies within another if this share of its messages has both
+NARROW = 0.3  # limit on the share of all messages that a value may have to locate a new one
+RIVAL = 0.8  # a value with this share of the evidence of a finding may as well be the cause
+ECHO_ROUNDS = 3  # findings whose messages are removed from the later ones
+SHIFTED_SHARE = 0.02  # of the other messages must have moved between the values of a field to change the mix
+
+Strata = Mapping[str | None, MatchCounts]  # by the value of one field; None for the messages without it
+
+
+class FieldCounts(NamedTuple):
+    """The counts of a field's values, and of all messages that were read for them."""
+
+    values: Mapping[str, MatchCounts]
+    total: MatchCounts
+
+
+class GroupSeries(NamedTuple):
+    """The matches and the other messages of a group in each step of time."""
+
+    recent: Sequence[Split]
+    earlier: Sequence[Split]
+
+    @property
+    def counts(self) -> MatchCounts:
+        return MatchCounts(*(sum(step[side] for step in steps) for steps in self for side in (0, 1)))
+
+
+class CountSource(Protocol):
+    """Counts messages."""
+
+    def strata(self, groups: Sequence[Group], fields: Sequence[str]) -> list[dict[str, Strata]]:
+        """Each group by the values of each field. The last fields are missing if time runs out."""
+
+    def series(self, groups: Sequence[Group], without: Sequence[Group] = ()) -> list[GroupSeries]:
+        """Each group over the same steps of time, without the messages of some groups."""
+
+
+@dataclass(slots=True)
+class Candidate:
+    """A group that may stand out.
+
+    Attributes:
+        counts: what is tested. Until a new pair is verified, its earlier counts are the rest of its first value.
+        trials: the number of groups that had as good a chance, by which its p-value is multiplied.
+        standing: the score of its odds over both periods together, which is independent of that of their rise.
+        support: evidence beyond `score`, which only affects the order.
+    """
+
+    group: Group
+    kind: FindingKind
+    counts: MatchCounts
+    expected: Expected
+    score: float
+    trials: float
+    dispersion: float = 1.0
+    standing: float = 0.0
+    support: float = 0.0
+    is_new_pair: bool = False
+
+    @property
+    def chance(self) -> float:
+        """A bound on the probability that unchanged data has such a finding."""
+        return min(p_value(self.score / self.dispersion) * self.trials, 1.0)
+
+    @property
+    def is_significant(self) -> bool:
+        return self.chance <= FALSE_ALARMS
+
+    @property
+    def evidence(self) -> float:
+        return self.score + self.support
+
+
+class Ranking:
+    """One comparison. `has_more` becomes true if there are too many candidates to examine."""
+
+    def __init__(
+        self, model: Model, fields: Mapping[str, FieldCounts], source: CountSource, paced: Paced = iter
+    ) -> None:
+        self._model, self._fields, self._source, self._paced = model, fields, source, paced
+        self._singles: dict[Trait, Candidate] = {}
+        self._strata: dict[Group, dict[str, Strata]] = {}
+        self._new_values = 0
+        self.has_more = False
+
+    @property
+    def total(self) -> MatchCounts:
+        """All messages, as they were counted together with the findings."""
+        return self._model.total
+
+    def findings(self) -> list[Candidate]:
+        """The groups that chance does not explain, with their exact counts. The likeliest cause is the first."""
+        singles = [candidate for name in self._fields for candidate in self._screen(name)]
+        self._singles = {candidate.group[0]: candidate for candidate in singles}
+        new = [single for single in singles if single.kind is FindingKind.NEW]
+        self._new_values = len(new)
+        for single in new:
+            if self._size(single) <= FEW_VALUES:
+                single.trials = min(single.trials, NEW_TRIALS * len(new))
+        _favour_standing(singles, len(singles))
+        candidates = self._shortlist(singles)
+        if self._model.against is not Against.BEFORE:
+            candidates = self._broken_down(candidates)
+        return self._without_echoes(self._verified(candidates)) if candidates else []
+
+    def _screen(self, name: str) -> Iterator[Candidate]:
+        """Test each value of a field that has enough matches."""
+        values, total = self._fields[name]
+        model = replace(self._model, total=total)
+        weights = {text: statistics.rise_weights(counts) for text, counts in self._paced(values.items())}
+        absent = statistics.rise_weights(total - sum(self._paced(values.values()), MatchCounts()))
+        rises, falls = map(sum, zip(absent, *weights.values(), strict=True))
+        dispersion, turnover = self._noise(model, values)
+        for text, counts in self._paced(values.items()):
+            if counts.matches < FEWEST_MATCHES:
+                continue
+            siblings = rises - weights[text][0], falls - weights[text][1]
+            expected = Expected(siblings[0] / siblings[1] if min(siblings) >= FEWEST_MATCHES else 0.0)
+            kind = model.kind_of(counts)
+            yield Candidate(
+                (Trait(name, text),),
+                kind,
+                counts,
+                expected,
+                model.score(kind, counts, expected),
+                trials=2 * len(self._fields) * len(values),  # pairs get the other half of the false alarms
+                dispersion=max(dispersion, turnover if model.is_new(counts) else 1),
+                standing=excess_score(counts.pooled, (total - counts).pooled) if kind is FindingKind.RISEN else 0.0,
+            )
+
+    def _noise(self, model: Model, values: Mapping[str, MatchCounts]) -> tuple[float, float]:
+        """The dispersion of a field's lasting values, and that of its new ones, as those that have vanished show it."""
+        if model.against is Against.OTHERS:
+            return 1.0, 1.0
+        mirror, lasting, vanished = model.mirrored(), list[MatchCounts](), list[float]()
+        for counts in self._paced(values.values()):
+            if mirror.is_new(mirrored := counts.mirrored()):
+                vanished.append(mirror.score(mirror.kind_of(mirrored), mirrored, Expected()))
+            elif counts.pooled[0] >= 2 * FEWEST_MATCHES and not model.is_new(counts):
+                lasting.append(counts)
+        scores = []
+        for kind in FindingKind:
+            similar = [counts for counts in lasting[:FEW_VALUES] if model.kind_of(counts) is kind]
+            if kind is not FindingKind.RISEN:  # only their matches can be compared
+                similar = [replace(counts, others=1e9, earlier_others=1e9) for counts in similar]
+            ratios = sorted(odds(counts.recent) / odds(counts.earlier) for counts in similar)
+            for counts in self._paced(similar):
+                usual = ratios[len(ratios) // 2]
+                fall = excess_score(counts.earlier, counts.recent, 1 / usual)
+                scores.append(fall + excess_score(counts.recent, counts.earlier, usual))
+        # One or two values may vanish for a reason. A value surprises more if it occurs only in the shorter period.
+        third = sorted([*vanished, 0, 0, 0])[-3]
+        imbalance = max(sum(model.total.earlier) / max(sum(model.total.recent), 1), 1)
+        return statistics.dispersion_among(scores), third * imbalance / 2
+
+    def _shortlist(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """The best significant candidates. No field may crowd out the others, and causes leave room for symptoms."""
+        significant = sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
+        varied = _varied(significant, CANDIDATES_OF_FIELD)
+        causes = [candidate for candidate in varied if not _describes(candidate)][: CANDIDATES - CANDIDATES_OF_FIELD]
+        chosen = [*causes, *filter(_describes, varied)][:CANDIDATES]
+        self.has_more |= len(chosen) < len(significant)
+        return chosen
+
+    def _broken_down(self, candidates: list[Candidate]) -> list[Candidate]:
+        """The candidates and the pairs that are better than them, each with what the mix of traffic explains."""
+        leads = {  # a small rise of a value may be a large one of a pair
+            single.group: self._model.score(single.kind, single.counts, single.expected, 1) / single.dispersion
+            for single in self._paced(self._singles.values())
+            if not _describes(single) and (self._size(single) <= FEW_VALUES or single.score > CLEAR)
+        }
+        new = [
+            single.group
+            for single in self._singles.values()
+            if single.kind is FindingKind.NEW and single.group in leads
+        ]
+        leads |= {group: leads[group] + NOTABLE for group in new}
+        causes = [single for single in self._singles.values() if leads.get(single.group)]
+        causes.sort(key=lambda single: math.log(self._size(single)) - leads[single.group])
+        suspects = _varied(causes, SUSPECTS_OF_FIELD)[:SUSPECTS]
+        has_history = self._model.against is Against.BOTH
+        sizes = {name: len(field.values) for name, field in self._fields.items() if name != PATTERN}
+        sizes = {name: size for name, size in sizes.items() if size <= FEW_VALUES}
+        shifted = [name for name in self._paced(sizes) if has_history and _has_shifted(self._fields[name])]
+        likely = [cause.group[0].field for cause in causes]
+        names = [name for name in dict.fromkeys([*likely[:3], *shifted, *likely, *sizes]) if name in sizes]
+        self._count_strata([candidate.group for candidate in suspects + candidates * has_history], names)
+
+        pairs = {
+            pair.group: pair
+            for suspect in suspects
+            for name, strata in self._strata[suspect.group].items()
+            for text, counts in self._paced(strata.items())
+            if text is not None and (pair := self._pair(suspect, Trait(name, text), counts))
+        }
+        possible = (sum(sizes.values()) ** 2 - sum(size**2 for size in sizes.values())) // 2
+        _favour_standing(list(pairs.values()), possible)
+        candidates = candidates + self._shortlist(list(pairs.values()))
+        if has_history:
+            new = [
+                candidate.group
+                for candidate in candidates
+                if candidate.is_new_pair or candidate.kind is FindingKind.NEW
+            ]
+            self._count_strata([*new, *(group[:1] for group in new)], names)
+            self._count_strata([candidate.group for candidate in candidates], shifted)
+            for candidate in candidates:
+                candidate.expected = candidate.expected._replace(mix=self._mix(candidate))
+        return candidates
+
+    def _count_strata(self, groups: Sequence[Group], names: Sequence[str]) -> None:
+        if missing := [group for group in dict.fromkeys(groups) if group not in self._strata]:
+            self._strata.update(zip(missing, self._source.strata(missing, names), strict=True))
+
+    def _pair(self, suspect: Candidate, value: Trait, counts: MatchCounts) -> Candidate | None:
+        """A suspect together with a value of another field, if that locates the difference better than either alone."""
+        model, partner = self._model, self._singles.get(value)
+        if not partner or _describes(partner) or value.field == suspect.group[0].field:
+            return None
+        first, second = sorted((suspect, partner), key=self._specificity, reverse=True)
+        pair = replace(
+            first,
+            group=first.group + second.group,
+            counts=counts,
+            trials=math.prod(len(self._fields) * self._size(single) for single in (first, second)),
+            dispersion=max(first.dispersion, second.dispersion),
+            standing=0.0,
+        )
+        if first.kind is FindingKind.RISEN and model.is_new(counts):
+            return self._new_pair(pair, first, second)
+        pair.score = model.score(pair.kind, counts, pair.expected)
+        if pair.score < NOTABLE:
+            return None
+        only_second = second.counts - counts
+        standing = rise_score(
+            MatchCounts(*counts.pooled, *(first.counts - counts).pooled),
+            MatchCounts(*only_second.pooled, *(model.total - first.counts - only_second).pooled),
+        )
+        pair.standing = standing if pair.kind is FindingKind.RISEN else 0.0
+        pair.support = max(min(standing - CLEAR, pair.score), 0.0) / 2
+        return pair if pair.evidence >= max(first.score, second.score) + NOTABLE else None
+
+    def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
+        """As `_pair`, for values that have not occurred together before, such as a customer and a new version."""
+        model, size = self._model, sum(pair.counts.recent)
+        if second.kind is FindingKind.NEW and size >= NESTED * sum(second.counts.recent):
+            # The narrowest value that contains a new one tells where it has appeared. That is no further trial.
+            support = second.score * size / sum(first.counts.recent)
+            is_narrow = sum(first.counts.recent) <= NARROW * sum(model.total.recent)
+            return replace(second, group=pair.group, support=support, trials=second.trials / 2) if is_narrow else None
+        only_first, only_second = first.counts - pair.counts, second.counts - pair.counts
+        if excess_score(only_second.recent, (model.total - first.counts - only_second).recent, LEAST_RATIO) > NOTABLE:
+            return None  # the second value has high odds everywhere
+        if odds(first.counts.earlier) > FAR_MORE * odds(model.total.earlier):
+            return None  # the first is probably a consequence of matching
+        usual = first.counts + MatchCounts(0, 0, only_first.matches / (first.expected.trend or 1), only_first.others)
+        pair.counts, pair.is_new_pair = MatchCounts(*pair.counts.recent, *usual.earlier), True
+        pair.score = model.score(pair.kind, pair.counts, pair.expected)
+        if second.kind is FindingKind.NEW:
+            pair.trials = min(pair.trials, 2 * len(self._fields) * self._size(first) * self._new_values)
+        pair.support = second.score
+        return pair if pair.score >= first.score + NOTABLE else None
+
+    def _mix(self, candidate: Candidate) -> float:
+        """The highest factor by which the values of any one field make a candidate's odds higher."""
+        factor = 1.0
+        for name, strata in self._paced(self._strata[candidate.group].items()):
+            values, total = self._fields[name]
+            if candidate.is_new_pair:
+                wholes = self._strata[candidate.group[:1]].get(name, {})
+            else:
+                wholes = dict([(None, total - sum(values.values(), MatchCounts())), *values.items()])
+            own = [(strata.get(text, MatchCounts()), whole) for text, whole in wholes.items()]
+            if candidate.kind is FindingKind.SYMPTOM:
+                symptoms = [replace(whole, earlier_matches=part.earlier_matches) for part, whole in own]
+                factor = max(factor, statistics.mix_factor(symptoms))
+            elif candidate.kind is FindingKind.NEW or candidate.is_new_pair:
+                # A new value, such as a restarted pod, inherits the odds that its service had.
+                total = sum(wholes.values(), MatchCounts())
+                inherited = statistics.inherited_odds(((part.others, whole) for part, whole in own), total)
+                rest = statistics.inherited_odds((((whole - part).others, whole) for part, whole in own), total)
+                factor = max(factor, inherited / rest)
+            elif (mix := statistics.mix_factor(list(strata.values()))) > 1:
+                elsewhere = statistics.mix_factor([whole - part for part, whole in own])
+                factor = max(factor, mix * max(candidate.expected.trend / elsewhere, 1))
+        if candidate.is_new_pair:
+            factor *= max(candidate.expected.trend, self._mix(self._singles[candidate.group[0]]))
+        return factor
+
+    def _verified(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+        """Test the candidates again, with exact counts and with the bursts in which their matches come."""
+        whole, *all_series = self._source.series([(), *(candidate.group for candidate in candidates)])
+        model = self._model = replace(self._model, total=whole.counts)
+        usual_burst = statistics.largest_burst([matches for matches, _ in whole.earlier or whole.recent])
+        for candidate, series in self._paced(zip(candidates, all_series, strict=True)):
+            counts = series.counts
+            tested = MatchCounts(*counts.recent, *candidate.counts.earlier) if candidate.is_new_pair else counts
+            kind = model.kind_of(counts) if len(candidate.group) == 1 else candidate.kind
+            recent, earlier = (_exposed(kind, *steps) for steps in zip(series, whole, strict=True))
+            levelled = statistics.without_bursts(recent)
+            in_bursts = MatchCounts(counts.matches - sum(matches for matches, _ in levelled))
+            lasting = replace(model, total=model.total - in_bursts).score(kind, tested - in_bursts, candidate.expected)
+            dispersion = max(map(statistics.dispersion_in_time, (levelled, statistics.without_bursts(earlier))))
+            # Bursts count too, but all the messages of a usual one are a single observation.
+            burst = max(usual_burst, statistics.dispersion_in_time(earlier), CLEAR)
+            score = max(lasting / dispersion, model.score(kind, tested, candidate.expected) / burst)
+            candidate.support *= min(score / candidate.score, 1)
+            candidate.dispersion = max(candidate.dispersion / dispersion, 1)  # the score has the other part already
+            candidate.kind, candidate.counts, candidate.score = kind, counts, score
+        return sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
+
+    def _without_echoes(self, candidates: list[Candidate]) -> list[Candidate]:
+        """Drop the candidates that stand out only by the messages of a better one, such as the region of a customer."""
+        if self._model.against is Against.BEFORE:
+            return candidates
+        findings, pending = list[Candidate](), [candidate for candidate in candidates if not _describes(candidate)]
+        for _ in range(ECHO_ROUNDS):
+            if len(pending) <= 1:
+                break
+            best, *pending = pending
+            rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
+            findings += [best, *rivals]
+            pending = [candidate for candidate in pending if candidate not in rivals]
+            groups = [(), *(candidate.group for candidate in pending)]
+            whole, *remainders = self._source.series(groups, [finding.group for finding in findings])
+            model = replace(self._model, total=whole.counts)
+            pending = [
+                candidate
+                for candidate, rest in zip(pending, remainders, strict=True)
+                if model.score(model.kind_of(rest.counts), rest.counts, candidate.expected)
+                >= CLEAR * candidate.dispersion
+            ]
+        return [*findings, *pending, *filter(_describes, candidates)]
+
+    def _order(self, candidate: Candidate) -> tuple[bool, float, int, Group]:
+        return _describes(candidate), -round(candidate.evidence, 3), -self._size(candidate), candidate.group
+
+    def _specificity(self, single: Candidate) -> tuple[bool, int, Group]:
+        """A pair begins with the value that has a history, or else with that of the field with more values."""
+        return single.kind is not FindingKind.NEW, self._size(single), single.group
+
+    def _size(self, candidate: Candidate) -> int:
+        return len(self._fields[candidate.group[0].field].values)
+
+
+def _describes(candidate: Candidate) -> bool:
+    """True if a candidate says what the matches look like, not where they come from."""
+    return candidate.kind is FindingKind.SYMPTOM or (
+        candidate.group[0].field == PATTERN and candidate.kind is not FindingKind.GROWN
+    )
+
+
+def _is_rival(candidate: Candidate, best: Candidate) -> bool:
+    """True for an equally good explanation, such as the name of a customer beside its id."""
+    is_alike = candidate.group[1:] == best.group[1:] and candidate.counts.matches <= best.counts.matches
+    is_wider = candidate.kind is FindingKind.NEW and candidate.support < best.support
+    return is_alike and not is_wider and candidate.evidence >= RIVAL * best.evidence
+
+
+def _favour_standing(candidates: Sequence[Candidate], possible: int) -> None:
+    """Give half of the false alarms to the groups with the highest `standing`, of all `possible` ones."""
+    for rank, candidate in enumerate(sorted(candidates, key=lambda candidate: -candidate.standing), 1):
+        place = rank + possible * p_value(candidate.standing)  # groups that were not counted may stand higher
+        weight = 1 / (2 * place * (place + 1)) if candidate.standing else 0.0
+        candidate.trials = 2 / (1 / candidate.trials + weight)
+
+
+def _has_shifted(field: FieldCounts) -> bool:
+    recent, earlier = field.total.others or 1, field.total.earlier_others or 1
+    moved = sum(abs(counts.others / recent - counts.earlier_others / earlier) for counts in field.values.values())
+    return moved / 2 >= SHIFTED_SHARE
+
+
+def _varied(candidates: Sequence[Candidate], limit: int) -> list[Candidate]:
+    """The first `limit` candidates of each field, in their order."""
+    chosen, seen = [], Counter[str]()
+    for candidate in candidates:
+        seen[candidate.group[-1].field] += 1
+        if seen[candidate.group[-1].field] <= limit:
+            chosen.append(candidate)
+    return chosen
+
+
+def _exposed(kind: FindingKind, steps: Sequence[Split], totals: Sequence[Split]) -> list[Split]:
+    """A group's matches in each step that has messages: beside its own others if it has a rate, or else beside all."""
+    has_rate = kind not in (FindingKind.SYMPTOM, FindingKind.GROWN) and any(others for _, others in steps)
+    return [
+        (matches, others if has_rate else max(sum(total) - matches, 0))
+        for (matches, others), total in zip(steps, totals, strict=True)
+        if any(total)
+    ]

@@ -1,0 +1,71 @@
+"""Spells groups as queries, and recognises the fields that a comparison skips. Pure."""
+
+import json
+import re
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import cast
+
+from common.query import masking, parser
+from common.query.dimensions import PATTERN, shaped_field
+from common.query.tree import Condition
+from facade.compare.model import Group, Trait
+
+TERM_CHARACTERS = 200  # a longer value is selected by its beginning
+
+_BARE_NAME = re.compile(r"@?\w+(?:[.-]\w+)*", re.ASCII)
+_BARE_VALUE = re.compile(r"[\w/][\w./:@-]*", re.ASCII)
+_LEVEL_NAME = re.compile(r"(?i:(?:log\W?|log_|syslog.|@)?(?:level|lvl|severity)_?(?:name|no|text|number)?)|@l|PRIORITY")
+_TIME = re.compile(r"\d{4}[-/]\d\d[-/]\d\d[T ]\d\d|(?<![\w:])\d\d:\d\d(?::\d\d)?(?![\w:])|/\d{4}:\d\d:\d\d")
+_CLOCK_NAME = re.compile(
+    r"(?i)(?:^|[\W_])(?:ts|timestamp|epoch|uptime|date|day|hour|minute|second|at)(?:_m?s)?$|^time$"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Terms:
+    """A group is counted by parsing its query, so the query selects exactly what was counted."""
+
+    has_topics: bool
+
+    def query(self, group: Group) -> str:
+        return " ".join(map(_term, group))
+
+    def condition(self, group: Group) -> Condition:
+        return cast("Condition", parser.parse(self.query(group), has_topics=self.has_topics))
+
+
+def shown(value: Trait) -> str:
+    """A value for people."""
+    if value.field == PATTERN:
+        return masking.shown(value.text)
+    return value.text[:TERM_CHARACTERS] + "…" * (len(value.text) > TERM_CHARACTERS)
+
+
+def states_level(name: str) -> bool:
+    return bool(_LEVEL_NAME.fullmatch(name))
+
+
+def is_clock(name: str, values: Collection[str]) -> bool:
+    """True if a field tells the time, so that its values always differ from the earlier ones."""
+    return bool(_CLOCK_NAME.search(name)) or all(map(_TIME.search, values))
+
+
+def _term(value: Trait) -> str:
+    name, text = value
+    if name == PATTERN:
+        return f"{name}={_quoted(masking.spelled(text))}"
+    if shaped_field(name):
+        return f"{name}={_quoted(text)}"
+    if name in ("level", "msg") or not _BARE_NAME.fullmatch(name):
+        name = _quoted(name)
+    if len(text) > TERM_CHARACTERS:
+        return f"{name}={_quoted(text[:TERM_CHARACTERS])}*"
+    return f"{name}={text if _BARE_VALUE.fullmatch(text) else _quoted(text)}"
+
+
+def _quoted(text: str) -> str:
+    """A phrase in which all unprintable characters are escaped, so that it can be copied from a terminal."""
+    escapes = {"\b": r"\u0008", "\f": r"\u000c"}  # queries lack these two of JSON
+    pieces = (escapes.get(piece) or json.dumps(piece, ensure_ascii=not piece.isprintable())[1:-1] for piece in text)
+    return f'"{"".join(pieces)}"'

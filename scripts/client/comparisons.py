@@ -1,0 +1,91 @@
+"""What is different about the messages that match a search."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, fields
+from datetime import datetime
+from typing import Any, Self
+
+FINDINGS = 10  # by default
+COMPARISON_TIMEOUT_S = 120.0  # a comparison takes several scans
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """A value or a pattern that is over-represented among the matches.
+
+    Attributes:
+        field, value: what stands out; the field of a pattern is "@pattern".
+        within: another field with its value, if the finding is limited to it.
+        query: the terms that select its messages.
+        kind: "risen", "new", "higher", "grown" or "symptom".
+        matches: the number of its matches in the range.
+        share, share_others, share_before: its share of the matches, of the other messages, and of the earlier matches.
+        rate, rate_before: the share of its messages that match, in the range and before. A share of nothing is None.
+    """
+
+    field: str
+    value: str
+    within: Mapping[str, str]
+    query: str
+    kind: str
+    matches: int
+    share: float
+    share_others: float | None
+    share_before: float | None
+    rate: float
+    rate_before: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A time range that was examined, with its numbers of matches and of other messages."""
+
+    since: datetime
+    until: datetime
+    matches: int
+    others: int
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """The result of `Client.compare`.
+
+    Attributes:
+        findings: the likeliest cause first; empty if chance explains all differences.
+        against: what the matches were compared with: "others", "before" or "both".
+        range, before: the two periods; None for one that was not examined or has no messages.
+        more_findings: weaker findings or candidates were left out.
+        approximate: a limit has left something out.
+        notes: what was left out or assumed.
+        hint: why nothing matched, if the facade can tell.
+    """
+
+    findings: Sequence[Finding]
+    against: str
+    range: Period | None
+    before: Period | None
+    more_findings: bool
+    approximate: bool
+    notes: Sequence[str]
+    hint: str
+
+    @classmethod
+    def of(cls, document: Mapping[str, Any]) -> Self:
+        """Convert a response of `GET /v1/compare`."""
+        return cls(
+            findings=[Finding(*(listed[field.name] for field in fields(Finding))) for listed in document["findings"]],
+            against=document["against"],
+            range=_period(document["range"]),
+            before=_period(document["before"]),
+            more_findings=document["more_findings"],
+            approximate=document["approximate"],
+            notes=document["notes"],
+            hint=document.get("hint", ""),
+        )
+
+
+def _period(listed: Mapping[str, Any] | None) -> Period | None:
+    if listed is None:
+        return None
+    since, until = datetime.fromisoformat(listed["from"]), datetime.fromisoformat(listed["to"])
+    return Period(since, until, listed["matches"], listed["others"])

@@ -1,0 +1,82 @@
+"""`threefold compare`: what is different about the messages that match a query."""
+
+import sys
+
+import click
+from rich.table import Column, Table
+
+from common.process import printable
+from scripts.client.comparisons import FINDINGS, Comparison, Period
+from scripts.client.search import Parameters
+from scripts.commands.search import SearchCommand, SearchProgress, notify, query
+from scripts.commands.terminal import Terminal, form_option, read_topics_option
+from scripts.shared import output
+
+NUMBERS = ("matches", "share", "of others", "before", "rate", "rate before")
+
+
+@click.command(cls=SearchCommand)
+@click.option("--since", "--from", "since", metavar="TIME", help="When the change began: 1h ago, 14:30 or 2026-11-24.")
+@click.option("--until", "--to", "until", metavar="TIME", help="Only messages before this time.")
+@click.option(
+    "--against",
+    type=click.Choice(["both", "others"]),
+    help="With `others`, ignore the time before, and also list what has always gone with the matches.",
+)
+@click.option("--top", type=click.IntRange(1, 1_000), default=FINDINGS, show_default=True, help="Number of findings.")
+@read_topics_option
+@form_option
+@click.pass_obj
+def compare(terminal: Terminal, /, search: Parameters, top: int, **given: str | None) -> None:
+    """Rank the field values and patterns that stand out in the matches of QUERY.
+
+    Each has its share of the matches, of the other messages, and of the matches before --since. Its rate is the share
+    of its own messages that match. Differences that chance explains are not listed.
+    """
+    with SearchProgress():
+        document = terminal.client().find_comparison({**search, **query((), top=str(top), **given)})
+    comparison = Comparison.of(document)
+    if terminal.form != "table":
+        output.listing(document, "findings", terminal.form)
+    else:
+        for name, period in (("range", comparison.range), ("before", comparison.before)):
+            if period:
+                click.echo(f"{name}: {_summary(period)}", err=True)
+        if comparison.findings:
+            _print(comparison)
+        else:
+            notify("note", "nothing stands out beyond chance")
+    notify("hint", comparison.hint)
+    for note in comparison.notes:
+        notify("note", note)
+    if comparison.more_findings:
+        advice = "--top raises the limit" if len(comparison.findings) == top else "a narrower query may show them"
+        notify("note", f"weaker candidates were left out; {advice}")
+
+
+def _print(comparison: Comparison) -> None:
+    rows = []
+    for finding in comparison.findings:
+        shares = finding.share, finding.share_others, finding.share_before, finding.rate, finding.rate_before
+        rows.append([printable(finding.query, sys.stdout), finding.kind, str(finding.matches), *map(_percent, shares)])
+    if not sys.stdout.isatty():
+        output.rows(["finding", "kind", *NUMBERS], rows)
+        return
+    numbers = (Column(name.replace(" ", "\n"), justify="right", no_wrap=True) for name in NUMBERS)
+    table = Table(Column("finding", overflow="fold"), Column("kind", no_wrap=True), *numbers, box=None, pad_edge=False)
+    for row in rows:
+        table.add_row(*row)
+    output.PlainConsole().print(table)
+
+
+def _summary(period: Period) -> str:
+    messages = period.matches + period.others
+    times = " to ".join(f"{moment.astimezone():%Y-%m-%d %H:%M:%S}" for moment in (period.since, period.until))
+    matches = f", {period.matches:,} match ({_percent(period.matches / messages)})" if period.others else ""
+    return f"{times}, {messages:,} messages{matches}"
+
+
+def _percent(share: float | None) -> str:
+    if share is None:
+        return "-"
+    return f"{100 * share:.2g}%" if 100 * share < 1 else f"{share:.1%}"

@@ -1,0 +1,124 @@
+"""Tests of `GET /v1/compare`."""
+
+import json
+
+import pytest
+
+from common import ids
+from common.protocol.content import Message
+from common.protocol.search import Matcher
+from facade.api import query
+from facade.compare import counting
+from facade.compare.model import Trait
+from facade.compare.terms import Terms
+from tests.unit.facade.api.read.conftest import BEGIN_MS
+
+SIZE = 840
+SINCE = {"from": ids.text_of_ms(BEGIN_MS + 1_000 * SIZE)}
+
+
+def record(number, *, has_incident):
+    """Every seventh request fails, and more of `noisy`. In an incident, most of `acme` fail on version 2."""
+    customer, version = ("acme", "noisy", "c", "d", "e")[number % 5], 1 + number % 2
+    fields = {"customer": customer, "version": version, "at": ids.text_of_ms(number), "id": f"{number:0120}"}
+    if has_incident and (customer, version) == ("acme", 2) and number % 11:
+        return fields | {"_msg": f"Quota {number} exceeded for {customer}", "level": "error", "status": 500}
+    if number % 7 < (3 if customer == "noisy" else 1):
+        return fields | {"_msg": f"request failed for {customer}", "level": "error", "status": 500}
+    return fields | {"_msg": f"request served for {customer}", "level": "info", "status": 200}
+
+
+@pytest.fixture
+def incident(store):
+    store((record(number, has_incident=number >= SIZE) for number in range(3 * SIZE)), every_ms=1_000)
+
+
+def queries(answer):
+    return [finding["query"] for finding in answer["findings"]]
+
+
+@pytest.mark.usefixtures("incident")
+def test_the_cause_comes_first_and_then_the_new_pattern(get):
+    """The query of each finding selects the messages from which its shares were computed."""
+
+    def count(*terms, **bounds):
+        return sum(step["messages"] for step in get("counts", q=list(terms), step="all", **bounds)["counts"])
+
+    answer = get("compare", q="level>=error", **SINCE)
+    assert queries(answer) == ["customer=acme version=2", '@pattern="quota <#> exceeded for acme"']
+    first = answer["findings"][0]
+    assert (first["field"], first["value"], first["within"]) == ("customer", "acme", {"version": "2"})
+    for share, search, bounds in [
+        ("share", "level>=error", SINCE),
+        ("share_others", "level<error", SINCE),
+        ("share_before", "level>=error", {"to": SINCE["from"]}),
+    ]:
+        assert first[share] == pytest.approx(count(search, first["query"], **bounds) / count(search, **bounds), 0.001)
+    assert "clocks: at" in " ".join(answer["notes"])
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("incident")
+def test_each_reference_works_alone(get):
+    """Without a query the range is compared with the time before, and without that time the matches with the rest."""
+    dragged = get("compare", **SINCE)
+    assert (dragged["against"], dragged["findings"][0]["value"]) == ("before", "quota <*> exceeded for acme")
+    for parameters in ({}, {"from": "2020-01-01T00:00Z"}, {"against": "others", **SINCE}):
+        answer = get("compare", q="level>=error", **parameters)
+        assert (answer["against"], answer["before"]) == ("others", None)
+        assert queries(answer)[:3] == ["customer=acme version=2", "customer=noisy", "status=500"]
+    assert (get("compare")["against"], get("compare")["findings"]) == ("before", [])
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("incident")
+def test_extracted_fields_are_compared_and_limits_are_reported(get, monkeypatch):
+    """The other messages get the fields of a stage too."""
+    monkeypatch.setattr(counting, "LARGE_FIELDS_S", 0)
+    answer = get("compare", q='level>=error | extract " for <tenant>"', top=2, **SINCE)
+    assert set(queries(answer)) == {"customer=acme version=2", "tenant=acme version=2"}
+    assert (answer["more_findings"], answer["approximate"]) == (True, True)
+    assert "time ran out" in " ".join(answer["notes"])
+
+
+@pytest.mark.slow
+def test_unchanged_data_has_no_findings(store, get):
+    """Although one customer, the status and a pattern have always gone with errors."""
+    store((record(number, has_incident=False) for number in range(2 * SIZE)), every_ms=1_000)
+    assert get("compare", q="level>=error", **SINCE)["findings"] == get("compare", **SINCE)["findings"] == []
+
+
+def test_too_few_messages_get_a_reason(store, get):
+    """Silence must not look like a comparison that found nothing."""
+    assert "at least 5 matches" in get("compare", q="disk")["notes"][0]
+    store([{"host": "a"}] * 9)
+    assert "no other messages" in get("compare", q="host=a")["notes"][0]
+    assert "hots" in get("compare", q="hots=a")["hint"]
+
+
+@pytest.mark.parametrize("parameters", ["against=x", "against=others", "top=0", "q=(", "limit=1", "from=soon"])
+def test_mistakes_are_refused(http, parameters):
+    """They get status 400."""
+    assert http.simulate_get(f"/v1/compare?{parameters}").status_code == 400
+
+
+@pytest.mark.parametrize("name", ["host", "level", "msg", "a b", "-x", 'é"'])
+def test_a_term_selects_its_value_whatever_it_contains(name):
+    """It is printable, so it can be copied from a terminal."""
+    for text in [
+        "",
+        "*",
+        "a b",
+        "OR",
+        "(",
+        '"\\n',
+        "\x1b[0m\b\f\n\0",
+        "😀\U000e0001",
+        "10.0.0.0/8",
+        "[1]",
+        "x" * 5_000,
+    ]:
+        term = Terms(has_topics=False).query((Trait(name, text),))
+        matcher = Matcher(query.search({"q": term}))
+        messages = [Message(ids.first_id(1), "text", json.dumps({name: value})) for value in (text, "other")]
+        assert (term.isprintable(), *map(matcher.matches, messages)) == (True, True, False)

@@ -1,0 +1,51 @@
+"""Tests of the statistics of comparisons."""
+
+import itertools
+import math
+import random
+
+import pytest
+
+from facade.compare import statistics
+from facade.compare.model import Against, Expected, FindingKind, Model
+from facade.compare.statistics import MatchCounts
+
+
+def test_a_score_is_the_square_of_a_z_value():
+    """For large counts it agrees with the normal approximation, and it is 0 in the other direction."""
+    expected = math.log(1.05) ** 2 / (1 / 10_500 + 1 / 10_000 + 2 / 1e6)
+    assert statistics.excess_score((10_500, 1e6), (10_000, 1e6)) == pytest.approx(expected, rel=0.01)
+    assert statistics.excess_score((10_500, 5e5), (10_000, 1e6), 2) == pytest.approx(expected, rel=0.01)
+    assert statistics.excess_score((10_000, 1e6), (10_500, 1e6)) == 0
+
+
+def test_a_rise_counts_only_beyond_that_of_the_rest():
+    """Neither a rate that was always higher nor a rise everywhere is evidence."""
+    rest = MatchCounts(4_000, 200_000, 1_000, 100_000)
+    assert statistics.rise_score(MatchCounts(2_000, 20_000, 500, 10_000), rest) == 0
+    assert statistics.rise_score(MatchCounts(4_000, 20_000, 500, 10_000), rest) > 100
+
+
+def test_the_growth_of_a_stratum_explains_a_rise_but_a_status_does_not():
+    """A status is a consequence of an error, so its growth must not hide the error's cause."""
+    grown = [MatchCounts(900, 9_000, 100, 1_000), MatchCounts(10, 1_000, 10, 1_000)]
+    assert statistics.mix_factor(grown) == pytest.approx((910 / 10_000) / (110 / 2_000))
+    assert statistics.mix_factor([MatchCounts(900, 0, 100, 0), MatchCounts(0, 9_000, 0, 9_000)]) == 1
+
+
+def test_bursts_are_told_from_a_lasting_change():
+    """A change in the middle of the range keeps its weight."""
+    lasting = [(10, 1_000)] * 15 + [(25, 1_000)] * 15
+    assert (statistics.without_bursts(lasting), statistics.dispersion_in_time(lasting)) == (lasting, 1)
+    bursty = [(10, 1_000)] * 15 + [(200, 1_000)] + [(10, 1_000)] * 14
+    assert max(statistics.without_bursts(bursty))[0] < 11
+    assert statistics.dispersion_in_time(bursty) > 20
+
+
+def test_any_counts_have_a_finite_score():
+    """Also with empty and huge cells."""
+    rng = random.Random(1)
+    for against, kind, _ in itertools.product(Against, FindingKind, range(60)):
+        counts, rest = (MatchCounts(*rng.choices([0, 0, 1, 5, 1_000, 10**9], k=4)) for _ in range(2))
+        expected = Expected(rng.choice([0, 0.1, 9]), rng.choice([1, 3]))
+        assert 0 <= Model(against, counts + rest).score(kind, counts, expected) < math.inf
