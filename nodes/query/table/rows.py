@@ -143,6 +143,8 @@ class MessageRows(Rows):
         super().__init__({}, budget)
         self._batch, self._mask = batch, mask
         self._stored: dict[tree.Subject, pa.Array] = {}
+        stored = batch.stored if isinstance(batch, ExtractedBatch) else batch
+        self._evaluator = filters.Evaluator(stored, batch.index, budget, 0, fields=batch)  # keeps forms and levels
 
     def __len__(self) -> int:
         return int(self._mask.true_count)
@@ -150,10 +152,7 @@ class MessageRows(Rows):
     def meeting(self, condition: tree.Condition) -> pa.Array:
         if any(term.subject == TIME or term.subject in self.columns for term, _ in tree.terms(condition)):
             return super().meeting(condition)
-        batch = self._batch
-        stored = batch.stored if isinstance(batch, ExtractedBatch) else batch
-        evaluator = filters.Evaluator(stored, batch.index, self._budget, 0, fields=batch)
-        return self._selected(evaluator.evaluate(condition))
+        return self._selected(self._evaluator.evaluate(condition))
 
     def positions(self, indices: pa.Array) -> pa.Array:
         return self._batch.ids().take(pc.indices_nonzero(self._mask).take(indices))
