@@ -1,4 +1,4 @@
-"""Comparisons of random traffic, counted in memory. `tests.bench.compare` runs more seeds."""
+"""Comparisons of random traffic, counted in memory. `tests.bench.findings` runs more seeds."""
 
 import pytest
 
