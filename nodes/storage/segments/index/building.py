@@ -23,7 +23,7 @@ HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which ta
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
 # Limit on the filters of numbers and addresses together: bytes for each row, and for a part with very few rows.
-FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.42, 200
+FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.48, 200
 ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 

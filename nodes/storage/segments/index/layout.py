@@ -19,10 +19,9 @@ TRAILER = struct.Struct("<II8s")  # the size and the CRC-32 of the directory, an
 TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
 # The names of sections. The last three are followed by the name of a column, or by the number of a cube.
 SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "values ", "cube "
-NUMBERS, ADDRESSES = "numbers", "addresses"  # of all columns; 0.3.0 neither writes nor reads them
+NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; 0.3.0 neither writes nor reads them
 
 ZSTD_LEVEL = 3
-BITMAP_LEVEL = 1  # higher levels find chance repetitions, which make a bitmap larger
 LEAST_COMPRESSED = 1_000  # bytes
 
 
@@ -106,21 +105,13 @@ class BuiltPart(NamedTuple):
 
 def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     """Compress and join the sections of a part."""
-    data, placed = bytearray(), {}
+    data, placed, codec = bytearray(), {}, pa.Codec("zstd", ZSTD_LEVEL)
     for name, content in sections.items():
-        stored = (
-            content if name.startswith(IDS) else compressed(content, BITMAP_LEVEL if name == NUMBERS else ZSTD_LEVEL)
-        )
+        is_compressible = len(content) >= LEAST_COMPRESSED and not name.startswith((IDS, NUMBERS))
+        stored = min(content, codec.compress(content, asbytes=True), key=len) if is_compressible else content
         placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
         data += stored
     return BuiltPart(msgspec.structs.replace(entry, sections=placed), bytes(data))
-
-
-def compressed(content: bytes, level: int) -> bytes:
-    """A section as it is stored."""
-    if len(content) < LEAST_COMPRESSED:
-        return content
-    return min(content, bytes(pa.Codec("zstd", level).compress(content)), key=len)
 
 
 def serialised(parts: Sequence[BuiltPart]) -> list[bytes]:

@@ -7,24 +7,29 @@ sequences of five digits occur in every part. A bitmap that would take too much 
 import functools
 import operator
 import re
+import zlib
 from collections.abc import Iterable
 
+import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.index import excerpts, layout
+from nodes.storage.segments.index import excerpts
 from nodes.storage.segments.index.excerpts import uint
 from nodes.storage.segments.index.id_filter import EVERYTHING
 
 DIGITS = excerpts.SHORTEST
 FULL_BYTES = 10**DIGITS // 8
-MOST_WORD_KEYS = 32  # further ones would rule out no more
+MOST_WORD_KEYS = 8  # further ones would rule out little more
 # Of a field that has only numbers, the bitmap has so many first characters, because words find only whole numbers.
 NUMBER_PREFIX = DIGITS + 1
-BYTES_PER_KEY = 32  # limit before compression, at which 1 in 256 absent keys seems present
+BYTES_PER_KEY = 16  # limit before compression, at which 1 in 128 absent keys seems present
 BEST_COMPRESSION = 4  # of a bitmap that is too large
-SHRINKING = 0.95  # a bitmap that is too large is shortened to at most this share
+SHRINKING = 0.98  # a bitmap that is too large is shortened by its excess, and then to this share
 FULLEST = 0.8  # a bitmap with a larger share of set bits is not worth its space
+PAGE_BYTES = 8_192  # are compressed together, so that a look-up decompresses little
+
+_DECODE = msgspec.msgpack.Decoder(tuple[int, list[memoryview]]).decode  # the size of a bitmap, and its pages
 
 
 def bits_in(excerpt: bytes) -> int:
@@ -44,7 +49,7 @@ def bits_in(excerpt: bytes) -> int:
 
 
 def build(bits: int, most_bytes: int) -> bytes:
-    """The filter for a full bitmap, which takes at most `most_bytes` when it is compressed; empty if no bit is set."""
+    """The filter for a full bitmap, which takes at most `most_bytes`; empty if no bit is set."""
     if not bits:
         return b""
     full = bits.to_bytes(FULL_BYTES, "little")
@@ -55,9 +60,10 @@ def build(bits: int, most_bytes: int) -> bytes:
         if wrapped.bit_count() > FULLEST * 8 * size:
             return EVERYTHING
         bitmap = wrapped.to_bytes(size, "little")
-        if (stored_bytes := len(layout.compressed(bitmap, layout.BITMAP_LEVEL))) <= most_bytes:
-            return bitmap
-        size = int(size * SHRINKING * most_bytes / stored_bytes)
+        pages = [_compressed(bitmap[start : start + PAGE_BYTES]) for start in range(0, size, PAGE_BYTES)]
+        if len(stored := msgspec.msgpack.encode((size, pages))) <= most_bytes:
+            return stored
+        size = int(size * SHRINKING * most_bytes / len(stored))
 
 
 def keys_of_word(word: str) -> list[int]:
@@ -65,6 +71,20 @@ def keys_of_word(word: str) -> list[int]:
     return list(map(int, re.findall(f"(?=([0-9]{{{DIGITS}}}))", word)[-MOST_WORD_KEYS:]))
 
 
-def may_have(bitmap: bytes, keys: Iterable[int]) -> bool:
-    """False if a filter lacks one of some keys."""
-    return all(bitmap and bitmap[(key >> 3) % len(bitmap)] >> (key & 7) & 1 for key in keys)
+def may_have(stored: bytes, keys: Iterable[int]) -> bool:
+    """False if a filter lacks one of some keys, of which there is at least one."""
+    if stored in (b"", EVERYTHING):
+        return stored == EVERYTHING
+    size, pages = _DECODE(stored)
+
+    def has(key: int) -> bool:
+        page, place = divmod((key >> 3) % size, PAGE_BYTES)
+        return bool(zlib.decompressobj().decompress(pages[page], place + 1)[place] >> (key & 7) & 1)
+
+    return all(map(has, keys))
+
+
+def _compressed(page: bytes) -> bytes:
+    """Uses only Huffman codes: the chance repetitions that zstd finds make a bitmap larger."""
+    compressor = zlib.compressobj(strategy=zlib.Z_HUFFMAN_ONLY)
+    return compressor.compress(page) + compressor.flush()

@@ -290,9 +290,9 @@ def test_filters_have_every_substring_within_their_size(count, most_bytes, monke
     addresses = address_filter.build(address_filter.keys_in(excerpt).unique(), most_bytes)
     grams = id_filter.build([id_filter.grams_in(excerpt)])
 
-    assert max(len(layout.compressed(bitmap, layout.BITMAP_LEVEL)), len(addresses)) <= most_bytes
+    assert max(len(bitmap), len(addresses)) <= most_bytes
     for word in {text[rng.randrange(len(text)) :][:length] for text in texts for length in (6, 7, 9, 12, 20, 99)}:
-        assert number_filter.may_have(bitmap, number_filter.keys_of_word(word)), word
+        assert not (keys := number_filter.keys_of_word(word)) or number_filter.may_have(bitmap, keys), word
         assert not (keys := address_filter.keys_of_word(word)) or address_filter.may_have(addresses, keys), word
         assert id_filter.may_have(grams, id_filter.keys_of_word(word)), word
 
