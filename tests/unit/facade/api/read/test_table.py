@@ -15,6 +15,7 @@ from nodes.storage.values import SegmentLimits
 from scripts.launcher.processes import ROOT
 from tests.support.facade import NODES
 from tests.support.manual import section
+from tests.support.memory_node import MemoryNode
 from tests.support.table_reference import RandomTable, random_content, row_of
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
@@ -106,11 +107,21 @@ def test_stages_of_tables_are_words_in_a_search(get, store):
 
 
 @pytest.mark.slow
-def test_a_table_of_many_megabytes_is_one_answer(get, store):
+def test_a_table_of_many_megabytes_is_one_answer(system, get, store):
+    """Also if its node dies between two pages."""
     texts = [f"{number:03} {'é' * 20_000}" for number in range(70)]
     store({"_msg": text} for text in texts)
 
+    dying = system.nodes[NODES[0]]
+
+    async def last_reply(request):
+        system.transport.kill(dying.address)
+        return await MemoryNode.tabulate(dying, request)
+
+    dying.tabulate = last_reply
+
     assert [[text, 1] for text in texts] == get("table", q=f"{COUNT} by msg")["rows"]
+    assert NODES[1] in system.attempts()
 
 
 async def random_log(system, chance):
