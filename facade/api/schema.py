@@ -197,7 +197,7 @@ class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"})
     topic: Annotated[str | list[str], Meta(description="Only these topics", examples=["default"])] | UnsetType = UNSET
 
 
-class Table(Struct, frozen=True, kw_only=True):
+class TableBody(Struct, frozen=True, kw_only=True):
     """The whole answer to a query with `stats`."""
 
     columns: Annotated[list[str], Meta(description="Names of the columns")]

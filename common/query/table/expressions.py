@@ -18,7 +18,7 @@ from common import times
 from common.query import dimensions, quantities
 from common.query.parser import DEPTH, TERMS, QueryParser
 from common.query.stages import Stage
-from common.query.table.plan import NAME_CHARACTERS, TIME, Constant, Formula, Kind, Operation, Schema, Value
+from common.query.table.plan import NAME_CHARACTERS, TIME, Arithmetic, Constant, Formula, Kind, Schema, Value
 from common.query.text import composed
 from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
 
@@ -108,13 +108,13 @@ class ExpressionParser(QueryParser):
     def _formula(self, depth: int = 0) -> Formula:
         formula = self._product(depth)
         while operator := self._take(r"\s*([-+])"):
-            formula = Operation(cast("Any", operator[1]), (formula, self._product(depth)))
+            formula = Arithmetic(cast("Any", operator[1]), (formula, self._product(depth)))
         return formula
 
     def _product(self, depth: int) -> Formula:
         formula = self._factor(depth)
         while operator := self._take(r"\s*([*/%])"):
-            formula = Operation(cast("Any", operator[1]), (formula, self._factor(depth)))
+            formula = Arithmetic(cast("Any", operator[1]), (formula, self._factor(depth)))
         return formula
 
     def _factor(self, depth: int) -> Formula:
@@ -127,7 +127,7 @@ class ExpressionParser(QueryParser):
                 self._fail("this number is too large", MATH_EXAMPLE, number.start())
             return Constant(float(number[0]))
         if self._take("-"):
-            return Operation("-", (Constant(0.0), self._factor(depth + 1)))
+            return Arithmetic("-", (Constant(0.0), self._factor(depth + 1)))
         call: Any = self._take(r"(abs|floor|ceil|round)?\s*\(")
         if not call:
             if not self._schema.is_grouped and self._take(r"(?=[0-9])"):
@@ -136,9 +136,9 @@ class ExpressionParser(QueryParser):
         formula = self._formula(depth + 1)
         if call[1] == "round" and (decimals := self._take(r"\s*,\s*([0-9])")):
             scale = Constant(10.0 ** int(decimals[1]))
-            formula = Operation("/", (Operation("round", (Operation("*", (formula, scale)),)), scale))
+            formula = Arithmetic("/", (Arithmetic("round", (Arithmetic("*", (formula, scale)),)), scale))
         elif call[1]:
-            formula = Operation(call[1], (formula,))
+            formula = Arithmetic(call[1], (formula,))
         self._close("| math round(100 * errors / n, 1) as percent")
         return formula
 

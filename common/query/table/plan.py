@@ -65,8 +65,8 @@ class Constant(PlanNode, frozen=True):
     number: float
 
 
-class Operation(PlanNode, frozen=True):
-    """Arithmetic on floats. The result is absent if an operand is, or if it is not finite, as after a division by zero.
+class Arithmetic(PlanNode, frozen=True):
+    """Works on floats. The result is absent if an operand is, or if it is not finite, as after a division by zero.
 
     `%` has the sign of its first operand. `abs`, `floor`, `ceil` and `round` have one operand, and the others two.
     `round` gives a whole number; halves go away from zero.
@@ -80,7 +80,7 @@ class Operation(PlanNode, frozen=True):
             raise ValueError(f"{self.operator} has a wrong number of operands")
 
 
-Formula = Value | Constant | Operation
+Formula = Value | Constant | Arithmetic
 Function = Literal["count", "distinct", "sum", "mean", "min", "max", "percentile", "first", "last"]
 
 
@@ -243,7 +243,7 @@ def sources_of(node: PlanNode | None) -> Iterator[str | Builtin]:
             yield from (*sources_of(value), *sources_of(Where(condition)))
         case Dimension(_, child) | Math(_, child):
             yield from sources_of(child)
-        case Operation(_, children) | Sort(children):
+        case Arithmetic(_, children) | Sort(children):
             yield from (source for child in children for source in sources_of(child))
         case Stats(aggregates, by):
             yield from (source for column in (*by, *aggregates) for source in sources_of(column))

@@ -21,7 +21,7 @@ from facade.api import query, topics
 from facade.api.read import table_hints
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES
-from facade.api.schema import Table
+from facade.api.schema import TableBody
 from facade.api.services import Services
 from facade.client.tables import tabulate
 
@@ -36,7 +36,7 @@ _BODY_EXAMPLE = '{"q": "| stats count() by host", "from": "1h"}'
 _decode_body = msgspec.json.Decoder(dict[str, str | int | float | list[str] | None]).decode
 
 
-class Question(NamedTuple):
+class TableQuestion(NamedTuple):
     """What a client asks: which messages, the parsed query, and the request to a node."""
 
     messages: query.Query
@@ -58,7 +58,7 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     _answer(services, request, response, {**request.params, **in_body})
 
 
-def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
+def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQuestion:
     """What the parameters ask for. If `q` is repeated, the last one has the table, and the others narrow its search.
 
     Raises:
@@ -87,7 +87,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
     wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
-    return Question(wanted, table, Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan))
+    return TableQuestion(wanted, table, Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan))
 
 
 def _parameters_in(body: bytes) -> query.Parameters:
@@ -114,7 +114,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
     question, context = parse(given, has_topics=services.has_topics), request.context
     pages = tabulate(services.client, question.request, context.timing, context.must_end)
     first, plan = pages[0], question.table.plan
-    without_rows = Table(
+    without_rows = TableBody(
         columns=list(plan.schema().columns),
         messages=first.messages,
         skipped={skipped.column: skipped.values for skipped in first.skipped} or UNSET,
@@ -133,7 +133,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
         stream(request, response, chunks, services.streams)
 
 
-def _chunks(services: Services, without_rows: Table, pages: Sequence[Tabulated]) -> Generator[bytes, None, None]:
+def _chunks(services: Services, without_rows: TableBody, pages: Sequence[Tabulated]) -> Generator[bytes, None, None]:
     """The JSON of a table. Its rows are copied as the node has encoded them."""
     yield msgspec.json.encode(without_rows).removesuffix(b"]}")
     for number, inner in enumerate(filter(None, (page.rows[1:-1] for page in pages))):

@@ -65,6 +65,15 @@ def test_a_wrong_request_gets_advice(http, body, advice):
     assert advice in response.json["message"]
 
 
+def test_a_table_over_a_limit_is_refused_with_advice(get, store):
+    store([{"_msg": "x" * 65_000}])
+
+    answer = get("table", q=f"| stats {', '.join(f'last(msg) as c{number}' for number in range(64))}")
+
+    assert (400, "table-limit") == (answer["status"], answer["type"].rpartition(":")[2])
+    assert "fewer columns" in answer["message"]
+
+
 def test_steps_can_be_compared_and_combined(get, store):
     store([{}] * 5)
 
