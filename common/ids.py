@@ -14,6 +14,7 @@ import uuid_utils
 
 AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of another process: clocks differ a little
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
+_SECONDS, _MILLISECONDS = [f"{second:02}" for second in range(60)], [f".{ms:03}Z" for ms in range(1_000)]
 _LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
 _TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
@@ -106,13 +107,13 @@ def time_text(message_id: str) -> str:
 
 def text_of_ms(ms: int) -> str:
     """Milliseconds since 1970 as an RFC 3339 text in UTC; later times become the end of 9999, the last year it has."""
-    second, rest_ms = divmod(min(ms, _LAST_MS), 1_000)
-    return f"{_text_of_second(second)}.{rest_ms:03}Z"
+    ms = min(ms, _LAST_MS)
+    return _text_of_minute(ms // 60_000) + _SECONDS[ms // 1_000 % 60] + _MILLISECONDS[ms % 1_000]
 
 
-@functools.lru_cache(maxsize=256)  # the messages of a page were made in a few seconds, as a rule
-def _text_of_second(second: int) -> str:
-    return datetime.fromtimestamp(second, UTC).isoformat().removesuffix("+00:00")
+@functools.lru_cache(maxsize=256)  # the times of a page lie within a few minutes, as a rule
+def _text_of_minute(minute: int) -> str:
+    return datetime.fromtimestamp(60 * minute, UTC).isoformat().removesuffix("00+00:00")
 
 
 def first_id(from_ms: int) -> str:

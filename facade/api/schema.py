@@ -166,6 +166,9 @@ class CountedStep(Struct, frozen=True):
     ) = UNSET
     more_values: Annotated[bool, Meta(description="Groups beyond `top` are left out")] | UnsetType = UNSET
     approximate: Annotated[bool, Meta(description="The groups and `rest` may be inexact")] | UnsetType = UNSET
+    approximate_percentiles: (
+        Annotated[bool, Meta(description="Percentiles of over 1,000 numbers may be up to 1 % off")] | UnsetType
+    ) = UNSET
     stats: Statistics | UnsetType = UNSET
     stats_by: Annotated[dict[str, Statistics], Meta(description="`stats` for each value in `by`")] | UnsetType = UNSET
     groups: Annotated[list[CountedGroup], Meta(description="With `group`: at most `top`")] | UnsetType = UNSET

@@ -49,6 +49,13 @@ class Grouping:
         if may_exceed or len(self._partials) > WAITING_PARTIALS:
             self.merged()
 
+    def exceeds(self, groups: int) -> bool:
+        """True if it has more than a small number of groups. The first rows mostly tell."""
+        if self.rows <= groups:
+            return False
+        first = pa.concat_tables(self._partials, promote_options="default")[: 4 * groups]
+        return len(grouped(first, self.keys, {})) > groups or len(self.merged()) > groups
+
     def merged(self) -> pa.Table:
         """One row for each group, in any order. It needs at least one partial."""
         table = pa.concat_tables(self._partials, promote_options="default")

@@ -62,8 +62,8 @@ class Scanner:
 
             scan = Scan.of(request, limits, scan)
             scan.advance(log, limits)
-            continues = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
-            return None if continues else scan.reply(log)
+            scan.reducer.is_overdue = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
+            return None if scan.reducer.is_overdue else scan.reply(log)
 
         reply, is_large = await self._run(work, request, is_probe=request.brief), False
         async with contextlib.AsyncExitStack() as held:

@@ -51,11 +51,6 @@ class Question(NamedTuple):
     step: str
     listing: Listing
 
-    @property
-    def most_steps(self) -> int:
-        """Limit on the steps that one response reads. In a scan, the start of one more step is the cursor."""
-        return PAGE_MESSAGES + self.request.needs_scan
-
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
     """What the parameters ask for.
@@ -145,7 +140,7 @@ def count(
 
     def attempt(*, probes: bool) -> Counts:
         began_s = clock()
-        scan = DividedScan(client, question.request, Counted, timing, wanted=question.most_steps, probes=probes)
+        scan = DividedScan(client, question.request, Counted, timing, wanted=PAGE_MESSAGES, probes=probes)
         merger = _StepMerger(
             question,
             client.scheduler.paced,
@@ -180,6 +175,9 @@ class _StepMerger(Merger[Counted]):
     def add(self, reply: Counted) -> None:
         question, unfinished = self._question, self._unfinished
         split_ms = _step_split_by(reply.next, question.request)
+        if not (question.listing.form or question.request.of):
+            self._add_totals(reply, split_ms)
+            return
         for index, ((begin_ms, *_), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
             is_shared = begin_ms in unfinished or begin_ms == split_ms  # with the previous reply, or the next one
             if sent.has_more and is_shared and self._can_restart():
@@ -194,8 +192,18 @@ class _StepMerger(Merger[Counted]):
             summary = unfinished.pop(begin_ms)
             self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
 
+    def _add_totals(self, reply: Counted, split_ms: int | None) -> None:
+        """Like `add`, for steps that are only a number. Summaries would take ten times as long."""
+        totals = {begin_ms: step.messages for begin_ms, step in self._unfinished.items()}
+        for begin_ms, messages, _ in reply.steps:
+            totals[begin_ms] = totals.get(begin_ms, 0) + messages
+        self._unfinished.clear()
+        if split_ms is not None and split_ms in totals:
+            self._unfinished[split_ms].messages = totals.pop(split_ms)
+        self._complete.update(zip(totals, map(CountedStep, map(ids.text_of_ms, totals), totals.values()), strict=True))
+
     def is_done(self) -> bool:
-        return len(self._complete) + len(self._unfinished) >= self._question.most_steps
+        return len(self._complete) >= PAGE_MESSAGES
 
     def has_answer(self) -> bool:
         return bool(self._complete) or not (self._unfinished and self._question.request.of)
@@ -216,7 +224,7 @@ class _StepMerger(Merger[Counted]):
                     summary.values.is_approximate = True
         steps = [
             _step(question, begin_ms, step, is_partial=not complete) if isinstance(step, Summary) else step
-            for begin_ms, step in self._paced(chosen)
+            for begin_ms, step in (self._paced(chosen) if question.listing.merges else chosen)
         ]
         return Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
 

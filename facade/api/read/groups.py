@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.query.dimensions import PATTERN, characters_of, key_of, values_of
-from common.query.reducers.summaries import REST, VALUE_CHARACTERS, Summary
+from common.query.reducers.summaries import EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary
 from common.query.reducers.templates import Paced
 from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
 
@@ -70,6 +70,7 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bo
         summary.messages,
         more_values=tally.has_more or UNSET,
         approximate=tally.is_approximate or is_truncated or (is_partial and tally.has_more) or UNSET,
+        approximate_percentiles=statistics.get("", {}).get("count", 0) > EXACT_NUMBERS or UNSET,
         stats=statistics.get("", UNSET),
         rest=_rest(summary, statistics) if listing.form else UNSET,
         distribution=[Bin(*members) for members in summary.histogram.to_bins()] if summary.histogram else UNSET,

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
-from nodes.storage.segments.arrow import strings
+from nodes.query import quantities
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged
@@ -20,24 +20,19 @@ _POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close 
 _GROUPS = pa.dictionary(pa.int32(), pa.string())  # the type of the first; it is null for numbers without a group
 
 
-def first_of(columns: list[pa.Array]) -> pa.Array:
-    """The first value that each message has in some columns, as a dictionary array."""
-    first = columns[0] if len(columns) == 1 else pc.coalesce(*(column.cast(pa.string()) for column in columns))
-    return first.dictionary_encode()
-
-
 def numbers_of(column: pa.Array) -> pa.Array:
     """The numbers that a dictionary array spells, as another one; infinity stands for other values."""
-    numbers = strings.numbers(column.dictionary)
+    numbers = quantities.numbers(column.dictionary)
     numbers = numbers.fill_null(math.inf) if numbers.null_count else numbers
     return pa.DictionaryArray.from_arrays(column.indices, numbers, safe=False)
 
 
 def groups(column: pa.Array, *, keeps_empty: bool = False) -> pa.Array:
-    """A dictionary array with its values truncated to VALUE_CHARACTERS, and by default with null for ""."""
-    lengths = pc.min_max(pc.binary_length(column.dictionary)).as_py()
+    """A column with its values truncated to VALUE_CHARACTERS, and by default with null for ""."""
+    lengths = pc.min_max(pc.binary_length(getattr(column, "dictionary", column))).as_py()
     if lengths["min"] and lengths["max"] <= VALUE_CHARACTERS:
         return column
+    column = column.dictionary_encode()
     values = pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS)
     if not keeps_empty:
         values = pc.if_else(pc.equal(values, ""), pa.scalar(None, pa.string()), values)

@@ -1,57 +1,77 @@
 """Counts the matching messages in each step of time. A batch is sorted by id, so each step is one slice of it."""
 
-import bisect
 import heapq
-from collections.abc import Iterable, Iterator
-from functools import partial
+import itertools
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from operator import itemgetter
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from common import ids
-from common.errors import InvalidMessageError
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, Count, Counted, StepCount
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
+from common.query.dimensions import PATTERN
 from common.query.reducers.summaries import Summary
-from common.query.steps import step_at
 from common.query.tree import Builtin
-from common.times import zone_of
-from nodes.query import dimensions, sources
+from nodes.query import dimensions, filters, grouping, sources
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
-from nodes.query.reducers.base import Reducer
-from nodes.query.reducers.cube_counts import CubeCounter, StepMatches
+from nodes.query.reducers.base import ParallelReducer
+from nodes.query.reducers.cube_counts import CubeCounter
+from nodes.query.steps import Steps
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.parts import PartIndex
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
+FEW_VALUES = 200  # of a batch in one step are added up in Python, because a call to Arrow would take longer
+
+_MERGES = {"messages": "sum"}
+_ORDER = [("messages", "descending"), ("group", "ascending")]
 
 
-class _CountedRows(NamedTuple):
-    """Matches that a cube has counted, so that only their numbers are taken from the rows."""
+class _Matches(NamedTuple):
+    """The matches of one batch in one step.
 
-    counted: StepMatches
-    rows: pa.RecordBatch
+    Attributes:
+        groups: the messages by value, or if there are many, as a partial with the columns `group` and `messages`.
+        rows: the columns `number` and maybe `group`, if statistics are wanted and the batch has their field.
+    """
+
+    messages: int
+    groups: dict[str, int] | pa.Table
+    rows: pa.RecordBatch | None = None
 
 
-_Matches: TypeAlias = pa.RecordBatch | StepMatches | _CountedRows  # in one step
+class _Prepared(NamedTuple):
+    """The steps of a batch: their starts, their numbers of matches, and those matches, which are sliced on demand."""
+
+    starts: Sequence[int] = ()
+    messages: Sequence[int] = ()
+    groups: Iterable[dict[str, int] | pa.Table] = ()
+    rows: pa.RecordBatch | None = None
+
+    def by_step(self) -> Iterator[tuple[int, _Matches]]:
+        offset, groups = 0, iter(self.groups)
+        for begin_ms, messages in zip(self.starts, self.messages, strict=True):
+            yield begin_ms, _Matches(messages, next(groups, {}), self.rows and self.rows.slice(offset, messages))
+            offset += messages
 
 
-class CountReducer(Reducer[Count], answers=Count):
+class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
     def __init__(self, request: Count, limits: ScanLimits) -> None:
         super().__init__(request, limits)
-        try:
-            self._step_at = partial(step_at, step_ms=request.step_ms, zone=zone_of(request.tz) if request.tz else None)
-        except ValueError as error:
-            raise InvalidMessageError(str(error)) from error
+        self._steps = Steps(request.step_ms, request.tz)
+        self._totals = Counter[int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
         self._cubes = CubeCounter(
-            request.search, self._step_at, by=[Builtin.LEVEL] if request.by_level else request.by, group=request.group
+            request.search, self._steps.at, by=[Builtin.LEVEL] if request.by_level else request.by, group=request.group
         )
         self._finished: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
@@ -59,17 +79,44 @@ class CountReducer(Reducer[Count], answers=Count):
         self._begin_ms: int | None = None  # of the current step
         self._current = Summary()
         self._numbers = aggregates.NumberTable()  # of the current step; not in its summary yet
+        self._values = grouping.Grouping(["group"], _MERGES)  # likewise
 
-    def add(self, batches: Iterable[Batch]) -> str | None:
-        for begin_ms, matches in heapq.merge(*map(self._by_step, batches), key=itemgetter(0)):
+    def prepare(self, batch: Batch, limits: ScanLimits) -> _Prepared:
+        request, prepared = self.request, None
+        if batch.index and batch.is_whole_part and (counted := self._cubes.steps(batch.index)) is not None:
+            steps = [step for _, step in counted]
+            starts = [begin_ms for begin_ms, _ in counted]
+            prepared = _Prepared(starts, [step.messages for step in steps], [step.groups for step in steps])
+            if not (counted and request.of):
+                return prepared
+        if not (mask := filters.matching(batch, request.search, limits)).true_count:
+            return _Prepared()
+        groups = _groups(batch, request, mask)
+        prepared = prepared or self._count(batch, mask, groups)
+        if not (request.of and (named := columns_named(batch, request.of))):
+            return prepared
+        columns = {"number": aggregates.numbers_of(dimensions.first_of(named, mask).dictionary_encode())}
+        if groups is not None:
+            columns["group"] = groups.dictionary_encode()
+        return prepared._replace(rows=pa.record_batch(columns))
+
+    def merge(self, prepared: Sequence[_Prepared]) -> str | None:
+        if not (self.request.is_grouped or self.request.of):
+            return self._add_totals(prepared)
+        for begin_ms, matches in heapq.merge(*map(_Prepared.by_step, prepared), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
-                if self._begin_ms is not None and (self.is_full() or self.limits.is_late()):
+                if self._begin_ms is not None and (self.is_full() or self.is_overdue or self.limits.is_late()):
                     return ids.last_id(begin_ms - 1)
                 self._start_step(begin_ms)
             self._add_to_step(matches)
         return None
 
     def finish(self, cursor: str | None) -> Counted:
+        if self._totals:
+            totals = tuple(itertools.starmap(StepCount, sorted(self._totals.items())[:PAGE_MESSAGES]))
+            sent = {messages: SentSummary(messages) for messages in set(self._totals.values())}
+            self._finished = {begin_ms: sent[messages] for begin_ms, messages, _ in totals}
+            return Counted(steps=totals, summaries=tuple(self._finished.values()), next=cursor, node="")
         self._finish_step(SENT_VALUES)
         listed = 0 if self.request.group else COUNTED_VALUES
         steps = (StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in self._finished.items())
@@ -78,8 +125,18 @@ class CountReducer(Reducer[Count], answers=Count):
 
     def is_full(self) -> bool:
         room = (PAGE_BYTES - self._bytes) // POINT_BYTES
-        is_crowded = len(self._current.values.counts) > SORTED_VALUES
+        is_crowded = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
+        is_crowded |= self._values.nbytes > grouping.STATE_BYTES
         return len(self._finished) + 1 == PAGE_MESSAGES or is_crowded or self._numbers.exceeds(room)
+
+    def is_large(self) -> bool:
+        return self._values.nbytes > grouping.SMALL_BYTES
+
+    def needs_overtime(self) -> bool:
+        """True if the current step has more values than a reply can pass on."""
+        if PATTERN in self.request.group:  # the facade merges these, so it would need them all
+            return False
+        return len(self._current.values.counts) > SENT_VALUES or self._values.exceeds(SENT_VALUES)
 
     def is_summarised(self, part: PartIndex) -> bool:
         return not self.request.of and self._cubes.steps(part) is not None
@@ -88,44 +145,45 @@ class CountReducer(Reducer[Count], answers=Count):
         """The cursor before each step, including the step in which the reply ends, which may have no matches yet."""
         starts = set(self._finished)
         if end := cursor or self.request.before:
-            starts.add(self._step_at(ids.time_ms(end))[0])
+            starts.add(self._steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
 
-    def _by_step(self, batch: Batch) -> Iterable[tuple[int, _Matches]]:
-        if batch.index and batch.is_whole_part and (counted := self._cubes.steps(batch.index)) is not None:
-            return self._with_rows(counted, batch) if self.request.of else counted
-        return self._slices(batch)
-
-    def _slices(self, batch: Batch) -> Iterator[tuple[int, _Matches]]:
-        """The matches of a batch in each step, with the columns `group` and `number` if they are wanted and exist."""
-        mask = self.matches(batch)
-        if not mask.true_count:
-            return
+    def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _Prepared:
+        """Count the matches by step and group, in one step more than a reply can have."""
         first_ms, last_ms = batch.time_bounds()
-        begin_ms, end_ms = self._step_at(first_ms)
-        columns = _columns(batch, self.request) | ({} if last_ms < end_ms else {"time": batch.times()})
-        if not columns and not self.request.group:
-            yield begin_ms, StepMatches(mask.true_count, {})
-            return
-        rest = _matching_rows(batch, self.request, columns, mask)
-        if last_ms < end_ms:
-            yield begin_ms, rest
-            return
-        while len(times := rest["time"]):
-            begin_ms, end_ms = self._step_at(times[0].as_py())
-            length = bisect.bisect_left(times, end_ms, key=pa.Int64Scalar.as_py)
-            yield begin_ms, rest[:length]
-            rest = rest[length:]
+        begin_ms, end_ms = self._steps.at(first_ms)
+        starts, messages, keys = [begin_ms], [mask.true_count], {}
+        if last_ms >= end_ms:
+            keys["step"] = self._steps.starts(batch.times().filter(mask) if mask.false_count else batch.times())
+            runs = pc.run_end_encode(keys["step"])
+            starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (runs.values, runs.run_ends))
+            messages = [end - start for start, end in itertools.pairwise([0, *ends])]
+        if groups is None:
+            return _Prepared(starts, messages)
+        keys = {name: column[: sum(messages)] for name, column in (keys | {"group": groups}).items()}
+        partial = grouping.partial_of(keys, {"messages": grouping.ones(sum(messages))}, _MERGES).drop_null()
+        bounds = [0]
+        if len(starts) > 1:
+            partial = partial.sort_by("step")
+            bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
+        return _Prepared(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
 
-    def _with_rows(self, counted: list[tuple[int, StepMatches]], batch: Batch) -> Iterator[tuple[int, _Matches]]:
-        """The steps that a cube has counted, with their rows. The counts tell where a step ends, so no time is read."""
-        if not counted or "number" not in (columns := _columns(batch, self.request)):
-            yield from counted
-            return
-        rest = _matching_rows(batch, self.request, columns, self.matches(batch))
-        for begin_ms, step in counted:
-            yield begin_ms, _CountedRows(step, rest[: step.messages])
-            rest = rest[step.messages :]
+    def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
+        """The groups of each step. A statistic can rank any value first, so then the summary needs them all."""
+        values, messages = (column.combine_chunks() for column in partial.columns)
+        for start, stop in itertools.pairwise([*starts, len(partial)]):
+            if stop - start > FEW_VALUES and not self.request.sort:
+                yield partial[start:stop]
+            else:
+                counts: dict[str, int] = {}
+                for value, count in zip(values[start:stop].to_pylist(), messages[start:stop].to_pylist(), strict=True):
+                    counts[value] = counts.get(value, 0) + count
+                yield counts
+
+    def _add_totals(self, prepared: Sequence[_Prepared]) -> str | None:
+        for steps in prepared:
+            self._totals.update(dict(zip(steps.starts, steps.messages, strict=True)))
+        return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
 
     def _start_step(self, begin_ms: int) -> None:
         self._finish_step(self.request.top if self._finished else SENT_VALUES)
@@ -133,26 +191,31 @@ class CountReducer(Reducer[Count], answers=Count):
         self._current = Summary.for_count(self.request.sort, self.request.bins)
 
     def _add_to_step(self, matches: _Matches) -> None:
-        if isinstance(matches, StepMatches):
-            self._current.messages += matches.messages
-            self._current.values.add(matches.groups.items(), has_more=False)
-        elif isinstance(matches, _CountedRows):
-            self._add_to_step(matches.counted)
-            self._add_numbers(matches.rows)
+        self._current.messages += matches.messages
+        if isinstance(matches.groups, dict):
+            self._current.values.counts.update(matches.groups)
+            if len(self._current.values.counts) > SENT_VALUES and not self.request.sort:
+                self._move_values_to_arrow()
         else:
-            self._current.messages += len(matches)
-            if "group" in matches.column_names:
-                aggregates.add_values(self._current.values, matches["group"])
-            self._add_numbers(matches)
-
-    def _add_numbers(self, rows: pa.RecordBatch) -> None:
-        if "number" in rows.column_names:
+            self._values.add(matches.groups)
+        if rows := matches.rows:
             self._numbers.add(rows["number"], rows["group"] if "group" in rows.column_names else None)
             if self._current.histogram:
                 aggregates.add_cells(self._current.histogram, rows["number"])
 
+    def _move_values_to_arrow(self) -> None:
+        if counts := self._current.values.counts:
+            self._values.add(pa.table({"group": list(counts), "messages": list(counts.values())}))
+            counts.clear()
+
     def _finish_step(self, limit: int) -> None:
         if self._begin_ms is not None:
+            if self._values.rows:
+                self._move_values_to_arrow()
+                first = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
+                counts = list(zip(first["group"], first["messages"], strict=True))
+                self._current.values.add(counts, has_more=self._values.groups > limit)
+                self._values = grouping.Grouping(["group"], _MERGES)
             if self.request.of and not self.request.sort:  # Arrow then adds up the rest
                 self._current.values.keep(limit)
             self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
@@ -166,19 +229,11 @@ class CountReducer(Reducer[Count], answers=Count):
             self._bytes += POINT_BYTES * sum(len(numbers.points) for numbers in sent.numbers)
 
 
-def _matching_rows(batch: Batch, request: Count, columns: dict[str, pa.Array], mask: pa.Array) -> pa.RecordBatch:
-    """The matches in some columns, and their keys, which are computed for matches only."""
-    if mask.false_count:
-        columns = {name: column.filter(mask) for name, column in columns.items()}
-    return pa.record_batch(columns | ({"group": dimensions.keys(batch, request.group, mask)} if request.group else {}))
-
-
-def _columns(batch: Batch, request: Count) -> dict[str, pa.Array]:
-    columns = {}
+def _groups(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:
+    """The value or key under which each match is counted; None if no match has one."""
+    if request.group:
+        return dimensions.keys(batch, request.group, mask)
     if request.by_level:
-        columns["group"] = batch.levels()
-    elif named := [column for name in request.by for column in sources.columns_of(batch, name)]:
-        columns["group"] = aggregates.groups(aggregates.first_of(named))
-    if request.of and (named := columns_named(batch, request.of)):
-        columns["number"] = aggregates.numbers_of(aggregates.first_of(named))
-    return columns
+        return dimensions.first_of([batch.levels()], mask)
+    named = [column for name in request.by for column in sources.columns_of(batch, name)]
+    return aggregates.groups(dimensions.first_of(named, mask)) if named else None
