@@ -93,8 +93,8 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
     if not limit or not len(table):
         return table[:0]
     if len(table) > 8 * max(limit, SAMPLE_ROWS):
-        length = max(limit, SAMPLE_ROWS // 2)
-        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(64 * length)])
+        length = max(limit, SAMPLE_ROWS // 8)
+        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(256 * length)]).combine_chunks()
         last = pc.sort_indices(sample, order)[limit - 1].as_py()
         is_before = pa.scalar(value=True)
         for name, direction in reversed(order):

@@ -65,7 +65,7 @@ class Scan:
         self.reducer, self.unmatched = reducer, list[pa.Array]()
         self.cursor: str | None = None
         self.is_done = False
-        self._began_s = time.perf_counter()
+        self._began_s, self._windows = time.perf_counter(), 0
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -75,7 +75,7 @@ class Scan:
         return cls(Reducer.by_request[type(request)](request, limits))
 
     def advance(self, log: Log, limits: ScanLimits) -> None:
-        """Add at least one window, and more until the scan is done or late."""
+        """Add at least one window, and more until the scan is done or late, or its state becomes large."""
         self.reducer.limits = limits
         while not self.is_done:
             try:
@@ -101,9 +101,10 @@ class Scan:
         reducer, limits = self.reducer, self.reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
         planned, started = _windows(log, reducer, self.cursor), deque[_Window]()
+        was_large = reducer.is_large()
         for added in itertools.count():
-            ahead = min(added // 2, threads.THREADS) if is_parallel else 0  # a short reply wastes little
-            if not (added and limits.is_late()):
+            ahead = min(self._windows // 2, threads.THREADS) if is_parallel else 0  # a short reply wastes little
+            if not (added and (limits.is_late() or reducer.is_large() > was_large)):
                 for window in itertools.islice(planned, 1 + ahead - len(started)):
                     started.append(self._start(window, pool if is_parallel else None))
             if not started:
@@ -111,6 +112,7 @@ class Scan:
             add, end, unmatched = started.popleft()
             stop = add()
             self.unmatched += unmatched
+            self._windows += 1
             self.cursor = stop or end
             self.is_done = bool(stop) or end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:

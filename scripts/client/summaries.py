@@ -54,6 +54,7 @@ class Step:
         groups: the first groups of `group`, in the order of `sort`.
         rest: the matches in no listed group, if groups were left out or there are statistics; it has no values.
         distribution: the bins of the field `of`.
+        approximate_percentiles: percentiles of over 1,000 numbers may be up to 1 % off.
     """
 
     time: datetime | None
@@ -66,6 +67,7 @@ class Step:
     groups: Sequence[Group] = ()
     rest: Group | None = None
     distribution: Sequence[Bin] = ()
+    approximate_percentiles: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,7 @@ class Counts:
                 stats=step.get("stats", {}),
                 stats_by=step.get("stats_by", {}),
                 approximate=step.get("approximate", False),
+                approximate_percentiles=step.get("approximate_percentiles", False),
                 more_values=step.get("more_values", False),
                 groups=tuple(map(Group.of, step.get("groups", ()))),
                 rest=Group.of(step["rest"]) if "rest" in step else None,

@@ -72,6 +72,8 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
         chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
     _report_groups(counts.steps, labels)
+    if any(step.approximate_percentiles for step in counts.steps):
+        notify("note", "percentiles of over 1,000 numbers may be up to 1 % off; `threefold query` computes exact ones")
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; narrow the query or the time range")
     if given["of"] and counts.messages and not any(step.stats for step in counts.steps):

@@ -117,7 +117,9 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
             sent = {messages: SentSummary(messages) for messages in set(self._totals.values())}
             self._finished = {begin_ms: sent[messages] for begin_ms, messages, _ in totals}
             return Counted(steps=totals, summaries=tuple(self._finished.values()), next=cursor, node="")
-        self._finish_step(SENT_VALUES)
+        request = self.request
+        may_be_merged = cursor or request.after or request.before or PATTERN in request.group
+        self._finish_step(SENT_VALUES if may_be_merged or not self._values.rows else max(request.top, COUNTED_VALUES))
         listed = 0 if self.request.group else COUNTED_VALUES
         steps = (StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in self._finished.items())
         summaries, histograms = tuple(self._finished.values()), tuple(self._histograms)

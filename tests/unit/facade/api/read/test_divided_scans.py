@@ -268,7 +268,8 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
         journal.scan_s, network.fault = math.inf, fault
         answers.append(counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0))
 
-    assert (answers[0], 3) == (answers[1], network.most_running)
+    assert answers[0] == answers[1]
+    assert network.most_running > 1
     assert (1_000, ids.last_id(BEGIN_MS + 999_999)) == (len(answers[0].counts), answers[0].next)
 
 
@@ -281,3 +282,17 @@ def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
 
     assert [True, False] == [request.brief for _, request in network.scans]
     assert ({"0": 2}, True, False) == (step.by, step.more_values, bool(step.approximate))
+
+
+def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, journal_of, monkeypatch):
+    """Each snapshot is given up after one window, and threads read its batches."""
+    journal = journal_of(ordered_batches(3, 300, lambda number: {"client": number % 450}))
+    monkeypatch.setattr("nodes.query.reducers.counts.SENT_VALUES", 1)
+    monkeypatch.setattr("nodes.query.scan.THREAD_ROWS", 1)
+    monkeypatch.setattr("nodes.query.grouping.SMALL_BYTES", 1)
+    monkeypatch.setattr("nodes.query.scanner.OVERTIME", 1e12)
+    journal.scan_s = 1e-9
+    question = counts.parse({"step": "all", "by": "client", "top": "2"})
+    (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0).counts
+
+    assert (1, {"0": 2, "1": 2}, False) == (len(network.scans), step.by, bool(step.approximate))
