@@ -33,7 +33,7 @@ _MERGES = {"messages": "sum"}
 _ORDER = [("messages", "descending"), ("group", "ascending")]
 
 
-class _Matches(NamedTuple):
+class _StepSlice(NamedTuple):
     """The matches of one batch in one step.
 
     Attributes:
@@ -46,7 +46,7 @@ class _Matches(NamedTuple):
     rows: pa.RecordBatch | None = None
 
 
-class _Prepared(NamedTuple):
+class _BatchSteps(NamedTuple):
     """The steps of a batch: their starts, their numbers of matches, and those matches, which are sliced on demand."""
 
     starts: Sequence[int] = ()
@@ -54,14 +54,14 @@ class _Prepared(NamedTuple):
     groups: Iterable[dict[str, int] | pa.Table] = ()
     rows: pa.RecordBatch | None = None
 
-    def by_step(self) -> Iterator[tuple[int, _Matches]]:
+    def by_step(self) -> Iterator[tuple[int, _StepSlice]]:
         offset, groups = 0, iter(self.groups)
         for begin_ms, messages in zip(self.starts, self.messages, strict=True):
-            yield begin_ms, _Matches(messages, next(groups, {}), self.rows and self.rows.slice(offset, messages))
+            yield begin_ms, _StepSlice(messages, next(groups, {}), self.rows and self.rows.slice(offset, messages))
             offset += messages
 
 
-class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
+class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
     def __init__(self, request: Count, limits: ScanLimits) -> None:
@@ -81,16 +81,16 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
         self._numbers = aggregates.NumberTable()  # of the current step; not in its summary yet
         self._values = grouping.Grouping(["group"], _MERGES)  # likewise
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> _Prepared:
+    def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps:
         request, prepared = self.request, None
         if batch.index and batch.is_whole_part and (counted := self._cubes.steps(batch.index)) is not None:
             steps = [step for _, step in counted]
             starts = [begin_ms for begin_ms, _ in counted]
-            prepared = _Prepared(starts, [step.messages for step in steps], [step.groups for step in steps])
+            prepared = _BatchSteps(starts, [step.messages for step in steps], [step.groups for step in steps])
             if not (counted and request.of):
                 return prepared
         if not (mask := filters.matching(batch, request.search, limits)).true_count:
-            return _Prepared()
+            return _BatchSteps()
         groups = _groups(batch, request, mask)
         prepared = prepared or self._count(batch, mask, groups)
         if not (request.of and (named := columns_named(batch, request.of))):
@@ -100,10 +100,10 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
             columns["group"] = groups.dictionary_encode()
         return prepared._replace(rows=pa.record_batch(columns))
 
-    def merge(self, prepared: Sequence[_Prepared]) -> str | None:
+    def merge(self, prepared: Sequence[_BatchSteps]) -> str | None:
         if not (self.request.is_grouped or self.request.of):
             return self._add_totals(prepared)
-        for begin_ms, matches in heapq.merge(*map(_Prepared.by_step, prepared), key=itemgetter(0)):
+        for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, prepared), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
                 if self._begin_ms is not None and (self.is_full() or self.is_overdue or self.limits.is_late()):
                     return ids.last_id(begin_ms - 1)
@@ -150,7 +150,7 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
             starts.add(self._steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
 
-    def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _Prepared:
+    def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _BatchSteps:
         """Count the matches by step and group, in one step more than a reply can have."""
         first_ms, last_ms = batch.time_bounds()
         begin_ms, end_ms = self._steps.at(first_ms)
@@ -161,14 +161,14 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
             starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (runs.values, runs.run_ends))
             messages = [end - start for start, end in itertools.pairwise([0, *ends])]
         if groups is None:
-            return _Prepared(starts, messages)
+            return _BatchSteps(starts, messages)
         keys = {name: column[: sum(messages)] for name, column in (keys | {"group": groups}).items()}
         partial = grouping.partial_of(keys, {"messages": grouping.ones(sum(messages))}, _MERGES).drop_null()
         bounds = [0]
         if len(starts) > 1:
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
-        return _Prepared(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
+        return _BatchSteps(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
         """The groups of each step. A statistic can rank any value first, so then the summary needs them all."""
@@ -182,7 +182,7 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
                     counts[value] = counts.get(value, 0) + count
                 yield counts
 
-    def _add_totals(self, prepared: Sequence[_Prepared]) -> str | None:
+    def _add_totals(self, prepared: Sequence[_BatchSteps]) -> str | None:
         for steps in prepared:
             self._totals.update(dict(zip(steps.starts, steps.messages, strict=True)))
         return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
@@ -192,7 +192,7 @@ class CountReducer(ParallelReducer[Count, _Prepared], answers=Count):
         self._begin_ms, self._numbers = begin_ms, aggregates.NumberTable()
         self._current = Summary.for_count(self.request.sort, self.request.bins)
 
-    def _add_to_step(self, matches: _Matches) -> None:
+    def _add_to_step(self, matches: _StepSlice) -> None:
         self._current.messages += matches.messages
         if isinstance(matches.groups, dict):
             self._current.values.counts.update(matches.groups)

@@ -10,7 +10,20 @@ from common import ids
 from common.errors import TableLimitError
 from common.protocol.messages import PAGE_BYTES, REPLY_BYTES
 from common.protocol.tables import SKIPPED_COLUMNS, Skipped, Tabulated
-from common.query.table.plan import Kind, Limit, Math, PlanNode, Sort, SortKey, Stats, TableStage, Where, sources_of
+from common.query.table.plan import (
+    Aggregate,
+    Dimension,
+    Kind,
+    Limit,
+    Math,
+    PlanNode,
+    Sort,
+    SortKey,
+    Stats,
+    TableStage,
+    Where,
+    sources_of,
+)
 from nodes.query import quantities
 from nodes.query.grouping import first_rows
 from nodes.query.limits import BATCH_S, ScanLimits
@@ -57,6 +70,8 @@ class _Result:
         approximate: the columns that are approximate or rounded, or are computed from such a column.
     """
 
+    table: pa.Table
+
     def __init__(self, reducer: TableReducer, limits: ScanLimits) -> None:
         self._schema, self._remarks, self._limits = reducer.schema, reducer.remarks, limits
         self.approximate = set[str]()
@@ -99,7 +114,7 @@ class _Result:
         if not self._order or len(self.table) < 2:  # noqa: PLR2004
             self.table, self._order = self.table[:limit], []
             return
-        columns, order = {"row": pa.arange(0, len(self.table))}, []
+        columns, order = {"row": pa.arange(0, len(self.table))}, list[tuple[str, str]]()
         for key in dict.fromkeys(self._order):
             for column in _sort_columns(self.table[key.name].combine_chunks()):
                 order.append((str(len(order)), "descending" if key.descending else "ascending"))
@@ -107,12 +122,13 @@ class _Result:
         self.table, self._order = self.table.take(first_rows(pa.table(columns), order, limit)["row"]), []
 
     def _finish(self, aggregation: Aggregation) -> None:
-        self.table: pa.Table = aggregation.finish()
+        self.table = aggregation.finish()
         stats = aggregation.stats
+        columns: list[Dimension | Aggregate] = [*stats.by, *stats.aggregates]
         self._order = [SortKey(dimension.name) for dimension in stats.by]
         self.approximate = aggregation.approximate | {
             column.name
-            for column in (*stats.by, *stats.aggregates)
+            for column in columns
             if self._is_selection_approximate or self._reads_approximate(column) or self._is_rounded(column.name)
         }
 

@@ -27,13 +27,13 @@ from nodes.storage.segments.index.parts import PartIndex
 CUBE_CONDITIONS = 4  # counting more conditions from cubes is no faster than reading the rows
 
 
-class _Prepared(NamedTuple):
+class _ReducedBatch(NamedTuple):
     messages: int
     partials: Partials
     remarks: Remarks
 
 
-class TableReducer(ParallelReducer[Tabulate, _Prepared]):
+class TableReducer(ParallelReducer[Tabulate, _ReducedBatch]):
     """The state of a table while its range is scanned.
 
     Attributes:
@@ -66,20 +66,20 @@ class TableReducer(ParallelReducer[Tabulate, _Prepared]):
         self._only_counts = all(aggregate.value is None for aggregate in stats.aggregates)
         self._cubes = self._cube_counters(stats)
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> _Prepared:
+    def prepare(self, batch: Batch, limits: ScanLimits) -> _ReducedBatch:
         main = None
         if batch.index and batch.is_whole_part and self._has_cubes(batch.index):
             messages, main = self._from_cubes(batch.index)
             if self._only_counts or not messages:
-                return _Prepared(messages, {MAIN: main}, Remarks())
+                return _ReducedBatch(messages, {MAIN: main}, Remarks())
         rows = MessageRows(batch, filters.matching(batch, self.request.search, limits), limits.budget)
         messages = len(rows)
         for stage in self.earlier:
             if len(rows):
                 rows.apply(stage)
-        return _Prepared(messages, self.aggregation.partials(rows, main) if len(rows) else {}, rows.remarks)
+        return _ReducedBatch(messages, self.aggregation.partials(rows, main) if len(rows) else {}, rows.remarks)
 
-    def merge(self, prepared: Sequence[_Prepared]) -> None:
+    def merge(self, prepared: Sequence[_ReducedBatch]) -> None:
         for messages, partials, remarks in prepared:
             self.messages += messages
             self.remarks.add(remarks)
