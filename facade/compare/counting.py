@@ -37,6 +37,7 @@ from facade.compare.terms import Terms, is_clock, states_level
 # Time limits: of each field list, of the patterns, of the fields with many values, and of each breakdown.
 SURVEY_S, PATTERNS_S, LARGE_FIELDS_S, STRATA_S = 5.0, 4.0, 4.0, 6.0
 MOST_MESSAGES = 10_000_000  # of a period, roughly. Indexes list their fields at once, but tables must read them
+SAMPLE_MESSAGES, SAMPLE_MATCHES = 300_000, 20_000  # more of both would add time, but hardly any certainty
 MOST_VALUES = 2_000  # of a field in each period: those with the most matches
 MOST_FORMS = 10_000
 STRATA_ROWS = 10_000  # one table has as many fields as give at most about so many combinations
@@ -109,7 +110,8 @@ class ClusterSource:
 
     def survey(self, periods: Sequence[Period]) -> None:
         """List the fields in each period. One that takes too long is shortened to its newest part."""
-        for period, surveys in self._client.scheduler.all([partial(self._survey, period) for period in periods]):
+        calls = [partial(self._survey, period, is_sampled=period == periods[-1]) for period in periods]
+        for period, surveys in self._client.scheduler.all(calls):
             self.periods.append(period)
             self._surveys += surveys
 
@@ -185,8 +187,10 @@ class ClusterSource:
             more = f" and {len(names) - LISTED_NAMES} more" if len(names) > LISTED_NAMES else ""
             yield f"Left out, because {reason}: {', '.join(names[:LISTED_NAMES])}{more}."
 
-    def _survey(self, period: Period) -> tuple[Period, list[FieldMerger]]:
+    def _survey(self, period: Period, *, is_sampled: bool) -> tuple[Period, list[FieldMerger]]:
+        """A period that `is_sampled` only shows what is usual, so its newest part may be enough."""
         surveys: dict[Search, FieldMerger] = {}
+        densities: dict[Search, float] = {}  # messages per millisecond
         for may_shorten in (True, False):  # the second round repeats what was read for a longer period
             for search in dict.fromkeys(self._searches[::-1]):
                 if search in surveys:
@@ -196,9 +200,11 @@ class ClusterSource:
                 cursor = scan.merge(surveys[search], SURVEY_S if may_shorten else math.inf, self._must_end, self._clock)
                 if may_shorten and cursor:
                     period, surveys = period._replace(from_ms=ids.time_ms(cursor)), {search: surveys[search]}
-                if may_shorten and (messages := surveys[search].messages) > MOST_MESSAGES:
-                    length_ms = math.ceil(period.length_ms * MOST_MESSAGES / messages)
-                    period, surveys = period._replace(from_ms=period.to_ms - length_ms), {}
+                densities[search] = max(surveys[search].messages, 1) / max(period.length_ms, 1)
+            matches, messages = (densities[search] for search in self._searches)
+            enough_ms = max(SAMPLE_MATCHES / matches, SAMPLE_MESSAGES / messages) if is_sampled else math.inf
+            if may_shorten and (length_ms := math.ceil(min(enough_ms, MOST_MESSAGES / messages))) < period.length_ms:
+                period, surveys = period._replace(from_ms=period.to_ms - length_ms), {}
         return period, [surveys[search] for search in self._searches]
 
     def _derived(self, subjects: set[Builtin | str]) -> list[str]:
