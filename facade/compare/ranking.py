@@ -25,6 +25,7 @@ from facade.compare.statistics import CLEAR, NOTABLE, MatchCounts, Split, excess
 FALSE_ALARMS = 0.01  # the chance that a comparison of unchanged data names anything
 CANDIDATES = 24  # limit on the single values that are examined closely, and on the pairs
 CANDIDATES_OF_FIELD = 8
+PAIRS = 6  # limit on the pairs that are examined closely if there is no earlier period, where most differ
 SUSPECTS = 12  # values that are combined with those of other fields, even if chance explains them alone
 FEW_VALUES = 300  # limit on the values of a field by which candidates are broken down
 SUSPECTS_OF_FIELD = 4
@@ -184,12 +185,12 @@ class Ranking:
         imbalance = max(sum(model.total.earlier) / max(sum(model.total.recent), 1), 1)
         return statistics.dispersion_among(scores), third * imbalance / 2
 
-    def _shortlist(self, candidates: Sequence[Candidate]) -> list[Candidate]:
+    def _shortlist(self, candidates: Sequence[Candidate], limit: int = CANDIDATES) -> list[Candidate]:
         """The best significant candidates. No field may crowd out the others, and causes leave room for symptoms."""
         significant = sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
         varied = _varied(significant, CANDIDATES_OF_FIELD)
         causes = [candidate for candidate in varied if not _describes(candidate)][: CANDIDATES - CANDIDATES_OF_FIELD]
-        chosen = [*causes, *filter(_describes, varied)][:CANDIDATES]
+        chosen = [*causes, *filter(_describes, varied)][:limit]
         self.has_more |= len(chosen) < len(significant)
         return chosen
 
@@ -226,7 +227,7 @@ class Ranking:
         }
         possible = (sum(sizes.values()) ** 2 - sum(size**2 for size in sizes.values())) // 2
         _favour_standing(list(pairs.values()), possible)
-        candidates = candidates + self._shortlist(list(pairs.values()))
+        candidates = candidates + self._shortlist(list(pairs.values()), CANDIDATES if has_history else PAIRS)
         if has_history:
             new = [
                 candidate.group

@@ -9,11 +9,11 @@ import pyarrow as pa
 
 from common.protocol.search import Search, condition_of, stages_of
 from common.protocol.tables import Tabulate, decoded_plan
-from common.query.cost import cost_of
+from common.query.cost import FORM_COST, cost_of
 from common.query.dimensions import is_field, values_of
 from common.query.steps import ALL_MS
 from common.query.table.plan import TIME, Math, Schema, Stats, Value, Where, sources_of
-from common.query.tree import EVERYTHING, And, Builtin, Condition
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Pattern
 from nodes.query import dimensions, filters, grouping
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer
@@ -60,7 +60,8 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch]):
         sources = {source for stage in (*self.earlier, stats) for source in sources_of(stage)}
         names = [source for source in sources if isinstance(source, str)]
         conditions = {node.condition for node in (*self.earlier, *stats.aggregates) if not isinstance(node, Math)}
-        self.condition_cost = cost_of(And(tuple(conditions))) - 1
+        patterns = sum(isinstance(condition, Pattern) for condition in conditions)  # they share the forms of a batch
+        self.condition_cost = cost_of(And(tuple(conditions))) - 1 - (FORM_COST - 1) * max(patterns - 1, 0)
         self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + len(stats.aggregates) // 8
         self.reads_texts = dimensions.reads_texts(names) or not sources.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
         self._only_counts = all(aggregate.value is None for aggregate in stats.aggregates)
