@@ -15,7 +15,7 @@ import uuid_utils
 AHEAD_MS = 60_000  # how far the time of an id may be ahead of a clock of another process: clocks differ a little
 HIGHEST_MS = (1 << 48) - 1  # the highest time that an id can carry
 _SECONDS, _MILLISECONDS = [f"{second:02}" for second in range(60)], [f".{ms:03}Z" for ms in range(1_000)]
-_LAST_MS = 253_402_300_799_999  # the last millisecond of the year 9999
+LAST_TEXT_MS = 253_402_300_799_999  # the last millisecond of the year 9999
 _LATE_NS, _LATEST = 250_000_000, 4_095  # the unit of lateness in `RecordIds`; over 17 minutes count as 17
 _TEMPLATE = b"tttttttt-tttt-7ttt-eeee-eeeeeeeeeeee "
 _TIME_COLUMNS, _END_COLUMNS = ([index for index, byte in enumerate(_TEMPLATE) if byte == mark] for mark in b"te")
@@ -107,7 +107,7 @@ def time_text(message_id: str) -> str:
 
 def text_of_ms(ms: int) -> str:
     """Milliseconds since 1970 as an RFC 3339 text in UTC; later times become the end of 9999, the last year it has."""
-    ms = min(ms, _LAST_MS)
+    ms = min(ms, LAST_TEXT_MS)
     return _text_of_minute(ms // 60_000) + _SECONDS[ms // 1_000 % 60] + _MILLISECONDS[ms % 1_000]
 
 

@@ -201,6 +201,7 @@ def _encoded(batch: pa.RecordBatch, kinds: Sequence[Kind]) -> Iterator[bytes]:
 
 
 def _python_cells(cells: pa.Array, kind: Kind) -> Sequence[object]:
-    if kind is Kind.TIME:
-        return [None if time_ms is None else ids.text_of_ms(time_ms) for time_ms in cells.cast(pa.int64()).to_pylist()]
+    if kind is Kind.TIME:  # as `ids.text_of_ms` spells it
+        times = pc.min_element_wise(cells.cast(pa.int64()), ids.LAST_TEXT_MS, skip_nulls=False).cast(pa.timestamp("ms"))
+        cells = pc.binary_join_element_wise(pc.binary_replace_slice(times.cast(pa.string()), 10, 11, "T"), "Z", "")
     return python_numbers(cells) if kind is Kind.NUMBER else cells.to_pylist()
