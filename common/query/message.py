@@ -71,7 +71,7 @@ class DecodedMessage:
     def _extract(self, stage: Stage, extracted: Mapping[str, str]) -> dict[str, str]:
         if isinstance(stage.source, str) and stage.source in extracted:
             return stage.fields(extracted[stage.source])
-        return next(map(stage.fields, self._values(stage.source).values()), {})
+        return next(map(stage.fields, self.values_of(stage.source).values()), {})
 
     def satisfies(self, condition: Condition, extracted: Mapping[str, str] | None = None) -> bool:
         """True if the message matches, with some `extracted` fields in place of the stored ones."""
@@ -91,13 +91,13 @@ class DecodedMessage:
             case Contains(Builtin.ANY_TEXT, text) if text not in self._all_text:
                 return False
             case Contains(subject, text):
-                return any(text in self._folded(value) for value in self._values(subject).values())
+                return any(text in self._folded(value) for value in self.values_of(subject).values())
             case IsNumber():
                 return bool(self._with_number(term))
             case Pattern():
                 return term.accepts(self._text, error_of(self._fields))
             case _:
-                return any(map(term.accepts, self._values(term.subject).values()))
+                return any(map(term.accepts, self.values_of(term.subject).values()))
 
     def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
         """Where some terms match. Spans may overlap.
@@ -106,7 +106,7 @@ class DecodedMessage:
         that is a step.
         """
         for term in terms:
-            values = self._values(term.subject)
+            values = self.values_of(term.subject)
             if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
                 yield self._whole_fields(
                     name for name, value in values.items() if isinstance(name, str) and term.accepts(value)
@@ -182,7 +182,8 @@ class DecodedMessage:
         texts = self._texts.values()
         return joined.lower() if (joined := "\n".join(texts)).isascii() else "\n".join(map(self._folded, texts))
 
-    def _values(self, subject: Subject) -> dict[Subject, str]:
+    def values_of(self, subject: Subject) -> dict[Subject, str]:
+        """The values that a term with this subject tests, by where they are stored."""
         match subject:
             case Builtin.TEXT:
                 return {subject: self._text}

@@ -17,7 +17,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from common.errors import QueryError
-from common.query import levels, masking, membership, numbers, quantities, sources, stages
+from common.query import dialects, levels, masking, membership, numbers, quantities, sources, stages
 from common.query.dimensions import LEVEL, TOPIC
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
@@ -314,4 +314,6 @@ class QueryParser:
 
     def _fail(self, reason: str, example: str, position: int | None = None) -> NoReturn:
         position = self._position if position is None else position
-        raise QueryError(f"the query is not understood at position {position}: {reason}. Example: {example}", position)
+        mistake = f"the query is not understood at position {position}: {reason}. Example: {example}"
+        hint = dialects.hint(self._query[:QUERY_CHARACTERS])
+        raise QueryError(f"{mistake}. {hint}" if hint else mistake, position)

@@ -13,7 +13,7 @@ from common.protocol.position import BEGINNING, NOW, PREFIX
 from common.protocol.search import stages_of
 from facade import coding
 from facade.api import query, responses, schema
-from facade.api.read import counts, events, feed, fields, hints, patterns
+from facade.api.read import counts, events, feed, fields, hints, patterns, unreadable
 from facade.api.read.presenter import Presenter, message_body
 from facade.api.schema import EVENTS
 from facade.api.services import Services
@@ -63,6 +63,10 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
     question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
     answer = counts.count(services.client, question, context.timing, context.must_end)
     hint = _hint(services, request, question.messages, has_matches=bool(answer.counts), has_next=bool(answer.next))
+    if question.request.of and answer.counts and not hint:
+        hint = (
+            unreadable.for_statistics(services.client, question.messages, question.request.of, context.must_end) or hint
+        )
     lacks_numbers = answer.counts and question.request.of and not any(step.stats for step in answer.counts)
     if lacks_numbers and not (hint or answer.next):
         hint = f"None of these messages has a number in the field {question.request.of}."
@@ -88,12 +92,22 @@ def _presenter(services: Services, wanted: query.Query) -> Presenter:
 
 
 def _hint(
-    services: Services, request: falcon.Request, wanted: query.Query, *, has_matches: bool, has_next: bool = False
+    services: Services,
+    request: falcon.Request,
+    wanted: query.Query,
+    *,
+    has_matches: bool,
+    has_next: bool = False,
+    end: str | None = None,
 ) -> str | msgspec.UnsetType:
-    """The hint of a response. Only the first and the last page of a search check for missing fields."""
+    """The hint of a response. Only the first and the last page of a search check for missing fields.
+
+    With the cursor at the `end` of a page, only the values up to there are checked, so a quick page stays quick.
+    """
+    must_end = request.context.must_end
     if has_next and "after" in wanted.given:
-        return hints.for_text(wanted) or msgspec.UNSET
-    return hints.for_search(services, wanted, request.context.must_end, has_matches=has_matches) or msgspec.UNSET
+        return hints.for_text(wanted) or (end and hints.for_values(services, wanted, must_end, end)) or msgspec.UNSET
+    return hints.for_search(services, wanted, must_end, has_matches=has_matches, end=end) or msgspec.UNSET
 
 
 def _since(
@@ -168,7 +182,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
-    hint = _hint(services, request, wanted, has_matches=bool(messages), has_next=bool(page.next))
+    hint = _hint(services, request, wanted, has_matches=bool(messages), has_next=bool(page.next), end=page.next)
     answer = schema.MessagePage(messages, page.next, hint=hint, unmatched=scan.unmatched(page.next))
     response.data = msgspec.json.encode(answer)
     if page.next:

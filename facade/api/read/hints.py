@@ -13,12 +13,14 @@ from common import ids
 from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
+from common.query import dialects, networks
 from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
 from common.query.sources import FIELDS, SUBJECTS
 from common.query.stages import StagedQuery
 from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
 from common.topics import shown_name
 from facade.api import query
+from facade.api.read import unreadable
 from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
@@ -66,6 +68,7 @@ _FOREIGN = (
 # The same for whole conditions, which are valid, but rarely mean what they say.
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
 _EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
+_TWO_VALUES = rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)"
 _FOREIGN_CONDITIONS = (
     (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', "Put a space before each |, or it is a part of a word."),
     (r'(?<![^\s(-])\*"', 'A phrase matches any part of a text. Write it without *, such as "disk full".'),
@@ -74,9 +77,10 @@ _FOREIGN_CONDITIONS = (
     (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", r"For any of several values, use OR: (\1=\2 OR \1=\3)."),
     (
-        rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)",
-        r"A field has one value. For any of several, use OR: (\1=\2 OR \1=\3).",
+        rf"{_NAME}([<>]=?[\d.]+) ([num]?s|sec|seconds|min|h|(?i:[kmgt]i?b))(?![^\s)])",
+        r"Write a unit without a space: \1\2\3.",
     ),
+    (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \1=10.0.0.0/8."),
     (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1=\2*."),
     (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1="web "*.'),
     (rf"{_EQUALS}[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1="web 1".'),
@@ -96,18 +100,22 @@ def for_text(wanted: query.Query) -> str:
             f"Here, {stage[1]} is a word to search for. It is a stage only in /v1/table and on the command line: "
             "threefold query 'level>=error | stats count() by host'."
         )
+    if hint := next(filter(None, map(dialects.hint, _queries(wanted))), ""):
+        return hint
     if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
         return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
     used = (term for term, _ in terms(staged_of(wanted.search).conditions))
-    if hint := next(filter(None, (_for_syntax(term, typed) for term in used)), ""):
-        return hint
-    return _expanded((re.search(pattern, _unquoted(typed)), template) for pattern, template in _LEADING_STARS)
+    hint = next(filter(None, (_for_syntax(term, typed) for term in used)), "")
+    return hint or _expanded((re.search(pattern, _unquoted(typed)), template) for pattern, template in _LEADING_STARS)
 
 
-def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
-    """Like `for_text`, but also warns of an unknown topic, and of a field that no message has.
+def for_search(
+    services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
+) -> str:
+    """Like `for_text`, but also warns of an unknown topic, a field that no message has, and unreadable values.
 
-    If the search `has_matches`, the fields that it requires exist, so they are not looked up.
+    If the search `has_matches`, the fields that it requires exist, so they are not looked up. `end` is as in
+    `for_values`.
     """
     if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
         return hint
@@ -123,7 +131,19 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     if re.search(_ESCAPE_IN_PATH, typed):
         return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
     outside = _unquoted(typed)
-    return _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
+    hint = _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
+    if not (hint or has_matches):  # an array may have both values
+        hint = _expanded([(re.search(_TWO_VALUES, outside), r"For any of several values, use OR: (\1=\2 OR \1=\3).")])
+    return hint or for_values(services, wanted, must_end, end)
+
+
+def for_values(services: Services, wanted: query.Query, must_end: Callable[[], bool], end: str | None) -> str:
+    """The hint for a value that a comparison cannot read, up to the cursor at which a page ends, if there is one."""
+    if end and wanted.newest_first:
+        wanted = replace(wanted, after=max(wanted.after, ids.first_id(ids.time_ms(end))))
+    elif end:
+        wanted = replace(wanted, before=ids.following(end))
+    return unreadable.for_comparisons(services.client, wanted, must_end)
 
 
 def for_dimensions(services: Services, search: Search, by: Iterable[str], must_end: Callable[[], bool]) -> str:
@@ -165,10 +185,14 @@ def _range(wanted: query.Query) -> query.Query:
     return query.parse({name: wanted.given[name] for name in ("from", "to") if name in wanted.given})
 
 
+def _queries(wanted: query.Query) -> list[str]:
+    queries = wanted.given.get("q", [])
+    return [queries] if isinstance(queries, str) else queries
+
+
 def _typed(wanted: query.Query) -> str:
     """The queries as they were typed, without the patterns of stages, regular expressions and `@pattern`."""
-    queries = wanted.given.get("q", "")
-    typed = queries if isinstance(queries, str) else "\n".join(queries)
+    typed = "\n".join(_queries(wanted))
     return _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)
 
 
@@ -250,6 +274,10 @@ def _for_syntax(term: Term, typed: str) -> str:
             pass
         case Equals(Builtin.TEXT):
             return 'msg= compares the whole text. To find a part of it, write a phrase, such as "disk full".'
+        case Equals(text=text) if re.fullmatch(r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+", text) and not networks.parsed(
+            text
+        ):
+            return "A network is an address and the length of its prefix, such as 10.0.0.0/8 or 2001:db8::/32."
         case _:
             return ""
     spelling = r"\*+".join(map(re.escape, parts))

@@ -1,0 +1,67 @@
+"""Hints about values that cannot be read, and about queries in other languages."""
+
+import pytest
+
+from common.query import dialects
+
+
+@pytest.fixture
+def _values(store):
+    values = [("a", 700), ("a", " 800 "), ("b", "250ms"), ("b", 900), ("c", "10.0.0.1"), ("c", "\x9b"), ("d", [1, 2])]
+    store([{"_msg": f"took {value}", "app": app, "v": value} for app, value in values])
+
+
+@pytest.mark.usefixtures("_values")
+@pytest.mark.parametrize(
+    ("q", "example"),
+    [
+        *(("app=b v>100", '"250ms"'), ("app=b -v>100", "v>1s"), ("app=b v<1s", '"900"')),
+        *(('app=b | extract "took <t>" | t>100', '"250ms"'), ("app=c v=10.0.0.0/8", r'"\u009b"')),
+        *(("app=a v>100", ""), ("app=b (v>100 OR v>1s)", ""), ("app=b v>100 v!=250ms", ""), ("v=1 v=2", "")),
+    ],
+)
+def test_an_unreadable_value_is_named_beside_the_matches_unless_the_query_leaves_it_out(get, q, example):
+    for route in ("messages", "counts"):
+        answer = get(route, q=q)
+        assert answer[route]
+        assert example in answer["hint"] if example else "hint" not in answer
+
+
+@pytest.mark.usefixtures("_values")
+def test_the_page_that_passes_an_unreadable_value_has_the_hint(get):
+    first = get("messages", q="v>100 app~a|b", limit=2)
+
+    assert "hint" not in first
+    assert "250ms" in get("messages", q="v>100 app~a|b", limit=1, after=first["next"])["hint"]
+    assert "250ms" in get("messages", q="v>100 app~a|b", limit=2, order="desc")["hint"]
+
+
+@pytest.mark.usefixtures("_values")
+def test_a_sum_ignores_blanks_and_names_what_it_leaves_out(get):
+    answer = get("counts", q="app=a OR app=b", of="v", step="all")
+
+    assert answer["counts"][0]["stats"]["sum"] == 2_400
+    assert "250ms" in answer["hint"]
+
+
+@pytest.mark.usefixtures("_values")
+@pytest.mark.parametrize(
+    ("q", "ours"),
+    [
+        ('{app="a", env=~"p.*"} |= "x y" != "z" | json | v >= 1s', 'app=a env~"^(p.*)$" "x y" -"z" v>=1s'),
+        ('sum by (app) (rate({app="a"}[5m]))', "| stats count()"),
+        ("select * from logs where app = 'a b' and msg like '%x%';", 'app="a b" "x"'),
+        ("SELECT app, count(*) FROM logs GROUP BY app", "| stats count()"),
+        ("app IS NOT NULL", "app=*"),
+        ("app:(a OR b) AND v:[1 TO *]", "(app=a OR app=b) AND v>=1"),
+        *(("timeout~", "Lucene"), ("v>1.5 GiB", "v>1.5GiB"), ("v=10.0.0.0/33", "10.0.0.0/8")),
+    ],
+)
+def test_another_language_gets_our_form_whether_it_parses_or_not(get, q, ours):
+    answer = get("messages", q=q)
+    assert ours in answer.get("hint", answer.get("detail"))
+
+
+@pytest.mark.parametrize("q", ['"select * from users"', "value is null", "select failed", "v~a|b^2", 'msg~"a:(b)"'])
+def test_our_own_queries_are_no_other_language(q):
+    assert not dialects.hint(q)
