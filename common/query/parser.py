@@ -276,8 +276,8 @@ class QueryParser:
         if re.fullmatch(NUMBER, number := value.strip(quantities.BLANKS)):
             return Compare(subject, relation, number)
         for kind in ("duration", "size"):
-            if (bound := quantities.READERS[kind](value)) is not None and math.isfinite(bound):
-                return CompareQuantity(subject, relation, kind, bound)
+            if (amount := quantities.READERS[kind](value)) is not None and math.isfinite(amount):
+                return CompareQuantity(subject, relation, kind, amount)
         example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
         return self._fail(f"expected a number, a duration or a size after {relation}", example, start)
 

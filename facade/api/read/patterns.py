@@ -22,7 +22,7 @@ from common.query.reducers.templates import Paced, Seen
 from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
 from common.query.text import fields_of
-from common.query.tree import Or
+from common.query.tree import HasElement, Or
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.schema import ListedPattern, PatternExample, PatternList, Trend
@@ -296,7 +296,8 @@ def _as_one_query(given: query.Parameters) -> str | None:
                 if isinstance(parsed := parser.parse(text), StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
-                    conditions.append(f"({text} ) " if isinstance(parsed, Or) else f"{text} ")
+                    has_choice = isinstance(parsed, Or) and not isinstance(parsed.operands[-1], HasElement)
+                    conditions.append(f"({text} ) " if has_choice else f"{text} ")
         elif name == "contains":
             conditions += [f"msg=*{_quoted(text)}* " for text in values if text]
         elif name.startswith("field."):

@@ -29,9 +29,8 @@ from facade.client.scans import DividedScan
 SEARCH_S = 2.0  # limit on looking for an example; without one there is no hint
 EXAMPLE_CHARACTERS = 60
 
-_NAMES: dict[Subject, str] = {Builtin.TEXT: "msg", Builtin.TOPIC: "@topic"} | {
-    subject: name for name, subject in SUBJECTS.items()
-}
+_NAMES: dict[Subject, str] = {subject: name for name, subject in SUBJECTS.items()}
+_NAMES |= {Builtin.TEXT: "msg", Builtin.TOPIC: "@topic"}
 _PLURALS = {"number": "numbers", "duration": "durations", "size": "sizes", "address": "IP addresses"}
 
 

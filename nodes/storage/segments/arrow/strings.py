@@ -1,7 +1,6 @@
 """The conversions of `common.query.text`, for whole Arrow arrays of strings."""
 
 import bisect
-import contextlib
 import functools
 import struct
 from collections.abc import Iterator
@@ -10,7 +9,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query.text import TURKISH_I
-from common.query.tree import NUMBER
 from common.query.value_shapes import RULES, SHAPE_CHARACTERS
 
 _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
@@ -39,15 +37,6 @@ def value_shapes(values: pa.Array) -> pa.Array:
         distinct = values.dictionary_encode()  # each rule makes more of them equal
         values = pc.replace_substring_regex(distinct.dictionary, expression, replacement).take(distinct.indices)
     return values
-
-
-def numbers(values: pa.Array) -> pa.Array:
-    """The numbers that the values spell, as floats; null for other values."""
-    if len(values) and not content(values).to_pybytes().translate(None, b"0123456789."):  # saves the pattern
-        with contextlib.suppress(pa.ArrowInvalid):
-            return values.cast(pa.float64())
-    is_number = pc.match_substring_regex(values, f"^{NUMBER}$")
-    return pc.if_else(is_number, values, pa.scalar(None, pa.string())).cast(pa.float64())
 
 
 def lacks(values: pa.Array, text: str) -> bool:

@@ -58,6 +58,7 @@ def test_a_rule_of_the_previous_release_finds_numbers(q, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(numbers, "word", lambda text: tree.Contains(tree.Builtin.ANY_TEXT, text))
         patch.setattr(numbers, "equality", tree.Equals)
+        patch.setattr("common.query.membership.widened", lambda equality: equality)
         stored = query.search({"q": q})
 
     assert with_numbers(stored) == with_numbers(current) == current
