@@ -311,7 +311,8 @@ class Ranking:
                 total = sum(wholes.values(), MatchCounts())
                 inherited = statistics.inherited_odds(((part.others, whole) for part, whole in own), total)
                 rest = statistics.inherited_odds((((whole - part).others, whole) for part, whole in own), total)
-                factor = max(factor, inherited / rest)
+                margin = LEAST_RATIO if inherited > LEAST_RATIO * rest else 1  # the earlier odds are estimates
+                factor = max(factor, margin * inherited / rest)
             elif (mix := statistics.mix_factor(list(strata.values()))) > 1:
                 elsewhere = statistics.mix_factor([whole - part for part, whole in own])
                 factor = max(factor, mix * max(candidate.expected.trend / elsewhere, 1))
