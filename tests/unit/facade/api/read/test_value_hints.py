@@ -65,3 +65,12 @@ def test_another_language_gets_our_form_whether_it_parses_or_not(get, q, ours):
 @pytest.mark.parametrize("q", ['"select * from users"', "value is null", "select failed", "v~a|b^2", 'msg~"a:(b)"'])
 def test_our_own_queries_are_no_other_language(q):
     assert not dialects.hint(q)
+
+
+@pytest.mark.usefixtures("_values")
+@pytest.mark.parametrize("q", ["app=b v>100 | stats count()", "app=b | stats count() if (v>100) as n"])
+def test_a_table_names_an_unreadable_value(get, q):
+    answer = get("table", q=q)
+
+    assert answer["rows"] == [[1]]
+    assert "250ms" in answer["hint"]
