@@ -48,8 +48,8 @@ class ExtractedBatch(Batch):
         groups = _groups(stage, values, budget)
         rows = None  # for each message, its index among the selected ones
         if self.mask.false_count:
-            rows = pc.if_else(self.mask, pc.subtract(pc.cumulative_sum(self.mask.cast(pa.int32())), 1), None)
-        fits = groups.is_valid() if rows is None else groups.is_valid().take(rows).fill_null(fill_value=False)
+            rows = pc.inverse_permutation(pc.indices_nonzero(self.mask).cast(pa.int32()), max_index=len(self) - 1)
+        fits = pc.replace_with_mask(self.mask, self.mask, groups.is_valid()) if groups.null_count else self.mask
         self.unmatched = pc.or_(self.unmatched, pc.and_not(self.mask, fits))
         for name, column in zip(stage.names, groups.flatten(), strict=True):
             found = pc.if_else(pc.equal(column, ""), _NO_TEXT, column)
@@ -110,10 +110,13 @@ class ExtractedBatch(Batch):
 
 def _groups(stage: Stage, values: pa.Array, budget: TimeBudget) -> pa.Array:
     """For each of some values, at least one, a struct with the groups of its match; null if it does not fit."""
-    if isinstance(values, pa.DictionaryArray):
-        if 0 < len(values.dictionary) < len(values):
-            return _groups(stage, values.dictionary, budget).take(values.indices)
-        values = values.dictionary_decode()
+    encoded = values.dictionary_encode()  # hashing a value is many times as fast as capturing from it
+    if 0 < len(encoded.dictionary) < len(values):
+        return _captured(stage, encoded.dictionary, budget).take(encoded.indices)
+    return _captured(stage, values.cast(pa.string()), budget)
+
+
+def _captured(stage: Stage, values: pa.Array, budget: TimeBudget) -> pa.Array:
     parts = []
     for some in strings.slices(values, STEP_WORK // stage_cost(stage)):
         inner = None if isinstance(stage.source, str) else inner_texts(some)

@@ -1,35 +1,38 @@
 """Evaluates an expression tree on a batch.
 
 Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result. With an
-index, it reads only the columns in which it may match, and only the texts whose shapes leave a doubt.
+index, it reads only the columns in which it may match, and only the texts whose shapes leave a doubt. Conditions on
+fields come first, and each condition is tested only on the messages that the earlier ones have left undecided.
 """
 
 import math
 from collections.abc import Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, lru_cache
 
 import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
-from common.query import tree
+from common.query import tree, words
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.text import SPELLINGS, composed
 from common.query.tree import Builtin
-from nodes.query import masking, parsing_terms, pruning, sources
+from nodes.query import masking, parsing_terms, pruning, sources, substrings
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.segments.arrow import strings
-from nodes.storage.segments.arrow.batch import Batch, columns_named
+from nodes.storage.segments.arrow.batch import Batch, spellings_of
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet.columns import FIELD
 
-SLICE_BYTES = 500_000  # of strings that are tested at once: they stay in the processor's cache
+SLICE_BYTES = 1_000_000  # of strings that are tested at once: they stay in the processor's cache
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
 MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
+SPARSE = 1 / 8  # the same for quick tests: those of fields, and of words that need no folding
+FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
 
@@ -53,7 +56,7 @@ def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudge
         if result.mask.true_count:
             result.extract(stage, budget)
             evaluator = Evaluator(batch, None, budget, FOLDED_SLICES, fields=result)
-            result.mask = pc.and_(result.mask, evaluator.evaluate(stage.condition))
+            result.mask = pc.and_(result.mask, evaluator.evaluate(stage.condition, result.mask))
     return result
 
 
@@ -61,53 +64,79 @@ def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Arr
     limits.start_batch(len(batch))
     kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
     index = batch.index if pruning.uses_indexes(search) else None
-    return Evaluator(batch, index, limits.budget, kept_slices).evaluate(condition_of(search))
+    evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
+    return evaluator.evaluate(condition_of(search))
 
 
 def reads_texts(search: Search) -> bool:
     """True if a search reads the texts of messages, which are most of a segment."""
+    return _text_readers(search) > 0
+
+
+@lru_cache(maxsize=256)
+def _text_readers(search: Search) -> int:
+    """How many terms and stages of a search read the texts."""
     staged = staged_of(search)
-    subjects = [term.subject for term, _ in tree.terms(staged.conditions)] + [stage.source for stage in staged.stages]
-    return any(subject in (Builtin.TEXT, Builtin.ANY_TEXT) for subject in subjects)
+    subjects = [term.subject for term, _ in tree.terms(staged.conditions) if not isinstance(term, tree.IsNumber)]
+    subjects += [stage.source for stage in staged.stages]
+    return sum(subject in (Builtin.TEXT, Builtin.ANY_TEXT) for subject in subjects)
 
 
 class Evaluator:
     """Evaluates conditions on one batch, in steps of bounded work that a budget pays for.
 
-    Terms that name a field read it from `fields`, if that is given.
+    Terms that name a field read it from `fields`, if that is given. Without `keeps_texts`, each term decodes the
+    texts again; for a single term that is faster, because it reuses the memory of one row group.
     """
 
     def __init__(
-        self, batch: Batch, index: PartIndex | None, budget: TimeBudget, kept_slices: int, fields: Batch | None = None
+        self,
+        batch: Batch,
+        index: PartIndex | None,
+        budget: TimeBudget,
+        kept_slices: int,
+        fields: Batch | None = None,
+        *,
+        keeps_texts: bool = True,
     ) -> None:
         self._batch = batch
         self._fields = batch if fields is None else fields
         self._index = index
         self._budget = budget
         self._kept_slices = kept_slices
+        self._keeps_texts = keeps_texts
         self._derived: dict[Builtin, pa.Array] = {}
         self._folded: dict[tuple[int, ...], tuple[pa.Array, pa.Array]] = {}
 
-    def evaluate(self, condition: tree.Condition) -> pa.Array:
+    def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
+        """Whether each message meets a condition. Where the mask `wanted` is false, the result is arbitrary."""
         length = len(self._batch)
+        wanted = constant(length, value=True) if wanted is None else wanted
+        if not wanted.true_count:
+            return wanted
         match condition:
             case tree.Not(operand):
-                return pc.invert(self.evaluate(operand))
+                return pc.invert(self.evaluate(operand, wanted))
             case tree.Or(operands):
-                return _any_of(length, map(self.evaluate, operands))
+                for operand in self._ordered(operands):
+                    if (mask := self.evaluate(operand, wanted)).true_count:
+                        wanted = pc.and_not(wanted, mask)
+                return pc.invert(wanted)
             case tree.And(operands):
-                mask = constant(length, value=True)
-                for operand in operands:
-                    mask = pc.and_(mask, self.evaluate(operand))
-                    if not mask.true_count:  # the other operands need not read their columns
-                        break
-                return mask
+                for operand in self._ordered(operands):
+                    mask = self.evaluate(operand, wanted)
+                    wanted = pc.and_(wanted, mask) if wanted.false_count else mask
+                return wanted
             case tree.IsNumber():
-                return self._test_numbers(condition)
+                return self._test_numbers(condition, wanted)
             case _:
-                return _any_of(length, self._test_subject(condition))
+                return _any_of(length, self._test_subject(condition, wanted))
 
-    def _test_subject(self, term: tree.Term) -> Iterator[pa.Array]:
+    def _ordered(self, operands: tuple[tree.Condition, ...]) -> Iterable[tree.Condition]:
+        """The cheapest first. Only in files are fields cheaper than texts."""
+        return _cheapest_first(operands) if self._index else operands
+
+    def _test_subject(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """The results of a term for the columns that its subject stands for."""
         batch, index = self._batch, self._index
 
@@ -116,56 +145,81 @@ class Evaluator:
 
         if isinstance(term.subject, str):
             if not index or pruning.may_pass_field(term, term.subject, index):
-                yield from (self._test_column(term, column) for column in columns_named(self._fields, term.subject))
+                names = spellings_of(self._fields, term.subject)
+                yield from (self._test_field(term, self._fields, name, wanted) for name in names)
         elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT):
             yield self._test_column(term, self._derived_column(term.subject))
         elif may_pass(TEXT_COLUMN):
-            yield self._test_texts(term)
+            yield self._test_texts(term, wanted)
         if term.subject is Builtin.ANY_TEXT:
             for name in (name for name in batch.columns if name != SPELLINGS):
-                if may_pass(FIELD + name) and (mask := self._test_column(term, batch.field(name))).true_count:
+                if may_pass(FIELD + name) and (mask := self._test_field(term, batch, name, wanted)).true_count:
                     yield pc.and_(mask, batch.is_text(name))
             if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
                 members = batch.overflow()
                 members = members.filter(pc.and_(mask, members.is_text))
                 yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(pc.not_equal(members.names, SPELLINGS)))
 
-    def _test_numbers(self, term: tree.IsNumber) -> pa.Array:
+    def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
         batch, index, masks = self._batch, self._index, []
 
-        def is_wanted(name: str) -> bool:
+        def is_subject(name: str) -> bool:
             return term.subject in (Builtin.ANY_TEXT, composed(name))
 
         def may_have(column: str) -> bool:
             return not index or pruning.may_have_number(term, column, index)
 
-        for name in filter(is_wanted, batch.columns):
+        for name in filter(is_subject, batch.columns):
             if may_have(FIELD + name):
-                mask = self._test_column(term, batch.field(name))
+                mask = self._test_field(term, batch, name, wanted)
                 masks.append(pc.and_not(mask, batch.is_text(name)) if mask.true_count else mask)
         if may_have(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
             members = batch.overflow().filter(pc.and_not(mask, batch.overflow().is_text))
-            is_named = pa.array(map(is_wanted, members.names.dictionary.to_pylist()), pa.bool_())
+            is_named = pa.array(map(is_subject, members.names.dictionary.to_pylist()), pa.bool_())
             masks.append(pc.is_in(pa.arange(0, len(batch)), members.rows.filter(is_named.take(members.names.indices))))
         mask = _any_of(len(batch), masks)
         if isinstance(self._fields, ExtractedBatch) and term.subject in self._fields.replaced:  # stages make strings
             return pc.and_not(mask, self._fields.replaced[term.subject])
         return mask
 
-    def _test_texts(self, term: tree.Term) -> pa.Array:
+    def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
+        is_sparse = wanted.true_count < SPARSE * len(wanted)
+        if (column := batch.field_where(name, wanted) if is_sparse else batch.field(name)) is None:
+            return constant(len(wanted), value=False)
+        results = self._test_column(term, column)
+        return _spread(results, wanted) if is_sparse else results
+
+    def _test_texts(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         if isinstance(term, tree.Pattern):
             with self._budget:
                 return by_row(masking.fitting(self._forms.dictionary, term.template), self._forms.indices)
         shapes = self._shapes
+        if not self._index and wanted.true_count >= SPARSE * len(wanted):
+            return self._test_column(term, self._batch.texts())
         if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
-            return self._test_column(term, self._batch.texts())
+            return self._read_and_test(term, wanted)
         verdicts = pruning.by_shape(term, shapes.dictionary, self._index)
-        passes, is_open = (by_row(verdict, shapes.indices) for verdict in verdicts)
-        if not is_open.true_count:
-            return passes
-        if is_open.true_count > MOSTLY * len(shapes):
-            return self._test_column(term, self._batch.texts())
-        return pc.replace_with_mask(passes, is_open, self._test_column(term, self._batch.texts_where(is_open)))
+        if wanted.true_count < SPARSE * len(wanted):
+            indices = shapes.indices.filter(wanted)
+            passes, is_open = (_spread(by_row(verdict, indices), wanted) for verdict in verdicts)
+        elif _is_quick(term) and not verdicts[0].true_count and verdicts[1].true_count > len(shapes.dictionary) / 2:
+            return self._read_and_test(term, wanted)  # a number, which most shapes may have
+        else:
+            passes, is_open = (by_row(verdict, shapes.indices) for verdict in verdicts)
+            is_open = pc.and_(is_open, wanted)
+        return pc.or_(passes, self._read_and_test(term, is_open)) if is_open.true_count else passes
+
+    def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+        """The results for the wanted texts. Another text has its result, or false."""
+        results = []
+        for within, texts in self._batch.text_chunks(wanted, keep=self._keeps_texts):
+            if texts is None or not within.true_count:
+                results.append(within)
+            elif within.true_count > (SPARSE if _is_quick(term) else MOSTLY) * len(within):
+                results.append(self._test_column(term, texts))
+            else:
+                results.append(_spread(self._test_column(term, texts.filter(within)), within))
+        return pa.concat_arrays(results)
 
     @cached_property
     def _forms(self) -> pa.Array:
@@ -186,40 +240,51 @@ class Evaluator:
     def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
         if not len(column):
             return constant(0, value=False)
+        if isinstance(term, tree.Contains) and not term.text:
+            return column.is_valid()
         if not isinstance(column, pa.DictionaryArray):
             most_bytes = min(SLICE_BYTES, 2 * STEP_WORK // term_cost(term))  # twice, so that few windows are split
-            return pa.concat_arrays([self._test(term, values) for values in strings.slices(column, most_bytes)])
+            results = [self._test(term, values) for values in strings.slices(column, most_bytes)]
+            return results[0] if len(results) == 1 else pa.concat_arrays(results)
         if len(column.dictionary) > len(column):  # a small part of a row group
             return self._test_column(term, column.dictionary_decode())
         return by_row(self._test_column(term, column.dictionary), column.indices)
 
-    def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:  # noqa: C901 (a case for each term)
+    def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:
         """`term.accepts` for each of some strings; null counts as false."""
         with self._budget:
             match term:
-                case tree.Contains(text=text) | tree.Equals(text=text) if strings.lacks(values, text):
-                    results = constant(len(values), value=False)
-                case tree.Contains(text=""):
-                    results = values.is_valid()
-                case tree.Contains(text=text) if len(text) >= LONG_WORD:
-                    results = pc.match_substring(self._fold(values), text)
-                case tree.Contains(text=text):  # a regular expression is twice as fast as match_substring
-                    results = pc.match_substring_regex(self._fold(values), re2.escape(text))
+                case tree.Contains(text=text):
+                    results = _containing(self._comparable(values, text), text)
                 case tree.Equals(text=text):
-                    results = pc.equal(self._fold(values), text)
+                    results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
                 case tree.IsNumber(spellings=spellings):
                     results = pc.or_(pc.equal(values, spellings[0]), pc.equal(values, spellings[-1]))
                 case tree.Wildcard() if 2 * term_cost(term) > tree.PATTERN_INSTRUCTIONS:  # RE2 may take seconds
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
-                case tree.Wildcard() | tree.WildWord():
-                    results = pc.match_substring_regex(self._fold(values), term.expression)
-                case tree.Regex():
-                    results = pc.match_substring_regex(strings.composed(values), term.expression)
+                case tree.Wildcard() | tree.WildWord() | tree.Regex():
+                    results = self._test_expression(term, values)
                 case tree.HasShape(shape=shape):
                     results = pc.equal(strings.value_shapes(values), shape)
                 case tree.ParsingTerm():
                     results = parsing_terms.accepted(term, values)
         return results
+
+    def _test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
+        """Runs RE2 only on the values that have a keyword of the term, if those are few."""
+        keywords, candidates = substrings.keywords(words.required_by(term)), None
+        if 0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values):  # folding other letters is slower than RE2
+            candidates = substrings.containing(pc.ascii_lower(values), keywords)
+        if candidates is not None:
+            if not candidates.true_count:
+                return candidates
+            values = values.filter(candidates)
+        values = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
+        results = pc.match_substring_regex(values, term.expression)
+        return results if candidates is None else _spread(results, candidates)
+
+    def _comparable(self, values: pa.Array, word: str) -> pa.Array:
+        return self._fold(values) if substrings.needs_folding(word) else values
 
     def _fold(self, values: pa.Array) -> pa.Array:
         """The folded values. Up to `kept_slices` are kept, because folding other letters than ASCII is slow."""
@@ -237,6 +302,38 @@ def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
         return results.take(indices)
     accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
     return _any_of(len(indices), (pc.equal(indices, index) for index in accepted))
+
+
+@lru_cache(maxsize=1_024)
+def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition]:
+    """Simple terms on fields, then words, which shapes often decide, then the others; otherwise in written order."""
+
+    def rank(term: tree.Term) -> int:
+        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
+            return 1 if isinstance(term, tree.Contains) and not _is_quick(term) else 2
+        return 0 if pruning.is_cheap(term) and term.subject not in (Builtin.SERVICE, Builtin.HOST) else 2
+
+    return sorted(operands, key=lambda operand: max((rank(term) for term, _ in tree.terms(operand)), default=0))
+
+
+def _is_quick(term: tree.Term) -> bool:
+    """True for a word that is found in the stored bytes as they are."""
+    return isinstance(term, tree.Contains) and not substrings.needs_folding(term.text)
+
+
+def _containing(values: pa.Array, word: str) -> pa.Array:
+    if (results := substrings.containing(values, [word])) is not None:
+        return results
+    if len(word) >= LONG_WORD:
+        return pc.match_substring(values, word)
+    return pc.match_substring_regex(values, re2.escape(word))  # twice as fast as match_substring
+
+
+def _spread(results: pa.Array, selected: pa.Array) -> pa.Array:
+    """The results of the selected rows as a mask over all rows, with false for the others."""
+    if not results.true_count:
+        return constant(len(selected), value=False)
+    return pc.replace_with_mask(selected, selected, _any_of(len(results), [results]))
 
 
 def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:

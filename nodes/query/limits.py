@@ -17,6 +17,7 @@ from common.query.cost import TimeBudget
 
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
 UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
+ORDINARY_COST = 128  # up to this cost, a search is expected to take about as long as one for a word
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
 SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
@@ -77,6 +78,14 @@ class ScanLimits:
         if cost > UNLIMITED_COST:
             self.budget.limit_s = BATCH_S
         return cost * self._narrowing
+
+    def expect(self, cost: int) -> int:
+        """Like `admit`, but return the usual cost, by which windows may grow. The budget then stops a slow batch."""
+        if cost > ORDINARY_COST or self._narrowing > 1:
+            return cost * self._narrowing
+        if cost > 1:
+            self.budget.limit_s = BATCH_S
+        return 1
 
     def start_batch(self, messages: int) -> None:
         """Renew the budget. It is not shared by a window, which has a batch for each overlapping segment."""

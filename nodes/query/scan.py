@@ -161,6 +161,7 @@ def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[Sc
         *((after, cursor or before) if request.newest_first else (cursor or after, before)),
         newest_first=request.newest_first,
         cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,
+        usual_cost=reducer.limits.expect(search_cost(search) + reducer.condition_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or filters.reads_texts(search),
         # An index knows nothing about extracted fields.
         shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),

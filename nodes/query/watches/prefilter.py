@@ -16,14 +16,12 @@ from common.protocol.search import Search, condition_of, stages_of
 from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
-from common.query.words import Words
-from nodes.query import filters, pruning
+from nodes.query import filters, pruning, substrings
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 
 BRANCHES = 6  # into which a prefilter divides its terms
 REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
-WORD_CHARACTERS = range(3, 25)  # a shorter word rules out too little, and the beginning of a longer one is enough
 FEW_BYTES = 50_000  # in so little text, looking for each word is faster than compiling an expression
 
 
@@ -46,10 +44,10 @@ class Prefilter(NamedTuple):
 def prefilter_of(searches: frozenset[Search]) -> Prefilter:
     """The prefilter for some valid searches."""
     needed = {
-        term: tuple(word[: WORD_CHARACTERS[-1]] for word in some)
+        term: some
         for search in sorted(filter(pruning.uses_indexes, searches))
         for term, _ in tree.terms(condition_of(search))
-        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := _keywords(words.required_by(term)))
+        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := substrings.keywords(words.required_by(term)))
     }
 
     def nodes_of(terms: Sequence[tree.Term], size: int) -> list[_RegexNode]:
@@ -64,16 +62,6 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
 
     encoded = {term: tuple(word.encode() for word in some) for term, some in needed.items()}
     return Prefilter(encoded, nodes_of(list(needed), REGEX_TERMS))
-
-
-def _keywords(required: Words | str) -> tuple[str, ...]:
-    """Keywords of which every matching value contains at least one; () if they would be too short to help."""
-    if isinstance(required, str):
-        return (required,) if len(required) >= WORD_CHARACTERS[0] else ()
-    choices = list(map(_keywords, required.items))
-    if required.needs_all:
-        return max(filter(None, choices), key=lambda some: min(map(len, some)), default=())
-    return tuple(word for some in choices for word in some) if all(choices) else ()
 
 
 class _Candidates(NamedTuple):
@@ -107,9 +95,10 @@ class SharedFilter(filters.Evaluator):
         """Like `matches`, for a search without conditions."""
         return self._batch, filters.constant(len(self._batch), value=True)
 
-    def evaluate(self, condition: tree.Condition) -> pa.Array:
+    def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
+        """Tests a term on all messages, because other searches reuse the result."""
         if not isinstance(condition, tree.Term):
-            return super().evaluate(condition)
+            return super().evaluate(condition, wanted)
         if condition not in self._masks:
             self._masks[condition] = super().evaluate(condition)
         return self._masks[condition]

@@ -76,6 +76,7 @@ def windows(
     *,
     newest_first: bool = False,
     cost: int = 1,
+    usual_cost: int | None = None,
     reads_texts: bool = True,
     shortcuts: Shortcuts = Shortcuts(),  # noqa: B008 (immutable)
 ) -> Iterator[ScanWindow]:
@@ -86,7 +87,8 @@ def windows(
         after: the lower bound.
         before: the upper bound.
         newest_first: the direction.
-        cost: the work for a message, in searches for one word.
+        cost: the worst-case work for a message, in searches for one word.
+        usual_cost: a lower estimate, up to which the windows of segments grow while the caller asks for more.
         reads_texts: the scan reads most columns, so archived segments are fetched whole.
         shortcuts: what indexes spare the scan.
     """
@@ -103,7 +105,7 @@ def windows(
         if end is None:
             return
         after, before = (after, end) if newest_first else (end, before)
-        rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, most_groups)
+        rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, MOST_GROUPS / (usual_cost or cost))
 
 
 def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
@@ -163,7 +165,8 @@ def _end_of_groups(
 ) -> str | None:
     """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
 
-    From half of the limit on, the end of a part is preferred, so that the next window need not open it again.
+    The end of a part is preferred, so that the next window need not open it again: from half of the limit on, and
+    always if the limit is about one part.
     """
     after, before = bounds
     unfinished = 0  # segments; each costs a row group that the next window reads again
@@ -173,7 +176,9 @@ def _end_of_groups(
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
-        index_work = limit * cost / (MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES)
+        index_work = min(limit * cost, MOST_GROUPS) / (
+            MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
+        )
         if not reader.indexes:
             yield from ends_within(reader, after, before)
         for part in reader.indexes[:: -1 if newest_first else 1]:
@@ -192,7 +197,7 @@ def _end_of_groups(
             break
         done += work
         if done >= max(limit, work * min(unfinished, MOST_OVERLAP / cost)) or (
-            ends_part and unfinished == 1 and 2 * done > limit
+            ends_part and unfinished == 1 and (2 * done > limit or limit == MOST_GROUPS / 2)
         ):
             return str(end)
     return None

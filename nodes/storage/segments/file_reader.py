@@ -15,6 +15,7 @@ import zlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
+from operator import attrgetter
 from typing import Any, NamedTuple
 
 import msgspec
@@ -47,11 +48,13 @@ CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
 FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
+CACHED_TEXT_GROUPS = 4  # a read of more texts is part of a long scan, which would only flush the cache
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 4, 1 / 2, 1
 TAIL_BYTES = 32_768  # at least
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
+_INDEX_TYPES = pa.uint8(), pa.uint16(), pa.uint32()
 _FOOTER = msgspec.json.Decoder(Footer)
 
 
@@ -259,9 +262,26 @@ class FileReader(Reader):
         arrays = self._read(groups, [name]).column(0)
         return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
 
-    def texts(self, group: int) -> pa.Array:
-        """The texts of a row group. They are cached, because the matches among them are decoded next."""
-        return self._cached(("msg", group), lambda: self.column("msg", [group]))
+    def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
+        """Like `column`. A dictionary-encoded one is cached, mostly in one or two bytes a row."""
+        if name not in self.footer.dictionaries:
+            return self.column(name, groups)
+
+        def load() -> tuple[tuple[pa.Array, pa.Array], int]:
+            array = self.column(name, groups)
+            values = array.dictionary
+            narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
+            pair = array.indices.cast(narrowest, safe=False), pa.concat_arrays([values])  # without spare capacity
+            return pair, sum(kept.get_total_buffer_size() + OBJECT_BYTES for kept in pair)
+
+        indices, values = self._segments.columns.get((self.segment.name, name, *groups), load)
+        return pa.DictionaryArray.from_arrays(indices.cast(pa.int32(), safe=False), values, safe=False)
+
+    def texts(self, groups: Sequence[int]) -> Iterator[pa.Array]:
+        """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
+        if len(groups) <= CACHED_TEXT_GROUPS:
+            return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
+        return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
 
     def corrected_levels(self, group: int) -> pa.Array | None:
         """What `keep_levels` has cached for a row group, or None."""
@@ -329,7 +349,7 @@ class FileReader(Reader):
 
     def part_of(self, group: int) -> range:
         """The element of `parts` that contains a row group."""
-        return self.parts[bisect.bisect_right(self.parts, group, key=lambda part: part.start) - 1]
+        return self.parts[bisect.bisect_right(self.parts, group, key=attrgetter("start")) - 1]
 
     def rows_of(self, groups: range) -> range:
         """The rows of consecutive row groups."""
@@ -453,7 +473,7 @@ class FileReader(Reader):
         """The columns that `columns.decode` needs. Even an empty one takes time to read."""
         known = {"id": ids}
         if self._is_cached(("msg", group)):
-            known["msg"] = self.texts(group)
+            known["msg"] = next(self.texts([group]))
         for name in OPTIONAL_COLUMNS:
             if name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed):
                 known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), len(ids))
@@ -474,18 +494,23 @@ class FileReader(Reader):
         return self._segments.decoded.get((self.segment.name, key), load)
 
     def _read(self, groups: Sequence[int], names: Sequence[str]) -> pa.Table:
+        tables = list(self._tables(groups, names))
+        return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
+
+    def _tables(self, groups: Sequence[int], names: Sequence[str], *, by_group: bool = False) -> Iterator[pa.Table]:
+        """Some columns of some row groups, in a table for each part or for each row group."""
         _, footer, leaves = self._metadata
         dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        file, tables = pa.BufferReader(pa.py_buffer(self._verified(groups, names))), []
+        file = pa.BufferReader(pa.py_buffer(self._verified(groups, names)))
         try:
             for part, some in itertools.groupby(groups, self.part_of):
                 parquet, within = pq.ParquetReader(), [group - part.start for group in some]
                 parquet.open(file, metadata=self._parquet(part), read_dictionary=dictionaries)
-                tables.append(parquet.read_row_groups(within, column_indices=numbers, use_threads=False))
+                for together in [[group] for group in within] if by_group else [within]:
+                    yield parquet.read_row_groups(together, column_indices=numbers, use_threads=False)
         except (OSError, pa.ArrowException) as error:
             raise self._segments.report(self.segment.name, error) from error
-        return tables[0] if len(tables) == 1 else pa.concat_tables(tables)
 
     def _verified(self, groups: Sequence[int], names: Sequence[str]) -> memoryview:
         """An image of the file in memory, in which these columns of these row groups are present and intact."""

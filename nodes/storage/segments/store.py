@@ -23,6 +23,7 @@ logger = structlog.get_logger()
 # Separate caches, so that a long read cannot evict what commits need.
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
+COLUMN_BYTES = 48_000_000  # dictionary-encoded columns of scans: about three fields of 10 million messages
 HASH_BYTES = 48_000_000  # 12 million ids and keys
 INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 20 million messages
 CHECKSUM_BYTES = 16_000_000  # for files of earlier versions with about a billion messages
@@ -131,7 +132,7 @@ class Segments:
         self.last_id, self.history_bytes = "", 0
         self._fetched = Cache(FETCHED_BYTES)
         self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
-        self.indexes, self.checksums = Cache(INDEX_BYTES), Cache(CHECKSUM_BYTES)
+        self.indexes, self.checksums, self.columns = Cache(INDEX_BYTES), Cache(CHECKSUM_BYTES), Cache(COLUMN_BYTES)
         self._pins: set[object] = set()
         self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file

@@ -1,7 +1,7 @@
 """Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cache
 
 import pyarrow as pa
@@ -108,6 +108,17 @@ class Batch(ABC):
         """The texts for which a mask is true."""
         return self.texts().filter(mask)
 
+    def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:  # noqa: ARG002
+        """Consecutive slices of a mask, each with all its texts, which may be None if the slice is all false.
+
+        With `keep`, a later call does not decode these texts again.
+        """
+        yield mask, self.texts()
+
+    def field_where(self, name: str, mask: pa.Array) -> pa.Array | None:
+        """Like `field`, for the messages, at least one, for which a mask is true."""
+        return None if (column := self.field(name)) is None else column.filter(mask)
+
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""
         raise KeyError(name)
@@ -115,8 +126,12 @@ class Batch(ABC):
 
 def columns_named(batch: Batch, name: str) -> list[pa.Array]:
     """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
-    spellings = [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
-    return [column for column in map(batch.field, spellings) if column is not None]
+    return [column for column in map(batch.field, spellings_of(batch, name)) if column is not None]
+
+
+def spellings_of(batch: Batch, name: str) -> list[str]:
+    """The names under which a field may be stored."""
+    return [name] if name.isascii() else [stored for stored in batch.names() if composed(stored) == composed(name)]
 
 
 class JsonBatch(Batch):

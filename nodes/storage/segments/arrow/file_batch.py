@@ -1,6 +1,6 @@
 """Rows of a segment file as a batch for a scan."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
 
 import pyarrow as pa
@@ -32,6 +32,7 @@ class FileBatch(Batch):
         self._reader, self._rows, self._message = reader, rows, message
         self._mask = None if reader.shows_all(rows) else reader.mask().slice(rows.start, len(rows))
         self._arrays: dict[str, pa.Array] = {}
+        self._texts: dict[int, pa.Array] = {}  # by row group
         self.columns = index.entry.fields if index else reader.footer.fields
         self.index, self.is_whole_part = index, bool(index and index.rows == rows and self._mask is None)
 
@@ -74,17 +75,32 @@ class FileBatch(Batch):
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
         """Reads only the row groups that have such texts."""
+        chunks = self.text_chunks(mask, keep=False)
+        return pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
+
+    def text_chunks(self, mask: pa.Array, *, keep: bool) -> Iterator[tuple[pa.Array, pa.Array | None]]:
+        """Decodes one row group at a time, so that its texts are still in the processor's cache when they are used."""
         if "msg" in self._arrays:
-            return super().texts_where(mask)
-        if self._mask is not None:
-            mask = pc.replace_with_mask(self._mask, self._mask, mask)
-        texts, rows = [], self._rows
-        for group in self._reader.groups_of(rows):
-            base, end = self._reader.footer.starts[group : group + 2]
-            start, stop = max(base, rows.start), min(end, rows.stop)
-            if (within := mask[start - rows.start : stop - rows.start]).true_count:
-                texts.append(self._reader.texts(group)[start - base : stop - base].filter(within))
-        return pa.concat_arrays(texts)
+            yield mask, self.texts()
+            return
+        masks = {group: mask[messages] for group, messages in self._group_slices.items()}
+        missing = [group for group, within in masks.items() if within.true_count and group not in self._texts]
+        decoded = self._reader.texts(missing)
+        for group, within in masks.items():
+            texts = self._in_group(next(decoded), group) if group in missing else self._texts.get(group)
+            if keep and texts is not None:
+                self._texts[group] = texts
+            yield within, texts
+
+    def field_where(self, name: str, mask: pa.Array) -> pa.Array | None:
+        """Reads only the row groups that have such messages, unless most do."""
+        if name not in self.columns or FIELD + name in self._arrays:
+            return super().field_where(name, mask)
+        masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
+        if 2 * len(masks) > len(self._group_slices):
+            return super().field_where(name, mask)
+        arrays = (self._in_group(self._reader.scanned_column(FIELD + name, [group]), group) for group in masks)
+        return pa.concat_arrays([array.filter(within) for array, within in zip(arrays, masks.values(), strict=True)])
 
     def levels(self) -> pa.Array:
         """The levels in the file, with corrections if it was written under other rules."""
@@ -114,7 +130,8 @@ class FileBatch(Batch):
     def is_text(self, name: str) -> pa.Array:
         """The types of a field, from the column `layout`."""
         layout, code = self._column("layout"), 2 * self._reader.footer.fields.index(name) + 1
-        return pc.match_substring(layout.dictionary, bytes([code])).take(layout.indices)
+        is_text = pc.match_substring(layout.dictionary, bytes([code]))
+        return is_text.take(layout.indices) if is_text.false_count else layout.is_valid()
 
     def overflow(self) -> FieldArrays:
         """The fields that have no column in this file."""
@@ -123,6 +140,7 @@ class FileBatch(Batch):
     def messages(self, rows: Sequence[int]) -> list[Message]:
         """Decode whole messages. The columns are freed, because a page may hold the batches of many files."""
         self._arrays.clear()
+        self._texts.clear()
         return list(map(self._message, self._reader.stored(self._in_file(rows)))) if rows else []
 
     @cached_property
@@ -146,6 +164,23 @@ class FileBatch(Batch):
             reader.keep_levels(group, corrected)
         return corrected
 
+    @cached_property
+    def _group_slices(self) -> dict[int, slice]:
+        """The messages of this batch in each row group."""
+        slices, start = {}, 0
+        for group in self._reader.groups_of(self._rows):
+            rows = min(self._reader.footer.starts[group + 1], self._rows.stop) - self._rows.start
+            stop = rows if self._mask is None else self._mask[:rows].true_count
+            slices[group], start = slice(start, stop), stop
+        return slices
+
+    def _in_group(self, array: pa.Array, group: int) -> pa.Array:
+        """The elements of this batch in a column of one row group."""
+        base, end = self._reader.footer.starts[group : group + 2]
+        start, stop = max(base, self._rows.start), min(end, self._rows.stop)
+        array = array[start - base : stop - base]
+        return array if self._mask is None else array.filter(self._reader.mask()[start:stop])
+
     def _in_file(self, rows: Sequence[int]) -> list[int]:
         if self._mask is not None:
             rows = pc.indices_nonzero(self._mask).take(pa.array(rows, pa.int64())).to_pylist()
@@ -154,7 +189,7 @@ class FileBatch(Batch):
     def _column(self, name: str) -> pa.Array:
         if name not in self._arrays:
             groups = self._reader.groups_of(self._rows)
-            array = self._reader.column(name, groups)
+            array = self._reader.scanned_column(name, groups)
             self._arrays[name] = self._visible(array, self._reader.footer.starts[groups[0]])
         return self._arrays[name]
 

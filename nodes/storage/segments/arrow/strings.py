@@ -16,13 +16,13 @@ _CASED = range(0x80, 0x10000)  # beyond this, case folding equals lower case
 
 def composed(values: pa.Array) -> pa.Array:
     """The values in normalisation form C."""
-    return values if _is_ascii(values) else pc.utf8_normalize(values, "NFC")
+    return values if is_ascii(values) else pc.utf8_normalize(values, "NFC")
 
 
 def folded(values: pa.Array) -> pa.Array:
     """The form in which values are compared."""
     lowered = pc.ascii_lower(values)
-    if _is_ascii(lowered):
+    if is_ascii(lowered):
         return lowered
     is_unicode = pc.invert(pc.string_is_ascii(lowered)).fill_null(fill_value=False)
     texts = _fold_special(pc.utf8_lower(lowered.filter(is_unicode)))
@@ -39,16 +39,14 @@ def value_shapes(values: pa.Array) -> pa.Array:
     return values
 
 
-def lacks(values: pa.Array, text: str) -> bool:
-    """True if a quick check shows that no value contains a folded text."""
-    lowered = pc.ascii_lower(_joined(values))[0].as_buffer().to_pybytes()
-    return lowered.isascii() and text.encode() not in lowered
+def offsets_of(values: pa.Array) -> memoryview:
+    """Where each value begins in the array's data buffer, and where the last one ends."""
+    return memoryview(values.buffers()[1])[4 * values.offset : 4 * (values.offset + len(values) + 1)].cast("i")
 
 
 def slices(values: pa.Array, most_bytes: int) -> Iterator[pa.Array]:
     """The values in slices of at most `most_bytes`; a longer value is a slice of its own."""
-    offsets = memoryview(values.buffers()[1])[4 * values.offset : 4 * (values.offset + len(values) + 1)].cast("i")
-    start = 0
+    offsets, start = offsets_of(values), 0
     while start < len(values):
         end = max(start + 1, bisect.bisect_right(offsets, offsets[start] + most_bytes) - 1)
         yield values.slice(start, end - start)
@@ -67,13 +65,9 @@ def identity(values: pa.Array) -> tuple[int, ...]:
     return (*(buffer.address if buffer else 0 for buffer in values.buffers()), values.offset, len(values))
 
 
-def _is_ascii(values: pa.Array) -> bool:
+def is_ascii(values: pa.Array) -> bool:
+    """True if all values are ASCII."""
     return bool(content(values).to_pybytes().isascii())
-
-
-def _joined(values: pa.Array) -> pa.Array:
-    data = content(values)  # some kernels assume that the first offset is 0
-    return pa.StringArray.from_buffers(1, pa.py_buffer(struct.pack("2i", 0, data.size)), data)
 
 
 def _fold_special(lowered: pa.Array) -> pa.Array:
