@@ -1,0 +1,51 @@
+"""Conditions that skip rows and row groups select what the row evaluator does."""
+
+import random
+from contextlib import closing
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.search import Matcher, Search
+from common.query.parser import parse
+from nodes.query import filters
+from nodes.storage.journal import SqliteJournal
+from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.values import ABOVE_ALL, SegmentLimits
+from tests.support.nodes.journals import range_of
+
+TEXTS = ["Disk {} full", "from 10.0.{}.7", "ok", "took {} ms", "face"]
+TERMS = ["disk", "12", "10.0.1", "face", '"took 1"', 'msg~"disk 1.|took 2"', "fr*m", "burst=3", "n=7", "n>5", "n=*"]
+TERMS += ["trace=t1*", "burst>270", "burst<20", "(burst=9 OR burst=299)", "strasse"]
+
+
+async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
+    chance = random.Random(59)
+
+    def message(row):
+        fields = {"burst": row // 2, "trace": f"T{row}"} | ({"n": chance.choice([7, "7", 12, 1])} if row % 3 else {})
+        text = chance.choice(TEXTS).format(chance.randrange(30)) if row % 250 else "Straße"
+        return Message(ids.new_id(), text, canonical(fields))
+
+    def query(depth):
+        if not depth:
+            return chance.choice(TERMS)
+        operands = (query(chance.randrange(depth)) for _ in range(2))
+        return f"{chance.choice(['', '', '-'])}({chance.choice([' ', ' ', ' OR ']).join(operands)})"
+
+    def check(log):
+        (segment,) = log.overlapping("", ABOVE_ALL)
+        whole = log.reader(segment)
+        hiding = whole.showing(segment.hiding([*range(0, 600, 7), *range(140, 220)]))
+        for _ in range(60):
+            reader, text = chance.choice([whole, hiding]), query(3)
+            rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))
+            batch = FileBatch(reader, rows, log.message, chance.choice([None, *reader.indexes * 3]))
+            expected = map(Matcher(search).matches, (messages[row] for row in rows if reader.visible[row]))
+            assert filters.matching(batch, search).to_pylist() == list(expected), text
+
+    messages = list(map(message, range(600)))
+    with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=70))) as journal:
+        journal.sealing = True
+        await journal.commit([range_of(messages)], None)
+        await journal.sealer.seal_all()
+        await journal.in_background(check)
