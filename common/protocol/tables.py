@@ -3,18 +3,20 @@
 import functools
 from typing import Annotated, ClassVar, NamedTuple
 
+import cramjam
 import msgspec
 from msgspec import Meta
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Vector
-from common.protocol.messages import REASON_CHARACTERS, BaseScan, Ticket, WireReply
+from common.protocol.messages import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
 from common.query.table.plan import COLUMNS, Name, Plan
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
 POLL_S = 0.4  # for which a node holds a request while it computes; below PENDING_S
 SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
 EXAMPLE_CHARACTERS = 100  # the example of a skipped value is truncated to this length
+PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade each hold a whole answer
 
 Amount = Annotated[int, Meta(ge=0)]
 
@@ -50,7 +52,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     """One page of a table. The plan gives its columns.
 
     Attributes:
-        rows: a JSON array of rows, each an array of cells, which a facade passes on without decoding it.
+        rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
         run: a random number that names this computation. Pages of different runs do not fit together.
         refusal: the limit that the table exceeds, or "".
         pages: their number; 0 while the node is computing. Only the first page has the next four attributes.
@@ -71,6 +73,16 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     unmatched: Amount = 0
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
+
+    def json_rows(self) -> bytes:
+        if self.rows.startswith(b"["):
+            return self.rows
+        return bytes(cramjam.zstd.decompress(self.rows, max_output_size=REPLY_BYTES))
+
+
+def packed_rows(json_rows: bytes) -> bytes:
+    """The attribute `rows` of a page."""
+    return json_rows if len(json_rows) <= PLAIN_BYTES else bytes(cramjam.zstd.compress(json_rows, level=1))
 
 
 def encoded_plan(plan: Plan) -> str:

@@ -314,7 +314,7 @@ class ClusterSource:
     def _rows(self, wanted: plan.Plan, period: Period, search: Search) -> list[list[Any]]:
         request = Tabulate(search=search, plan=encoded_plan(wanted), **period.bounds)
         pages = tabulate(self._client, request, self._timing, self._must_end)
-        return [row for page in self._paced(pages) for row in msgspec.json.decode(page.rows)]
+        return [row for page in self._paced(pages) for row in msgspec.json.decode(page.json_rows())]
 
     def _omit(self, reason: str, *names: str) -> None:
         self.is_partial = True

@@ -12,10 +12,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.query import threads
+from nodes.query.shards import Shards
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
-STATE_BYTES = 400_000_000  # limit on the merged partials of one query
+STATE_BYTES = 600_000_000  # limit on the merged partials of one query; all its memory then stays below 1 GB
 WAITING_BYTES = 150_000_000  # limit on the partials of one query that are not merged yet
+SHARDED_BYTES = 125_000_000  # more than this is merged in Shards, which is slower, but needs little more memory
 SMALL_BYTES = 32_000_000  # only one query at a time continues with more than this
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
@@ -40,6 +42,7 @@ class Grouping:
         self.keys, self.merges = list(keys), merges
         self.rows = self.nbytes = self.groups = 0
         self._partials: list[pa.Table] = []
+        self._shards: Shards | None = None  # if set, the first partial is a view of them
 
     def add(self, partial: pa.Table) -> None:
         self._partials.append(partial)
@@ -58,6 +61,8 @@ class Grouping:
 
     def merged(self) -> pa.Table:
         """One row for each group, in any order. It needs at least one partial."""
+        if self.rows > self.groups and (self._shards or self.nbytes > SHARDED_BYTES or self.rows > GROUPS):
+            self._merge_in_shards()
         table = pa.concat_tables(self._partials, promote_options="default")
         if self.rows > self.groups:
             merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
@@ -71,6 +76,14 @@ class Grouping:
                 table = merge(table)
         self._partials, self.rows, self.groups, self.nbytes = [table], len(table), len(table), table.nbytes
         return table
+
+    def _merge_in_shards(self) -> None:
+        if self._shards:
+            del self._partials[0]
+        else:
+            self._shards = Shards(self.keys, functools.partial(grouped, keys=self.keys, merges=self.merges))
+        self._partials = [self._shards.absorb(self._partials)]
+        self.rows = self.groups = len(self._partials[0])
 
 
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
@@ -94,7 +107,8 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
         return table[:0]
     if len(table) > 8 * max(limit, SAMPLE_ROWS):
         length = max(limit, SAMPLE_ROWS // 8)
-        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(256 * length)]).combine_chunks()
+        sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(256 * length)])
+        sample = sample[: max(length, len(table) // 8)].combine_chunks()
         last = pc.sort_indices(sample, order)[limit - 1].as_py()
         is_before = pa.scalar(value=True)
         for name, direction in reversed(order):

@@ -136,7 +136,7 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
 def _chunks(services: Services, without_rows: TableBody, pages: Sequence[Tabulated]) -> Generator[bytes, None, None]:
     """The JSON of a table. Its rows are copied as the node has encoded them."""
     yield msgspec.json.encode(without_rows).removesuffix(b"]}")
-    for number, inner in enumerate(filter(None, (page.rows[1:-1] for page in pages))):
+    for number, inner in enumerate(filter(None, (page.json_rows()[1:-1] for page in pages))):
         rows = b"," + inner if number else inner
         for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
             yield rows[start : start + CHUNK_BYTES]

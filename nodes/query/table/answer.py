@@ -1,5 +1,6 @@
 """Runs the stages after the first Stats, and encodes the rows as pages of JSON."""
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
@@ -9,7 +10,7 @@ import pyarrow.compute as pc
 from common import ids
 from common.errors import TableLimitError
 from common.protocol.messages import PAGE_BYTES, REPLY_BYTES
-from common.protocol.tables import SKIPPED_COLUMNS, Skipped, Tabulated
+from common.protocol.tables import SKIPPED_COLUMNS, Skipped, Tabulated, packed_rows
 from common.query.table.plan import (
     Aggregate,
     Dimension,
@@ -25,13 +26,14 @@ from common.query.table.plan import (
     sources_of,
 )
 from nodes.query import quantities
-from nodes.query.grouping import first_rows
+from nodes.query.grouping import SMALL_BYTES, first_rows
 from nodes.query.limits import BATCH_S, ScanLimits
+from nodes.query.shards import release_memory
 from nodes.query.table.reducer import TableReducer
 from nodes.query.table.rows import Rows, finite, has_huge, python_numbers
 from nodes.query.table.stats import Aggregation, check_size
 
-ANSWER_BYTES = 200_000_000  # limit on the rows of an answer as JSON
+ANSWER_BYTES = 300_000_000  # limit on the rows of an answer, and on those that are sorted, which copies them
 ROW_BYTES = REPLY_BYTES - PAGE_BYTES  # limit on one of them
 STAGE_ROWS = 32_768  # that a stage takes at once
 ENCODED_CELLS = 8_192  # that are encoded at once, which holds the interpreter lock
@@ -51,7 +53,7 @@ def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[
         result.apply(stage)
     result.sort()
     kinds, remarks = reducer.schema.columns, reducer.remarks
-    first, *others = _pages(result.table, list(kinds.values()), limits.budget.check)
+    first, *others = map(packed_rows, _pages(result.table, list(kinds.values()), limits.budget.check))
     skipped = [Skipped(name, values, remarks.examples[name]) for name, values in remarks.skipped.items()]
     head = Tabulated(
         rows=first,
@@ -96,7 +98,7 @@ class _Result:
                 if any(aggregate.function in ("first", "last") for aggregate in aggregates):
                     self.sort()
                 aggregation = Aggregation(stage, self._schema.columns)
-                for some in self._slices():
+                for some in self._slices(consumes=True):
                     aggregation.add(aggregation.partials(some))
                 self._finish(aggregation)
             case Math(name):
@@ -114,12 +116,22 @@ class _Result:
         if not self._order or len(self.table) < 2:  # noqa: PLR2004
             self.table, self._order = self.table[:limit], []
             return
-        columns, order = {"row": pa.arange(0, len(self.table))}, list[tuple[str, str]]()
-        for key in dict.fromkeys(self._order):
-            for column in _sort_columns(self.table[key.name].combine_chunks()):
-                order.append((str(len(order)), "descending" if key.descending else "ascending"))
-                columns[order[-1][0]] = column
-        self.table, self._order = self.table.take(first_rows(pa.table(columns), order, limit)["row"]), []
+        keys, self._order = list(dict.fromkeys(self._order)), []
+        if limit < len(self.table) // 8:
+            first = first_rows(*_with_sort_columns(self.table, keys), limit)
+            self.table = first.select(range(self.table.num_columns)).rename_columns(self.table.column_names)
+            return
+        _check_answer_size(self.table.nbytes)
+        self._replace(self.table.combine_chunks())
+        sortable, order = _with_sort_columns(self.table, keys)
+        indices = pc.sort_indices(sortable.combine_chunks(), order)[:limit]
+        del sortable
+        self._replace(self.table.take(indices))
+
+    def _replace(self, table: pa.Table) -> None:
+        self.table = table
+        if table.nbytes > SMALL_BYTES:
+            release_memory()
 
     def _finish(self, aggregation: Aggregation) -> None:
         self.table = aggregation.finish()
@@ -140,16 +152,23 @@ class _Result:
 
     def _transform(self, stage: Math | Where) -> None:
         batches = []
-        for rows in self._slices():
+        for rows in self._slices(consumes=True):
             rows.apply(stage)
             batches.append(pa.record_batch(rows.columns))
         empty = dict.fromkeys(self._schema.columns, pa.nulls(0))
         self.table = pa.Table.from_batches(batches) if batches else pa.table(empty)
         check_size(self.table.nbytes)
 
-    def _slices(self) -> Iterator[Rows]:
-        start = 0
-        for batch in filter(len, self.table.to_batches(STAGE_ROWS)):
+    def _slices(self, *, consumes: bool = False) -> Iterator[Rows]:
+        """The rows of the table. A stage that `consumes` them does not hold both its input and its output."""
+        start, batches = 0, deque(filter(len, self.table.to_batches(STAGE_ROWS)))
+        is_large = self.table.nbytes > ANSWER_BYTES
+        if consumes:
+            del self.table
+        while batches:
+            batch = batches.popleft()
+            if is_large:
+                release_memory()
             self._limits.budget.check()
             yield (rows := Rows(dict(zip(batch.column_names, batch.columns, strict=True)), self._limits.budget, start))
             self._limits.start_batch(len(batch))
@@ -157,15 +176,25 @@ class _Result:
             start += len(batch)
 
 
-def _sort_columns(cells: pa.Array) -> list[pa.Array]:
-    """The columns whose order, with nulls last, is the order of cells."""
-    if cells.type != pa.string():
-        return [cells]
-    slices = (cells.slice(start, STAGE_ROWS) for start in range(0, len(cells), STAGE_ROWS))
-    numbers = finite(pa.concat_arrays(list(map(quantities.numbers, slices))))
-    if numbers.null_count == len(numbers):
-        return [cells]
-    return [pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers), cells]
+def _with_sort_columns(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[tuple[str, str]]]:
+    """The table with numbers as names and maybe more columns, and the order by which Arrow sorts it like cells."""
+    columns, order = table.columns, []
+    for key in keys:
+        cells, direction = table[key.name], "descending" if key.descending else "ascending"
+        if cells.type == pa.string():
+            batches = table.select([key.name]).to_batches(STAGE_ROWS)
+            numbers = pa.chunked_array([finite(quantities.numbers(batch[0])) for batch in batches])
+            if numbers.null_count < len(numbers):
+                order.append((str(len(columns)), direction))
+                columns.append(pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers))
+        order.append((str(table.column_names.index(key.name)), direction))
+    return pa.table(columns, names=list(map(str, range(len(columns))))), order
+
+
+def _check_answer_size(nbytes: int) -> None:
+    if nbytes > ANSWER_BYTES:
+        size = f"{ANSWER_BYTES // 10**6} MB"
+        raise TableLimitError(f"the rows have over {size}, too much to sort and send; add a stage such as | limit 1000")
 
 
 def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None]) -> Iterator[bytes]:
@@ -180,10 +209,7 @@ def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None]) ->
             page.append(rows)
             page_bytes += len(rows)
             total_bytes += len(rows)
-            if total_bytes > ANSWER_BYTES:
-                raise TableLimitError(
-                    f"the answer has over {ANSWER_BYTES // 10**6} MB; add a stage such as | limit 1000"
-                )
+            _check_answer_size(total_bytes)
     yield b"[%b]" % b",".join(page)
 
 

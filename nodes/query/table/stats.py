@@ -180,7 +180,7 @@ class Aggregation:
 def check_size(nbytes: int) -> None:
     """Raise TableLimitError if a table or its states take too much memory."""
     if nbytes > grouping.STATE_BYTES:
-        raise TableLimitError(f"the table needs over {grouping.STATE_BYTES // 10**6} MB of memory; {_ADVICE}")
+        raise TableLimitError(f"the groups need over {grouping.STATE_BYTES // 10**6} MB of memory; {_ADVICE}")
 
 
 def _input_of(aggregate: Aggregate, rows: Rows, wanted: pa.Array | None) -> pa.Array:

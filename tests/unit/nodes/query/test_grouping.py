@@ -25,8 +25,9 @@ def aggregation_of(query, values):
 
 
 @pytest.mark.parametrize("texts", [[None], [""], [None, "", "\0", "é", "a" * 200, *map(str, range(300))]])
-def test_partitions_keep_equal_keys_together(monkeypatch, texts):
-    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
+@pytest.mark.parametrize("threshold", ["PARTITIONED_ROWS", "SHARDED_BYTES"])
+def test_partitions_keep_equal_keys_together(monkeypatch, texts, threshold):
+    monkeypatch.setattr(grouping, threshold, 700)
     chance, groups, expected = random.Random(1), grouping.Grouping(["a", "b"], {"n": "sum"}), Counter()
     for _ in range(3):
         a, b = chance.choices(texts, k=1_000), chance.choices(texts[:3], k=1_000)

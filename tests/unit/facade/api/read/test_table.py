@@ -157,8 +157,13 @@ async def random_log(system, chance):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
-def test_random_tables_equal_a_plain_reference(system, seed):
-    """In any range and topic, also if nodes are dead, or die before their reply."""
+def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
+    """In any range and topic, also if nodes are dead, or die before their reply. Odd seeds treat tables as large."""
+    if seed % 2:
+        monkeypatch.setattr("nodes.query.grouping.SHARDED_BYTES", 100)
+        monkeypatch.setattr("nodes.query.grouping.WAITING_BYTES", 1_000)
+        monkeypatch.setattr("nodes.query.shards.SHARDS", 4)
+        monkeypatch.setattr("common.protocol.tables.PLAIN_BYTES", 0)
     chance, http = random.Random(seed), system.http(topics=["audit"])
     log = asyncio.run(random_log(system, chance))
     for _ in range(25):
