@@ -6,12 +6,13 @@ or max, so a merged table is a partial too.
 
 import functools
 import itertools
+import math
 from collections.abc import Mapping, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.query import threads
+from nodes.query import repeats, threads
 from nodes.query.shards import Shards
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
@@ -27,7 +28,7 @@ PARTITIONED_ROWS = 100_000  # from this number on
 Merges = Mapping[str, str]  # the function that merges each state: "sum", "min" or "max"
 Order = Sequence[tuple[str, str]]  # sort keys, as Arrow takes them
 
-_ONE = pa.scalar(1, pa.int64())
+_ONES = pa.repeat(pa.scalar(1, pa.int64()), 65_536)  # shared by the partials that are not grouped
 
 
 class Grouping:
@@ -67,7 +68,11 @@ class Grouping:
         if self.rows > self.groups:
             merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
             texts = [key for key in self.keys if table[key].type == pa.string()]
-            if texts and len(table) >= PARTITIONED_ROWS:
+            is_long = texts and len(table) >= PARTITIONED_ROWS
+            if is_long and (may_repeat := repeats.candidates(table, texts)) is not None:
+                if may_repeat.true_count:
+                    table = pa.concat_tables([merge(table.filter(may_repeat)), table.filter(pc.invert(may_repeat))])
+            elif is_long:
                 slices = [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
                 self._partials, table = [], None  # each copy is freed when the next one exists
                 slices = threads.each(functools.partial(_partitions, texts=texts), slices)
@@ -94,11 +99,23 @@ def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
 
 
 def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], merges: Merges) -> pa.Table:
-    """The partial of some rows, without dictionaries. Rows that nearly all differ are left for the merge."""
-    table = pa.table({**keys, **states})
-    if not any(map(_is_diverse, keys.values())):
-        table = grouped(table, list(keys), merges)
-    return pa.table(list(map(plain, table.columns)), names=table.column_names)
+    """The partial of some rows, without dictionaries. A state of booleans counts the true ones; null stands for 0.
+
+    Arrow groups by one integer three times as fast as by two columns, and counts it ten times as fast. So the keys of
+    a row become one code. Rows that nearly all differ are left for the merge.
+    """
+    if any(map(_is_diverse, keys.values())):
+        return _ungrouped(keys, states)
+    columns = {name: column.dictionary_encode() for name, column in keys.items()}
+    if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:
+        return grouped(_ungrouped(keys, states), list(keys), merges)
+    codes = _codes(list(columns.values()))
+    if all(state.type == pa.bool_() for state in states.values()):
+        distinct, sizes = codes.value_counts().flatten()
+        totals = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
+    else:
+        distinct, *totals = grouped(_ungrouped({"code": codes}, states), ["code"], merges).columns
+    return pa.table([*_decoded(distinct, list(columns.values())), *totals], names=[*keys, *states])
 
 
 def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
@@ -128,13 +145,49 @@ def plain(column: pa.Array) -> pa.Array:
     return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
 
 
-def ones(length: int) -> pa.Array:
-    """The state that counts rows."""
-    return pa.repeat(_ONE, length)
+def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:
+    return pa.table([*map(plain, keys.values()), *map(_as_numbers, states.values())], names=[*keys, *states])
+
+
+def _as_numbers(state: pa.Array) -> pa.Array:
+    if state.type != pa.bool_():
+        return state
+    return _ONES[: len(state)] if state.true_count == len(state) <= len(_ONES) else state.cast(pa.int64())
+
+
+def _codes(columns: Sequence[pa.Array]) -> pa.Array:
+    """For each row of some dictionary arrays, a number whose digits are its indices. The highest digit means null."""
+    if len(columns) == 1:
+        return columns[0].indices
+    codes = pa.scalar(0, pa.int64())
+    for column in columns:
+        size, digits = len(column.dictionary), column.indices.cast(pa.int64())
+        digits = digits.fill_null(size) if digits.null_count else digits
+        codes = pc.add(pc.multiply(codes, pa.scalar(size + 1, pa.int64())), digits)
+    return codes
+
+
+def _decoded(codes: pa.Array, columns: Sequence[pa.Array]) -> list[pa.Array]:
+    """The values that some of the `_codes` of these columns stand for."""
+    if len(columns) == 1:
+        return [columns[0].dictionary.take(codes)]
+    decoded = []
+    for column in reversed(columns):
+        values = pa.concat_arrays([column.dictionary, pa.nulls(1, column.dictionary.type)])
+        base = pa.scalar(len(values), pa.int64())
+        decoded.append(values.take(pc.remainder(codes, base)))
+        codes = pc.divide(codes, base)
+    return decoded[::-1]
+
+
+def _counts(codes: pa.Array, distinct: pa.Array) -> pa.Array:
+    """How often each of the distinct codes occurs; null for never."""
+    present, counts = codes.value_counts().flatten()
+    return counts.take(pc.index_in(distinct, present))
 
 
 def _is_diverse(column: pa.Array) -> bool:
-    if len(column) < SAMPLE_ROWS:
+    if min(len(column), len(getattr(column, "dictionary", column))) < SAMPLE_ROWS:
         return False
     sample = (column.indices if isinstance(column, pa.DictionaryArray) else column)[:SAMPLE_ROWS]
     return len(sample.unique()) > 0.98 * SAMPLE_ROWS

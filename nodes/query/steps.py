@@ -7,6 +7,8 @@ from common.errors import InvalidMessageError
 from common.query.steps import HOUR_MS, step_at
 from common.times import zone_of
 
+SEARCHED_TIMES = 16  # in a step, from which searching for its end is faster than dividing each time
+
 
 class Steps:
     """The steps of a request; raises InvalidMessageError for an unknown time zone."""
@@ -23,14 +25,28 @@ class Steps:
 
     def starts(self, times: pa.Array) -> pa.Array:
         """The start of the step of each time. There is at least one, and they ascend."""
-        if self._zone is None or self._step_ms <= HOUR_MS:  # all steps have the same length
-            first_ms = self.at(times[0].as_py())[1] - self._step_ms
-            first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(self._step_ms, pa.int64())
-            starts = pc.add(pc.multiply(pc.divide(pc.subtract(times, first), length), length), first)
-            return starts if first_ms >= 0 else pc.max_element_wise(starts, 0)
-        runs = []
-        while len(times):
-            begin_ms, end_ms = self.at(times[0].as_py())
-            runs.append(pa.repeat(begin_ms, pc.search_sorted(times, end_ms).as_py()))
-            times = times[len(runs[-1]) :]
-        return pa.concat_arrays(runs)
+        return pc.run_end_decode(self.runs(times))
+
+    def runs(self, times: pa.Array) -> pa.RunEndEncodedArray:
+        """Like `starts`, with one run for each step that has a time."""
+        if self._zone is not None and self._step_ms > HOUR_MS:
+            return self._uneven_runs(times)
+        first_ms, last_ms = self.at(times[0].as_py())[1] - self._step_ms, times[-1].as_py()
+        first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(self._step_ms, pa.int64())
+        if (last_ms - first_ms) // self._step_ms < len(times) / SEARCHED_TIMES:
+            bounds = pa.arange(first_ms, last_ms + self._step_ms + 1, self._step_ms)
+            rows = pc.search_sorted(times, bounds).cast(pa.int32())
+            has_times = pc.less(rows[:-1], rows[1:])
+            starts, ends = bounds[:-1].filter(has_times), rows[1:].filter(has_times)
+        else:
+            numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))
+            starts, ends = pc.add(pc.multiply(numbers.values, length), first), numbers.run_ends
+        return pa.RunEndEncodedArray.from_arrays(ends, starts if first_ms >= 0 else pc.max_element_wise(starts, 0))
+
+    def _uneven_runs(self, times: pa.Array) -> pa.RunEndEncodedArray:
+        starts, ends = list[int](), [0]
+        while ends[-1] < len(times):
+            begin_ms, end_ms = self.at(times[ends[-1]].as_py())
+            starts.append(begin_ms)
+            ends.append(pc.search_sorted(times, end_ms).as_py())
+        return pa.RunEndEncodedArray.from_arrays(ends[1:], starts)

@@ -1,10 +1,10 @@
 """Counts the matching messages in each step of time. A batch is sorted by id, so each step is one slice of it."""
 
+import functools
 import heapq
 import itertools
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from operator import itemgetter
+from operator import itemgetter, sub
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -13,14 +13,13 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, Count, Counted, StepCount
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
-from common.query.dimensions import PATTERN
-from common.query.reducers.summaries import Summary
-from common.query.tree import Builtin
+from common.query.dimensions import LEVEL, PATTERN, characters_of, is_field, key_of
+from common.query.reducers.summaries import VALUE_CHARACTERS, Summary
 from nodes.query import dimensions, filters, grouping, sources
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import ParallelReducer
-from nodes.query.reducers.cube_counts import CubeCounter
+from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
 from nodes.query.steps import Steps
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.parts import PartIndex
@@ -67,12 +66,13 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
     def __init__(self, request: Count, limits: ScanLimits) -> None:
         super().__init__(request, limits)
         self._steps = Steps(request.step_ms, request.tz)
-        self._totals = Counter[int]()  # the whole state if there are neither groups nor statistics
+        self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
-        self._cubes = CubeCounter(
-            request.search, self._steps.at, by=[Builtin.LEVEL] if request.by_level else request.by, group=request.group
-        )
+        names = request.group or ((LEVEL,) if request.by_level else request.by)
+        self._cubes = CubeCounter(request.search, self._steps.at, names)
+        self._uses_cubes = all(map(is_field, request.by))  # in `by`, even `@level` names a stored field
+        self._key_of = functools.lru_cache(SENT_VALUES)(functools.partial(_key_of, request.group))
         self._finished: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
         self._bytes = 0
@@ -83,10 +83,9 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps:
         request, prepared = self.request, None
-        if batch.index and batch.is_whole_part and (counted := self._cubes.steps(batch.index)) is not None:
-            steps = [step for _, step in counted]
-            starts = [begin_ms for begin_ms, _ in counted]
-            prepared = _BatchSteps(starts, [step.messages for step in steps], [step.groups for step in steps])
+        if batch.index and batch.is_whole_part and (counted := self._cube_steps(batch.index)) is not None:
+            starts, steps = [begin_ms for begin_ms, _ in counted], [groups for _, groups in counted]
+            prepared = _BatchSteps(starts, [sum(groups.values()) for groups in steps], map(self._by_key, steps))
             if not (counted and request.of):
                 return prepared
         if not (mask := filters.matching(batch, request.search, limits)).true_count:
@@ -141,7 +140,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         return len(self._current.values.counts) > SENT_VALUES or self._values.exceeds(SENT_VALUES)
 
     def is_summarised(self, part: PartIndex) -> bool:
-        return not self.request.of and self._cubes.steps(part) is not None
+        return not self.request.of and self._cube_steps(part) is not None
 
     def stops(self, cursor: str | None) -> list[str]:
         """The cursor before each step, including the step in which the reply ends, which may have no matches yet."""
@@ -150,20 +149,31 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             starts.add(self._steps.at(ids.time_ms(end))[0])
         return [ids.last_id(begin_ms - 1) for begin_ms in sorted(starts) if begin_ms]
 
+    def _cube_steps(self, part: PartIndex) -> CubeSteps | None:
+        return self._cubes.steps(part) if self._uses_cubes else None
+
+    def _by_key(self, groups: dict[Group, int]) -> dict[str, int]:
+        counts: dict[str, int] = {}
+        for group, messages in groups.items():
+            if key := self._key_of(group):
+                counts[key] = counts.get(key, 0) + messages
+        return counts
+
     def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _BatchSteps:
         """Count the matches by step and group, in one step more than a reply can have."""
         first_ms, last_ms = batch.time_bounds()
         begin_ms, end_ms = self._steps.at(first_ms)
-        starts, messages, keys = [begin_ms], [mask.true_count], {}
+        starts, messages = [begin_ms], [mask.true_count]
         if last_ms >= end_ms:
-            keys["step"] = self._steps.starts(batch.times().filter(mask) if mask.false_count else batch.times())
-            runs = pc.run_end_encode(keys["step"])
+            runs = self._steps.runs(batch.times().filter(mask) if mask.false_count else batch.times())
             starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (runs.values, runs.run_ends))
-            messages = [end - start for start, end in itertools.pairwise([0, *ends])]
+            messages = list(map(sub, ends, [0, *ends]))
         if groups is None:
             return _BatchSteps(starts, messages)
-        keys = {name: column[: sum(messages)] for name, column in (keys | {"group": groups}).items()}
-        partial = grouping.partial_of(keys, {"messages": grouping.ones(sum(messages))}, _MERGES).drop_null()
+        length = sum(messages)
+        keys = {"step": pc.run_end_decode(runs[:length])} if len(starts) > 1 else {}
+        states = {"messages": filters.constant(length, value=True)}
+        partial = grouping.partial_of(keys | {"group": groups[:length]}, states, _MERGES).drop_null()
         bounds = [0]
         if len(starts) > 1:
             partial = partial.sort_by("step")
@@ -184,7 +194,10 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
 
     def _add_totals(self, prepared: Sequence[_BatchSteps]) -> str | None:
         for steps in prepared:
-            self._totals.update(dict(zip(steps.starts, steps.messages, strict=True)))
+            added = dict(zip(steps.starts, steps.messages, strict=True))
+            for begin_ms in added.keys() & self._totals.keys():
+                added[begin_ms] += self._totals[begin_ms]
+            self._totals |= added
         return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
 
     def _start_step(self, begin_ms: int) -> None:
@@ -229,6 +242,13 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             # A reply has a value up to three times: in `steps`, in the summary, and with its numbers.
             self._bytes += sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
             self._bytes += POINT_BYTES * sum(len(numbers.points) for numbers in sent.numbers)
+
+
+def _key_of(names: Sequence[str], group: Group) -> str:
+    """Like `_groups`, for a group of a cube; "" for none. Without the names of dimensions, it is the first value."""
+    if names:
+        return key_of(value and value[: characters_of(name)] for name, value in zip(names, group, strict=True))
+    return next((value[:VALUE_CHARACTERS] for value in group if value is not None), "")
 
 
 def _groups(batch: Batch, request: Count, mask: pa.Array) -> pa.Array | None:

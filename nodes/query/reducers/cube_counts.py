@@ -7,14 +7,12 @@ with one byte for each, and a term is evaluated by `bytes.translate`.
 import functools
 import itertools
 import operator
-from collections import Counter
-from collections.abc import Callable, Sequence
-from typing import NamedTuple
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
 
 from common.protocol.search import Search, condition_of
 from common.query import tree
-from common.query.dimensions import LEVEL, TEXT, TOPIC, characters_of, is_field, key_of, shaped_field
-from common.query.reducers.summaries import VALUE_CHARACTERS
+from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
 from common.query.sources import SUBJECTS
 from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
@@ -25,12 +23,8 @@ from nodes.storage.segments.index.parts import PartIndex
 
 KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number
 
-
-class StepMatches(NamedTuple):
-    """The matches that a part has in one step of time, and how many of them are in each group."""
-
-    messages: int
-    groups: dict[str, int]
+Group = tuple[str | None, ...]  # the value of each dimension; None if it is absent
+CubeSteps = list[tuple[int, dict[Group, int]]]  # the start of each step that has matches, and their number by group
 
 
 class CubeCounter:
@@ -38,24 +32,15 @@ class CubeCounter:
 
     Args:
         step_at: returns the start and the end of the step that contains a time.
-        by, group: as in Count.
-        truncates: False keeps whole values in the keys of `group`.
+        dimensions: by which matches are grouped.
     """
 
-    def __init__(
-        self,
-        search: Search,
-        step_at: Callable[[int], tuple[int, int]],
-        *,
-        by: Sequence[tree.Subject] = (),
-        group: Sequence[str] = (),
-        truncates: bool = True,
-    ) -> None:
-        self._step_at, self._group, self._truncates = step_at, group, truncates
+    def __init__(self, search: Search, step_at: Callable[[int], tuple[int, int]], dimensions: Sequence[str]) -> None:
+        self._step_at = step_at
+        self._dimensions = [(_subject_of(name), bool(shaped_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
-        self._by = [SUBJECTS.get(name, name) if isinstance(name, str) else name for name in by]
-        self._subjects = {*(term.subject for term in terms), *self._by, *map(_subject_of, group)}
+        self._subjects = {*(term.subject for term in terms), *map(_subject_of, dimensions)}
         self._fields = [subject for subject in self._subjects if isinstance(subject, str)]
         self._sources = self._subjects.intersection(SUBJECTS.values())
         self._is_possible = (
@@ -65,10 +50,10 @@ class CubeCounter:
             and self._subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
             and all(map(str.isascii, self._fields))
         )
-        self._counted: dict[PartIndex, list[tuple[int, StepMatches]] | None] = {}
+        self._counted: dict[PartIndex, CubeSteps | None] = {}
 
-    def steps(self, part: PartIndex) -> list[tuple[int, StepMatches]] | None:
-        """(start, matches) for each step, counted over the whole part; None if no cube can answer the request."""
+    def steps(self, part: PartIndex) -> CubeSteps | None:
+        """The counts of the whole part; None if no cube can answer the request."""
         if len(counted := self._counted) > KEPT_PARTS:
             counted = self._counted = {}  # other threads may still use the old one
         if self._is_possible and part not in counted:
@@ -81,7 +66,7 @@ class CubeCounter:
             counted[part] = found and self._count(*found, part.topic)
         return counted.get(part)
 
-    def _count(self, names: list[str], cube: Cube, topic: str) -> list[tuple[int, StepMatches]] | None:
+    def _count(self, names: list[str], cube: Cube, topic: str) -> CubeSteps | None:
         stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
         for first_ms, last_ms, stop in cube.cells:
             if first_ms >= end_ms:
@@ -99,19 +84,44 @@ class CubeCounter:
             axes.append(source)
             cube.values.append(derived[0])
             cube.codes.append(derived[1])
-        by_axes = [axes.index(subject) for subject in dict.fromkeys(self._by) if subject in axes]
         matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
-        keys = _keys(cube, axes, self._group, truncates=self._truncates)
-        steps, start = [], 0
+        codes, groups = self._groups(axes, cube)
+        steps, start = CubeSteps(), 0
         for begin_ms, stop in stops.items():
-            within = matches[start:stop]
-            if messages := sum(itertools.compress(cube.counts[start:stop], within)):
-                groups = _groups(cube, list(itertools.compress(range(start, stop), within)), by_axes) if by_axes else {}
-                for index in itertools.compress(range(start, stop), within) if keys else ():
-                    groups[keys[index]] = groups.get(keys[index], 0) + cube.counts[index]
-                steps.append((begin_ms, StepMatches(messages, groups)))
+            if 1 in (within := matches[start:stop]):
+                counts = itertools.compress(cube.counts[start:stop], within)
+                steps.append((begin_ms, _totals(itertools.compress(codes[start:stop], within), counts, groups)))
             start = stop
         return steps
+
+    def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
+        """For each combination an index into a list of groups, and that list, in which a group may repeat."""
+        columns = list[tuple[bytes, list[str | None]]]()
+        for subject, is_shaped in self._dimensions:
+            if subject in axes:
+                values = cube.values[axis := axes.index(subject)]
+                columns.append((cube.codes[axis], [*(map(shape_of, values) if is_shaped else values), None]))
+            else:
+                columns.append((bytes(len(cube.counts)), [None]))
+        if not columns:
+            return b"", [()]
+        if len(columns) == 1:
+            return columns[0][0], list(zip(columns[0][1]))
+        numbers = defaultdict[Group, int](itertools.count().__next__)
+        groups = zip(*(map(values.__getitem__, codes) for codes, values in columns), strict=True)
+        return list(map(numbers.__getitem__, groups)), list(numbers)
+
+
+def _totals(codes: Iterable[int], counts: Iterable[int], groups: list[Group]) -> dict[Group, int]:
+    """Add up some counts by the groups that their codes stand for."""
+    if len(groups) == 1:
+        return {groups[0]: sum(counts)}
+    by_code, totals = [0] * len(groups), dict[Group, int]()
+    for code, count in zip(codes, counts, strict=True):
+        by_code[code] += count
+    for group, count in zip(itertools.compress(groups, by_code), filter(None, by_code), strict=True):
+        totals[group] = totals.get(group, 0) + count
+    return totals
 
 
 def _subject_of(dimension: str) -> tree.Subject:
@@ -123,20 +133,6 @@ def _subject_of(dimension: str) -> tree.Subject:
     if dimension == TOPIC:
         return Builtin.TOPIC
     return name if (name := shaped_field(dimension)) not in ("", TEXT) else Builtin.TEXT
-
-
-def _keys(cube: Cube, axes: list[tree.Subject], dimensions: Sequence[str], *, truncates: bool) -> list[str]:
-    """The key of the group of each combination; none without dimensions."""
-    columns = []
-    for name in dimensions:
-        if (subject := _subject_of(name)) in axes:
-            axis, length = axes.index(subject), characters_of(name) if truncates else None
-            values = map(shape_of, cube.values[axis]) if shaped_field(name) else cube.values[axis]
-            parts = [*(key_of([value[:length]]) for value in values), key_of([None])]
-            columns.append([parts[code] for code in cube.codes[axis]])
-        else:
-            columns.append([key_of([None])] * len(cube.counts))
-    return list(map("".join, zip(*columns, strict=True)))
 
 
 def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
@@ -156,17 +152,3 @@ def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> 
     axis = axes.index(condition.subject)
     accepted = bytes(map(condition.accepts, cube.values[axis]))
     return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
-
-
-def _groups(cube: Cube, chosen: list[int], axes: list[int]) -> dict[str, int]:
-    """The messages of some combinations by their first value on some axes, as `aggregates.groups` would count them."""
-    groups = Counter[str]()
-    for axis in axes:
-        values, codes, counts = cube.values[axis], cube.codes[axis], [0] * (len(cube.values[axis]) + 1)
-        for index in chosen:
-            counts[codes[index]] += cube.counts[index]
-        for value, count in zip(values, counts, strict=False):
-            if value and count:
-                groups[value[:VALUE_CHARACTERS]] += count
-        chosen = [index for index in chosen if codes[index] == len(values)] if axis != axes[-1] else []
-    return groups

@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 from common.errors import TableLimitError
 from common.query.table.plan import TIME, Aggregate, Kind, Stats, Value
 from common.query.tree import EVERYTHING, Condition
-from nodes.query import grouping
-from nodes.query.grouping import Grouping, grouped, ones, partial_of
+from nodes.query import filters, grouping
+from nodes.query.grouping import Grouping, grouped, partial_of
 from nodes.query.table.rows import POSITION_CHARACTERS, Rows, finite, only
 
 MAIN = "main"
@@ -64,14 +64,12 @@ class Aggregation:
         """The columns with approximate percentiles."""
         return {self.states[state].name for state, side in self._sides.items() if side in self._bucketed}
 
-    def partials(self, rows: Rows, main: pa.Table | None = None) -> Partials:
-        """Reduce at least one row, in any thread. `main` is that partial, if the caller has it from an index."""
+    def partials(self, rows: Rows) -> Partials:
+        """Reduce at least one row, in any thread."""
         keys = self._keys_of(rows)
         partials, states, picked = Partials(), dict[str, pa.Array](), dict[str, pa.Array]()
         masks: dict[Condition, pa.Array | None] = {EVERYTHING: None}
         for state, aggregate in self.states.items():
-            if main is not None and state not in self._sides:
-                continue
             if aggregate.condition not in masks:
                 masks[aggregate.condition] = rows.meeting(aggregate.condition)
             cells = _input_of(aggregate, rows, masks[aggregate.condition])
@@ -82,9 +80,8 @@ class Aggregation:
             elif state not in self._sides:
                 states[state] = cells
             if aggregate.function == "mean":
-                states[f"{state}_size"] = cells.is_valid().cast(pa.int64())
-        if main is None:
-            main = partial_of(keys, states, self._groupings[MAIN].merges)
+                states[f"{state}_size"] = cells.is_valid()
+        main = partial_of(keys, states, self._groupings[MAIN].merges)
         for state, cells in picked.items():  # with its position before it, the first value is the lowest
             indices = main[state].combine_chunks()
             texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
@@ -122,7 +119,7 @@ class Aggregation:
             if self._step_starts and dimension.value == Value(TIME):
                 cells = self._step_starts(cells.cast(pa.int64())).cast(pa.float64())
             columns.append(cells)
-        return dict(zip(self.keys, columns or [pa.nulls(len(rows), pa.int8())], strict=True))
+        return dict(zip(self.keys, columns or [pa.nulls(len(rows), pa.dictionary(pa.int8(), pa.int8()))], strict=True))
 
     def _side_partial(self, keys: dict[str, pa.Array], cells: pa.Array, side: str) -> pa.Table:
         keys = keys | {"value": cells}
@@ -131,7 +128,7 @@ class Aggregation:
             keys = {name: column.take(present) for name, column in keys.items()}
         if not self.states[side].percent:
             return partial_of(keys, {}, {})
-        partial = partial_of(keys, {"weight": ones(len(keys["value"]))}, _POINTS)
+        partial = partial_of(keys, {"weight": keys["value"].is_valid()}, _POINTS)
         return partial.append_column("point", partial["value"])
 
     def _merge(self) -> None:
@@ -184,12 +181,12 @@ def check_size(nbytes: int) -> None:
 
 
 def _input_of(aggregate: Aggregate, rows: Rows, wanted: pa.Array | None) -> pa.Array:
-    """What each row adds to an aggregate: 0 or 1 to a count, and else its cell."""
+    """What each row adds to an aggregate: a boolean to a count, and else its cell."""
     if aggregate.value is None:
-        return ones(len(rows)) if wanted is None else wanted.cast(pa.int64())
+        return filters.constant(len(rows), value=True) if wanted is None else wanted
     as_numbers = aggregate.function not in ("count", "distinct", "first", "last")
     cells = rows.read(aggregate.value, aggregate.name, wanted, as_numbers=as_numbers)
-    return cells.is_valid().cast(pa.int64()) if aggregate.function == "count" else cells
+    return cells.is_valid() if aggregate.function == "count" else cells
 
 
 def _in_buckets(points: pa.Table) -> pa.Table:

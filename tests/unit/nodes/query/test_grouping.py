@@ -10,7 +10,7 @@ import pytest
 from common.errors import TableLimitError
 from common.query.cost import TimeBudget
 from common.query.table.parser import parse_table
-from nodes.query import grouping
+from nodes.query import grouping, repeats
 from nodes.query.table.rows import Rows
 from nodes.query.table.stats import Aggregation
 
@@ -35,6 +35,38 @@ def test_partitions_keep_equal_keys_together(monkeypatch, texts, threshold):
         groups.add(pa.table({"a": pa.array(a, pa.string()), "b": pa.array(b, pa.string()), "n": [1] * len(a)}))
 
         assert expected == {(row["a"], row["b"]): row["n"] for row in groups.merged().to_pylist()}
+
+
+@pytest.mark.parametrize("rounds", [1, repeats.ROUNDS])
+@pytest.mark.parametrize("form", ["{}", "é{}é", "{}@example.com", "request-{:012}"])
+def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
+    """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
+    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
+    monkeypatch.setattr(repeats, "ROUNDS", rounds)
+    chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}), Counter()
+    for _ in range(3):
+        texts = [None, "", " ", "a" * 20, "a" * 21, *map(form.format, chance.choices(range(30_000), k=1_000))]
+        expected.update(texts)
+        groups.add(pa.table({"id": texts, "n": [1] * len(texts)}))
+
+        assert expected == dict(zip(*groups.merged().to_pydict().values(), strict=True))
+    assert repeats.candidates(groups.merged(), ["id"]).false_count > len(expected) / 2
+
+
+@pytest.mark.parametrize("dimensions", [1, 2, 16])
+@pytest.mark.parametrize("state", [[True], [False], [True, False], [0, 5]])
+def test_a_partial_has_the_totals_of_its_rows(dimensions, state):
+    """The codes of 16 dimensions would overflow."""
+    chance, expected, totals = random.Random(1), Counter(), Counter()
+    columns = [chance.choices([None, *map(str, range(30))], k=200) for _ in range(dimensions)]
+    numbers = chance.choices(state, k=200)
+    keys = {str(number): pa.array(column) for number, column in enumerate(columns)}
+    partial = grouping.partial_of(keys, {"n": pa.array(numbers)}, {"n": "sum"})
+    for counter, rows in (expected, [*columns, numbers]), (totals, partial.to_pydict().values()):
+        for *key, number in zip(*rows, strict=True):
+            counter[tuple(key)] += number or 0
+
+    assert dict(expected) == dict(totals)
 
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 1_100])
