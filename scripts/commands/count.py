@@ -75,7 +75,7 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     if any(step.approximate_percentiles for step in counts.steps):
         notify("note", "percentiles of over 1,000 numbers may be up to 1 % off; `threefold query` computes exact ones")
     if any(step.approximate for step in counts.steps):
-        notify("note", "the counts of the values are approximate; narrow the query or the time range")
+        notify("note", "the counts of the values are approximate; `threefold query` counts exactly")
     if given["of"] and counts.messages and not any(step.stats for step in counts.steps):
         notify("note", f"no matching message has a number in the field {given['of']}")
 

@@ -108,7 +108,7 @@ class RandomTable:
     def _condition(self):
         chance, numeric = self._chance, sorted(self._numeric.intersection(self.columns) - set(UNITS))
         if numeric and chance.random() < 0.6:
-            name, sign, bound = chance.choice(numeric), chance.choice(list(RELATIONS)), chance.choice([0, 1, 2.5, 9])
+            name, sign, bound = chance.choice(numeric), chance.choice(list(RELATIONS)), chance.choice([0, 1.0, 2.5, 9])
             text, test = f"{name}{sign}{bound}", lambda row: row[name] is not None and RELATIONS[sign](row[name], bound)
         elif not self._is_grouped:
             text, test = chance.choice(list(FILTERS.items()))

@@ -29,6 +29,7 @@ MATH_EXAMPLE = "| math 100 * errors / n as percent"
 _LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
 _NAME = rf'@shape\([^"()]+\)|{_LETTER}(?:[./-]*{_LETTER})*'
 _NAME_IN_FORMULA = rf"{_LETTER}(?:\.*{_LETTER})*"
+_FORMULA_IN_CONDITION = r"(?=(?:seconds|bytes|abs|floor|ceil|round)\([^()|]+\)\s*[!=<>]|[\w.]+[*+%][\w.]+[<>]=?[0-9])"
 _UNIT_READERS = {"seconds": quantities.seconds, "bytes": quantities.size}
 _WHERE_EXAMPLE = "| where n>100 host=web-*"
 
@@ -146,6 +147,9 @@ class ExpressionParser(QueryParser):
         if not self._schema.is_grouped:
             if self._take(f"(?={TIME}[=!<>])"):
                 self._fail("messages are selected by time with from and to", "from=1h, or --from 1h")
+            if self._take(_FORMULA_IN_CONDITION):
+                reason = "a condition compares a name, not a formula; to search for this text, quote it"
+                self._fail(reason, "dur>1s size>10MB, or | math price * items as cost | where cost>100")
             return super()._term()
         if self._take(r"(?=(?:and|or|not|&&)\s+[^\s=!<>~])"):
             self._fail("the operators are AND, OR and NOT, in capitals", "| where n>100 OR errors>0")
@@ -166,11 +170,16 @@ class ExpressionParser(QueryParser):
         relation, kind = operator.removeprefix("!"), self._schema.columns[column]
         if kind is Kind.TEXT and self._meanings.get(column) == dimensions.LEVEL:
             condition = _about(column, self._condition(Builtin.LEVEL, relation))
-        elif kind is Kind.TEXT or (relation == "=" and self._take(r"(?=\*(?![^\s)|]))")):
-            condition = self._condition(column, relation)
         else:
-            condition = self._numeric_test(column, relation)
+            condition = self._condition(column, relation)
         return Not(condition) if operator.startswith("!") else condition
+
+    def _condition(self, subject: Subject, relation: str) -> Condition:
+        """A computed number is compared by its value, both before and after `stats`."""
+        is_text = self._schema.kind_of(Value(subject)) is Kind.TEXT
+        if is_text or (relation == "=" and self._take(r"(?=\*(?![^\s)|]))")):
+            return super()._condition(subject, relation)
+        return self._numeric_test(str(subject), relation)
 
     def _numeric_test(self, column: str, relation: Any) -> Condition:
         start, text = self._position, self._quoted() or self._word()

@@ -219,7 +219,11 @@ class _TableParser(ExpressionParser):
             example = f"| stats {_FOREIGN_FUNCTIONS[function]}" if function in _FOREIGN_FUNCTIONS else example
             self._fail(f"expected a function: {', '.join(_FUNCTIONS)}, or a percentile such as p99", example, start)
         value = None
-        if not self._take(r"\s*\(\s*(?:\*\s*)?\)") and self._take(r"\s*\("):
+        if not self._take(r"\s*\(\s*(?:[*1]\s*)?\)") and self._take(r"\s*\(\s*"):
+            reads_numbers = function not in ("count", "distinct", "first", "last")
+            if reads_numbers and not self._schema.is_grouped and self._take(r"(?=[\w.-]+/)"):
+                reason = "a function takes one name; divide with math, or quote a name that has a /"
+                self._fail(reason, "| math took_ms / 1000 as took | stats sum(took)")
             value = self._value(example)
             if not self._take(r"\s*\)"):
                 example = "| math price * items as cost | stats sum(cost) if (status=200), distinct(user)"

@@ -80,7 +80,9 @@ class _Result:
         self._order: list[SortKey] = []  # that the rows should have; equal rows are in order already
         self._is_selection_approximate = False
         for stage in reducer.earlier:
-            if isinstance(stage, Math) and (stage.name in self._remarks.rounded or self._reads_approximate(stage)):
+            if isinstance(stage, Where):
+                self._is_selection_approximate |= self._reads_approximate(stage)
+            elif stage.name in self._remarks.rounded or self._reads_approximate(stage):
                 self.approximate.add(stage.name)
         self._finish(reducer.aggregation)
 

@@ -69,6 +69,8 @@ class Rows:
         else:
             unreadable = list[pa.Array]()
             self.columns[stage.name] = self._computed(stage.formula, stage.name, unreadable)
+            if has_huge(self.columns[stage.name]):
+                self.remarks.rounded.add(stage.name)
             if unreadable:
                 self.remarks.skipped[stage.name] += functools.reduce(pc.or_, unreadable).true_count
         self._numbers.clear()
@@ -115,6 +117,8 @@ class Rows:
         if isinstance(formula, Constant):
             return finite(pa.repeat(float(formula.number), len(self)))
         operands = [self._computed(operand, column, unreadable) for operand in formula.operands]
+        if any(map(has_huge, operands)):
+            self.remarks.rounded.add(column)
         if formula.operator in "/%":
             operands[1] = only(operands[1], pc.not_equal(operands[1], _ZERO))
         return finite(_OPERATORS[formula.operator](*operands))

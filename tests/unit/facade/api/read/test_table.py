@@ -74,6 +74,15 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
     assert "fewer columns" in answer["message"]
 
 
+@pytest.mark.parametrize("formula", ["id % 2", "a * a % 2", "a * a", "9007199254740993 % 2"])
+@pytest.mark.parametrize("rest", ["| stats sum(x) as n", f"| where x=1 {COUNT}", "| stats count() if (x=1) as n"])
+def test_whatever_depends_on_a_rounded_integer_says_so(get, store, formula, rest):
+    store([{"id": 2**53 + 1, "a": 10**8 + 1}])
+
+    for earlier in ("", "| stats count() by id, a"):
+        assert ["n"] == get("table", q=f"{earlier} | math {formula} as x {rest}")["approximate"]
+
+
 def test_steps_can_be_compared_and_combined(get, store):
     store([{}] * 5)
 
@@ -89,7 +98,9 @@ def test_steps_can_be_compared_and_combined(get, store):
         ("table", "| stats sum(user) if (host=b)", '"ann"'),
         ("table", "| stats sum(seconds(status))", "no unit"),
         ("table", "| stats count() by Host", "Did you mean host?"),
-        ("table", "| stats sum(status/100)", "math"),
+        ("table", "| stats sum(status-100)", "math"),
+        ("table", "| stats count() by time", "step"),
+        ("table", "| stats count() by host, user | where host!=user", "not with that column"),
         ("table", "| stats count() if (level:error)", "level=error"),
         ("table", "| stats count() if (code=5)", "no message has a field code"),
         ("table", '| extract "took <a>ms" | math a as b | where b>1 | stats sum(b) if (a>1) by level, msg, @host', ""),
