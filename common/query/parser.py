@@ -316,4 +316,6 @@ class QueryParser:
         position = self._position if position is None else position
         mistake = f"the query is not understood at position {position}: {reason}. Example: {example}"
         hint = dialects.hint(self._query[:QUERY_CHARACTERS])
+        if self._pipe == _STAGE and re.search(r"\|\s*stats\s", self._query[:position]):  # it was taken as a word
+            hint = "The stage stats works only in threefold query and /v1/table."
         raise QueryError(f"{mistake}. {hint}" if hint else mistake, position)

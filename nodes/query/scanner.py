@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from nodes.query.table.reducer import TableReducer
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
+TRIALS, TRIAL_TURNS = 2, 8  # so many of these others try to finish beside them, within so many times `scan_s`
 OVERTIME = 16  # times `scan_s` may a reply take in order to be exact: 4 s, well within a facade's deadline
 
 T = TypeVar("T")
@@ -46,7 +47,7 @@ class Scanner:
 
     def __init__(self, journal: SqliteJournal) -> None:
         self._journal, self._queue = journal, ScanQueue()
-        self._tables = asyncio.Semaphore(TABLES)
+        self._tables, self._trials = asyncio.Semaphore(TABLES), asyncio.Semaphore(TRIALS)
         self._large = asyncio.Lock()  # held by the one query that may take much memory
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
@@ -82,7 +83,16 @@ class Scanner:
         Raises:
             TableLimitError: the table is too large.
         """
-        limits, unmatched, is_large = ScanLimits(math.inf), 0, False
+        if self._tables.locked():  # a small table must not wait for large ones
+            async with self._trials:
+                if pages := await self._tabulate(request, is_trial=True):
+                    return pages
+        async with self._tables:
+            return await self._tabulate(request, is_trial=False)
+
+    async def _tabulate(self, request: Tabulate, *, is_trial: bool) -> list[Tabulated]:
+        """A trial gives up, and returns no page, if the table turns out slow or large."""
+        limits, unmatched, turns, is_large = ScanLimits(math.inf), 0, 0, False
 
         def start() -> "tuple[Scan, TableReducer]":
             from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
@@ -95,13 +105,16 @@ class Scanner:
 
             return pages_of(reducer, unmatched, limits)
 
-        async with self._tables, contextlib.AsyncExitStack() as held:
+        async with contextlib.AsyncExitStack() as held:
             held.callback(limits.cancel)
             scan, reducer = await self._journal.request(start)
             while not scan.is_done:
                 await self._run(scan.advance, request)
                 unmatched += sum(map(len, scan.unmatched))
                 scan.unmatched.clear()
+                turns += 1
+                if is_trial and (reducer.is_large() or (turns == TRIAL_TURNS and not scan.is_done)):
+                    return []
                 if not is_large and (is_large := reducer.is_large()):
                     await held.enter_async_context(self._large)
             try:

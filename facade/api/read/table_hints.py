@@ -10,8 +10,9 @@ from common.protocol.tables import Skipped, Tabulated
 from common.query import quantities, stages
 from common.query.dimensions import TEXT, is_field, shaped_field
 from common.query.sources import SUBJECTS
-from common.query.table.plan import TIME, Math, Plan, Stats, TableStage, Where, sources_of
-from common.query.tree import EVERYTHING, Condition, Or
+from common.query.table.plan import TIME, Kind, Math, Plan, Schema, Stats, TableStage, Where, sources_of
+from common.query.text import folded
+from common.query.tree import EVERYTHING, Condition, Equals, Or, terms
 from facade.api import query
 from facade.api.read import hints
 from facade.api.services import Services
@@ -29,9 +30,11 @@ def for_table(
         return hint
     fields = list(_stored_fields(plan, wanted.search)) if reply.messages else []
     if hint := hints.for_missing_field(services, wanted, fields, must_end):
+        if re.search(r"field [_@]?(time|timestamp|ts)\.$", hint):
+            return f"{hint} The time of a message is {TIME}. To group by it, give a step, such as 5m."
         has_operator = re.search(r"\w[-/]\w", hint)
         return f"{hint} To compute a value, use math first: | math a / b as c." if has_operator else hint
-    return _for_skipped(reply.skipped[0]) if reply.skipped else ""
+    return _for_skipped(reply.skipped[0]) if reply.skipped else _for_compared_columns(plan)
 
 
 def _stages_on_messages(plan: Plan) -> Iterator[tuple[TableStage, frozenset[str]]]:
@@ -59,6 +62,20 @@ def _stored_fields(plan: Plan, search: Search) -> Iterator[str]:
         names = (name for name in sources_of(stage) if isinstance(name, str) and shaped_field(name) != TEXT)
         fields = (name if is_field(name) else shaped_field(name) for name in names)
         yield from (field for field in fields if field not in others and field not in computed)
+
+
+def _for_compared_columns(plan: Plan) -> str:
+    schema = Schema()
+    for stage in plan.stages:
+        texts = {folded(name) for name, kind in schema.columns.items() if kind is Kind.TEXT}
+        for term, _ in terms(stage.condition if isinstance(stage, Where) else EVERYTHING):
+            if isinstance(term, Equals) and term.text in texts:
+                return (
+                    f'{term.subject} is compared with the text "{term.text}", not with that column. '
+                    "To compare two numbers, write | math a - b as d | where d=0."
+                )
+        schema.apply(stage)
+    return ""
 
 
 def _for_skipped(skipped: Skipped) -> str:

@@ -30,12 +30,12 @@ from nodes.query.grouping import SMALL_BYTES, first_rows
 from nodes.query.limits import BATCH_S, ScanLimits
 from nodes.query.shards import release_memory
 from nodes.query.table.reducer import TableReducer
-from nodes.query.table.rows import Rows, finite, has_huge, python_numbers
+from nodes.query.table.rows import Rows, finite, has_huge, only, python_numbers
 from nodes.query.table.stats import Aggregation, check_size
 
 ANSWER_BYTES = 300_000_000  # limit on the rows of an answer, and on those that are sorted, which copies them
 ROW_BYTES = REPLY_BYTES - PAGE_BYTES  # limit on one of them
-STAGE_ROWS = 32_768  # that a stage takes at once
+STAGE_ROWS, STAGE_BYTES = 32_768, 4_000_000  # that a stage takes at once; reading numbers holds the interpreter lock
 ENCODED_CELLS = 8_192  # that are encoded at once, which holds the interpreter lock
 
 
@@ -163,7 +163,7 @@ class _Result:
 
     def _slices(self, *, consumes: bool = False) -> Iterator[Rows]:
         """The rows of the table. A stage that `consumes` them does not hold both its input and its output."""
-        start, batches = 0, deque(filter(len, self.table.to_batches(STAGE_ROWS)))
+        start, batches = 0, deque(_batches(self.table))
         is_large = self.table.nbytes > ANSWER_BYTES
         if consumes:
             del self.table
@@ -178,14 +178,23 @@ class _Result:
             start += len(batch)
 
 
+def _batches(table: pa.Table) -> Iterator[pa.RecordBatch]:
+    rows = 1 + STAGE_BYTES * len(table) // (1 + table.nbytes)
+    return filter(len, table.to_batches(min(rows, STAGE_ROWS)))
+
+
+def _spelled_numbers(texts: pa.Array) -> pa.Array:
+    """Blanks, signs and digits all sort before ":", which rules out most other texts by their first byte."""
+    return finite(quantities.numbers(only(texts, pc.less(texts, ":"))))
+
+
 def _with_sort_columns(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[tuple[str, str]]]:
     """The table with numbers as names and maybe more columns, and the order by which Arrow sorts it like cells."""
     columns, order = table.columns, []
     for key in keys:
         cells, direction = table[key.name], "descending" if key.descending else "ascending"
         if cells.type == pa.string():
-            batches = table.select([key.name]).to_batches(STAGE_ROWS)
-            numbers = pa.chunked_array([finite(quantities.numbers(batch[0])) for batch in batches])
+            numbers = pa.chunked_array([_spelled_numbers(batch[0]) for batch in _batches(table.select([key.name]))])
             if numbers.null_count < len(numbers):
                 order.append((str(len(columns)), direction))
                 columns.append(pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers))

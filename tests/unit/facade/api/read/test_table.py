@@ -124,6 +124,14 @@ def test_stages_of_tables_are_words_in_a_search(get, store):
     store([{"_msg": "ran ps | sort x | limit 3"}, {}])
 
     assert 1 == len(get("messages", q="ps | sort x | limit 3")["messages"])
+    assert "/v1/table" in get("messages", q=f"{COUNT} | where n > 1")["message"]
+
+
+def test_a_small_table_does_not_wait_for_others(get, store, monkeypatch):
+    monkeypatch.setattr("nodes.query.scanner.TABLES", 0)
+    store(RECORDS)
+
+    assert [[3]] == get("table", q=COUNT)["rows"]
 
 
 @pytest.mark.slow

@@ -1,0 +1,21 @@
+"""Shards are of about one size, so that merging one needs little memory."""
+
+import pyarrow as pa
+import pytest
+
+from nodes.query.shards import Shards
+
+
+@pytest.mark.parametrize("key_of", ["https://shop.example/{}/index.html".format, float, lambda n: 1.8e12 + 1_000 * n])
+def test_no_merge_gets_more_than_a_tenth_of_the_rows(key_of):
+    table, sizes = pa.table({"key": [None, *map(key_of, range(10_000))]}), []
+
+    def merge(rows):
+        sizes.append(len(rows))
+        return rows.group_by("key").aggregate([])
+
+    shards = Shards(["key"], merge)
+    shards.absorb([table])
+
+    assert max(sizes) < len(table) / 10
+    assert table.sort_by("key") == shards.absorb([table[7:], table[:1]]).sort_by("key")
