@@ -463,6 +463,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
         cuts: ids that divide the rest of the range into splits of similar work; each is the last one of its split. If
             there are CUT_ROUNDS for each of the request's `scanners`, the last split may be much longer.
         unmatched: the messages up to `next` that did not fit a stage of the search.
+        is_readable: the node has checked that the comparisons and statistics can read all values up to `next`.
     """
 
     next: Cursor | None
@@ -470,6 +471,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
     vector: Vector = ()
     cuts: Cuts = ()
     unmatched: Unmatched = ()
+    is_readable: bool = False
 
     @property
     def results(self) -> int:
@@ -480,7 +482,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
 class Page(BaseScanReply, frozen=True, kw_only=True):
     """Messages in the requested order, and the milliseconds that the node took."""
 
-    ADDED = ("cuts", "unmatched")
+    ADDED = ("cuts", "unmatched", "is_readable")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
@@ -559,7 +561,7 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
         histograms: for each step, if the request has `bins`.
     """
 
-    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms")
+    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
@@ -580,7 +582,7 @@ class Surveyed(BaseScanReply, frozen=True, kw_only=True):
         has_more: less frequent names were left out.
     """
 
-    ADDED = ("cuts", "unmatched")
+    ADDED = ("cuts", "unmatched", "is_readable")
 
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
@@ -594,6 +596,8 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
         forms: each once.
         step_ms: the length of the steps of their trends.
     """
+
+    ADDED = ("is_readable",)
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
     step_ms: Annotated[int, Meta(ge=1)]

@@ -11,6 +11,7 @@ from common.errors import InvalidMessageError
 from common.protocol.content import Vector
 from common.protocol.messages import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
 from common.query.table.plan import COLUMNS, Name, Plan
+from common.query.tree import ValueKind
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
 POLL_S = 0.4  # for which a node holds a request while it computes; below PENDING_S
@@ -48,6 +49,14 @@ class Skipped(NamedTuple):
     example: Annotated[str, Meta(max_length=EXAMPLE_CHARACTERS)] = ""
 
 
+class UnreadableCell(NamedTuple):
+    """A cell that a comparison after the first Stats could not read."""
+
+    column: Name
+    kind: ValueKind
+    example: Annotated[str, Meta(max_length=EXAMPLE_CHARACTERS)]
+
+
 class Tabulated(WireReply, frozen=True, kw_only=True):
     """One page of a table. The plan gives its columns.
 
@@ -55,12 +64,13 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
         run: a random number that names this computation. Pages of different runs do not fit together.
         refusal: the limit that the table exceeds, or "".
-        pages: their number; 0 while the node is computing. Only the first page has the next four attributes.
+        pages: their number; 0 while the node is computing. Only the first page has the next six attributes.
         messages: the number of messages that the search has selected.
         skipped: for each name with skipped values, also if a later stage has dropped its column.
         approximate: the columns that are, or are computed from, an approximate percentile or a number from 2**53 on.
         unmatched: the number of messages that did not fit a stage of the search.
-        node, vector: as in BaseScanReply.
+        unreadable: the first such cell.
+        is_readable, node, vector: as in BaseScanReply.
     """
 
     rows: bytes
@@ -71,6 +81,8 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     skipped: Annotated[tuple[Skipped, ...], Meta(max_length=SKIPPED_COLUMNS)] = ()
     approximate: Annotated[tuple[Name, ...], Meta(max_length=COLUMNS)] = ()
     unmatched: Amount = 0
+    unreadable: UnreadableCell | None = None
+    is_readable: bool = False
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
 

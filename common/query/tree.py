@@ -37,6 +37,7 @@ class Builtin(enum.IntEnum):
 
 
 Subject = Builtin | str  # a string is the composed name of a field
+ValueKind = Literal["number", "duration", "size", "address"]
 
 
 class Expression(Struct, frozen=True, array_like=True, forbid_unknown_fields=True, tag=str.lower):
@@ -211,7 +212,7 @@ class InNetwork(ParsingTerm, frozen=True):
 class Unreadable(ParsingTerm, frozen=True):
     """The value is not of a kind. This term has no syntax: it finds an example for a hint."""
 
-    kind: Literal["number", "duration", "size", "address"]
+    kind: ValueKind
 
     def accepts(self, value: str) -> bool:
         if self.kind == "address":

@@ -99,6 +99,7 @@ class DividedScan(Generic[ReplyT]):
 
     Attributes:
         has_probed: a request had an early deadline.
+        is_readable: all replies so far have said so.
     """
 
     def __init__(
@@ -119,7 +120,7 @@ class DividedScan(Generic[ReplyT]):
         self._returned = self._found = 0  # results that the caller has, and those of all replies
         self._work = 0.0  # of all replies
         self._runs_ahead = self._needs_scan
-        self.has_probed = False
+        self.has_probed, self.is_readable = False, True
         self._newest_first = request.newest_first
         self._unmatched: list[tuple[str | None, int]] | None = [] if stages_of(request.search) else None
         self._abandoned = client.scheduler.event()
@@ -154,6 +155,7 @@ class DividedScan(Generic[ReplyT]):
             reply = outcome.result()
         self._release(self._splits.pop(0))
         self._returned += reply.results
+        self.is_readable &= reply.is_readable
         if self._splits:
             following = self._splits[0].request
             reply = replace(reply, next=following.before if following.newest_first else following.after)

@@ -48,6 +48,12 @@ def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
     return not part.is_proven(f"{term.kind} in {column}", is_readable)
 
 
+def confirm_readable(term: tree.Unreadable, part: PartIndex) -> None:
+    """Note for `may_pass` that a scan of a whole part has found no value that passes a term."""
+    if isinstance(term.subject, str):
+        part.confirm(f"{term.kind} in {FIELD}{term.subject}")
+
+
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
     numbers, bound = quantities.numbers(values), float(term.number)
     results = _RELATIONS[term.relation](numbers, bound)

@@ -29,6 +29,7 @@ from nodes.storage.log.snapshot import Log
 from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
@@ -95,7 +96,7 @@ class Scan:
             suggested = cuts.suggest(log, request, self.cursor, limits.split_s / (time.perf_counter() - self._began_s))
         reply = self.reducer.finish(self.cursor)
         unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
-        return replace(reply, cuts=suggested, unmatched=unmatched)
+        return replace(reply, cuts=suggested, unmatched=unmatched, is_readable=self.reducer.readability.is_readable)
 
     def _add_windows(self, log: Log, pool: Executor) -> None:
         reducer, limits = self.reducer, self.reducer.limits
@@ -123,8 +124,10 @@ class Scan:
 
         def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
             if not stages_of(search):
+                reducer.readability.add(batch, limits.budget)
                 return batch
             extracted = filters.extracted(batch, search, limits)
+            reducer.readability.add(extracted, limits.budget)
             if extracted.unmatched.true_count:
                 keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
                 unmatched.append(keys.filter(extracted.unmatched))
@@ -154,7 +157,12 @@ def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[Sc
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request, search = reducer.request, reducer.request.search
     condition = condition_of(search) if pruning.uses_indexes(search) else tree.EVERYTHING
-    may_match = partial(pruning.may_match, condition)
+
+    def may_match(part: PartIndex) -> bool:
+        if not (is_wanted := pruning.may_match(condition, part)):
+            reducer.readability.add_skipped(part)
+        return is_wanted
+
     after, before = request.after, request.before or ABOVE_ALL
     return windows(
         log,

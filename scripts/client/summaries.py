@@ -184,9 +184,10 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         part, headers = connection.answer("GET", path_of("counts", remaining), timeout_s=COUNT_TIMEOUT_S)
         for step in part["counts"]:
             steps[step["time"]] = _added(steps[step["time"]], step, top) if step["time"] in steps else step
-        # A later part may lack numbers or matches that an earlier one had, so only the first hint is about all of them.
-        if "hint" in part and remaining is parameters:
-            notes["hint"] = part["hint"]
+        # A later part may lack numbers or matches that an earlier one had, and then its hint may be about that.
+        has_results = any("stats" in step or "of" not in parameters for step in part["counts"])
+        if "hint" in part and (remaining is parameters or has_results):
+            notes.setdefault("hint", part["hint"])
         if "unmatched" in part:
             notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
         remaining = following(remaining, part["next"], headers)

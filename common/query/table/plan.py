@@ -230,6 +230,13 @@ class Plan(PlanNode, frozen=True):
         return schema
 
 
+def conditions_of(stage: TableStage) -> list[Condition]:
+    """The conditions that a stage tests on its input."""
+    if isinstance(stage, Stats):
+        return [aggregate.condition for aggregate in stage.aggregates]
+    return [stage.condition] if isinstance(stage, Where) else []
+
+
 def sources_of(node: PlanNode | None) -> Iterator[str | Builtin]:
     """The names and built-in subjects that a stage, or a node in it, reads."""
     match node:

@@ -127,18 +127,20 @@ def count(
     must_end: Callable[[], bool],
     *,
     clock: Callable[[], float] = time.monotonic,
-) -> Counts:
+) -> tuple[Counts, bool]:
     """Up to PAGE_MESSAGES steps that are complete after about SEARCH_S, and the cursor from which to continue.
 
     If not even one step is complete by then, the answer has a part of it. Clients cannot add up percentiles, so a step
     with statistics is scanned to its end instead.
+
+    Returns: the answer, and `DividedScan.is_readable`.
 
     Raises:
         UnavailableError: no node answers.
         RequestError: one step with statistics takes longer than STATISTICS_S.
     """
 
-    def attempt(*, probes: bool) -> Counts:
+    def attempt(*, probes: bool) -> tuple[Counts, bool]:
         began_s = clock()
         scan = DividedScan(client, question.request, Counted, timing, wanted=PAGE_MESSAGES, probes=probes)
         merger = _StepMerger(
@@ -155,7 +157,7 @@ def count(
         if not merger.has_answer():
             raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
         answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
-        return replace(answer, unmatched=scan.unmatched(answer.next))
+        return replace(answer, unmatched=scan.unmatched(answer.next)), scan.is_readable
 
     try:
         return attempt(probes=True)

@@ -61,15 +61,14 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
-    answer = counts.count(services.client, question, context.timing, context.must_end)
-    hint = _hint(services, request, question.messages, has_matches=bool(answer.counts), has_next=bool(answer.next))
-    if question.request.of and answer.counts and not hint:
-        hint = (
-            unreadable.for_statistics(services.client, question.messages, question.request.of, context.must_end) or hint
-        )
-    lacks_numbers = answer.counts and question.request.of and not any(step.stats for step in answer.counts)
+    answer, is_readable = counts.count(services.client, question, context.timing, context.must_end)
+    wanted, field = question.messages, question.request.of
+    hint = _hint(services, request, wanted, has_matches=bool(answer.counts), end=answer.next, is_readable=is_readable)
+    if field and answer.counts and not (hint or is_readable):
+        hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next) or hint
+    lacks_numbers = answer.counts and field and not any(step.stats for step in answer.counts)
     if lacks_numbers and not (hint or answer.next):
-        hint = f"None of these messages has a number in the field {question.request.of}."
+        hint = f"None of these messages has a number in the field {field}."
     response.data = msgspec.json.encode(replace(answer, hint=hint))
 
 
@@ -97,17 +96,18 @@ def _hint(
     wanted: query.Query,
     *,
     has_matches: bool,
-    has_next: bool = False,
     end: str | None = None,
+    is_readable: bool = False,
 ) -> str | msgspec.UnsetType:
-    """The hint of a response. Only the first and the last page of a search check for missing fields.
-
-    With the cursor at the `end` of a page, only the values up to there are checked, so a quick page stays quick.
-    """
+    """The hint of a response whose `next` is `end`. Only the first and the last one check for missing fields."""
     must_end = request.context.must_end
-    if has_next and "after" in wanted.given:
-        return hints.for_text(wanted) or (end and hints.for_values(services, wanted, must_end, end)) or msgspec.UNSET
-    return hints.for_search(services, wanted, must_end, has_matches=has_matches, end=end) or msgspec.UNSET
+    if end and "after" in wanted.given:
+        hint = hints.for_text(wanted)
+    else:
+        hint = hints.for_query(services, wanted, must_end, has_matches=has_matches)
+    if not (hint or is_readable):
+        hint = unreadable.for_comparisons(services.client, wanted, must_end, end)
+    return hint or msgspec.UNSET
 
 
 def _since(
@@ -182,7 +182,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
-    hint = _hint(services, request, wanted, has_matches=bool(messages), has_next=bool(page.next), end=page.next)
+    hint = _hint(services, request, wanted, has_matches=bool(messages), end=page.next, is_readable=scan.is_readable)
     answer = schema.MessagePage(messages, page.next, hint=hint, unmatched=scan.unmatched(page.next))
     response.data = msgspec.json.encode(answer)
     if page.next:

@@ -33,6 +33,7 @@ _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
 _TABLE_STAGE = r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(stats|math|where|sort|limit)\s+\S"
+_LIKE_NETWORK = r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+"
 _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 _WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
 _LEADING_STARS = (
@@ -49,6 +50,7 @@ _FOREIGN = (
         r"(?:localhost|\S+\.(?:com|net|org|io|local|internal|c|cc|cpp|cs|go|java|js|php|py|rb|rs|ts)):\d+",
         "",
     ),  # host:port or file:line needs no hint
+    (r"\d+(?:\.\d+){3}/\d\d?", r"This searches the text. For the addresses of a network, name a field: client=\g<0>."),
     (r"_exists_:(.+)", r"To find messages that have a field, write \1=*."),
     (r"(?i:_?msg|message):(.*)", 'Words and phrases search the text, such as "disk full"; they need no field name.'),
     (r"_time:.*", "The time range is not part of a query. Use from=1h, or --from 1h on the command line."),
@@ -109,13 +111,16 @@ def for_text(wanted: query.Query) -> str:
     return hint or _expanded((re.search(pattern, _unquoted(typed)), template) for pattern, template in _LEADING_STARS)
 
 
-def for_search(
-    services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool, end: str | None = None
-) -> str:
-    """Like `for_text`, but also warns of an unknown topic, a field that no message has, and unreadable values.
+def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
+    """Like `for_query`, but also searches the range for a value that a comparison cannot read."""
+    hint = for_query(services, wanted, must_end, has_matches=has_matches)
+    return hint or unreadable.for_comparisons(services.client, wanted, must_end)
 
-    If the search `has_matches`, the fields that it requires exist, so they are not looked up. `end` is as in
-    `for_values`.
+
+def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
+    """Like `for_text`, but also warns of an unknown topic, and of a field that no message has.
+
+    If the search `has_matches`, the fields that it requires exist, so they are not looked up.
     """
     if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
         return hint
@@ -134,16 +139,7 @@ def for_search(
     hint = _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
     if not (hint or has_matches):  # an array may have both values
         hint = _expanded([(re.search(_TWO_VALUES, outside), r"For any of several values, use OR: (\1=\2 OR \1=\3).")])
-    return hint or for_values(services, wanted, must_end, end)
-
-
-def for_values(services: Services, wanted: query.Query, must_end: Callable[[], bool], end: str | None) -> str:
-    """The hint for a value that a comparison cannot read, up to the cursor at which a page ends, if there is one."""
-    if end and wanted.newest_first:
-        wanted = replace(wanted, after=max(wanted.after, ids.first_id(ids.time_ms(end))))
-    elif end:
-        wanted = replace(wanted, before=ids.following(end))
-    return unreadable.for_comparisons(services.client, wanted, must_end)
+    return hint
 
 
 def for_dimensions(services: Services, search: Search, by: Iterable[str], must_end: Callable[[], bool]) -> str:
@@ -274,9 +270,7 @@ def _for_syntax(term: Term, typed: str) -> str:
             pass
         case Equals(Builtin.TEXT):
             return 'msg= compares the whole text. To find a part of it, write a phrase, such as "disk full".'
-        case Equals(text=text) if re.fullmatch(r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+", text) and not networks.parsed(
-            text
-        ):
+        case Equals(text=text) if re.fullmatch(_LIKE_NETWORK, text) and not networks.parsed(text):
             return "A network is an address and the length of its prefix, such as 10.0.0.0/8 or 2001:db8::/32."
         case _:
             return ""

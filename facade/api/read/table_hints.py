@@ -10,11 +10,11 @@ from common.protocol.tables import Skipped, Tabulated
 from common.query import quantities, stages
 from common.query.dimensions import TEXT, is_field, shaped_field
 from common.query.sources import SUBJECTS
-from common.query.table.plan import TIME, Kind, Math, Plan, Schema, Stats, TableStage, Where, sources_of
+from common.query.table.plan import TIME, Kind, Math, Plan, Schema, Stats, TableStage, Where, conditions_of, sources_of
 from common.query.text import folded
-from common.query.tree import EVERYTHING, Condition, Equals, Or, terms
+from common.query.tree import EVERYTHING, And, Condition, Equals, Not, Or, Unreadable, terms
 from facade.api import query
-from facade.api.read import hints
+from facade.api.read import hints, unreadable
 from facade.api.services import Services
 
 
@@ -26,8 +26,11 @@ def for_table(
     if conditions := tuple(_conditions_on_messages(plan)):
         search = Search.of(stages.combined([staged_of(wanted.search), Or((EVERYTHING, *conditions))]))
         wanted = replace(wanted, search=search) if len(search.tree) <= TREE_CHARACTERS else wanted
-    if hint := hints.for_search(services, wanted, must_end, has_matches=reply.messages > 0):
+    check = hints.for_query if reply.is_readable else hints.for_search
+    if hint := check(services, wanted, must_end, has_matches=reply.messages > 0):
         return hint
+    if cell := reply.unreadable:
+        return unreadable.for_example(Unreadable(cell.column, cell.kind), cell.example)
     fields = list(_stored_fields(plan, wanted.search)) if reply.messages else []
     if hint := hints.for_missing_field(services, wanted, fields, must_end):
         if re.search(r"field [_@]?(time|timestamp|ts)\.$", hint):
@@ -50,10 +53,19 @@ def _stages_on_messages(plan: Plan) -> Iterator[tuple[TableStage, frozenset[str]
 
 def _conditions_on_messages(plan: Plan) -> Iterator[Condition]:
     for stage, computed in _stages_on_messages(plan):
-        for node in stage.aggregates if isinstance(stage, Stats) else [stage]:
-            condition = getattr(node, "condition", EVERYTHING)
-            if condition != EVERYTHING and computed.isdisjoint(sources_of(Where(condition))):
-                yield condition
+        for condition in conditions_of(stage):
+            yield from _terms_on_messages(condition, computed)
+
+
+def _terms_on_messages(condition: Condition, computed: frozenset[str]) -> Iterator[Condition]:
+    match condition:
+        case And(operands) | Or(operands):
+            for operand in operands:
+                yield from _terms_on_messages(operand, computed)
+        case Not(operand):
+            yield from _terms_on_messages(operand, computed)
+        case _ if condition.subject not in computed:
+            yield condition
 
 
 def _stored_fields(plan: Plan, search: Search) -> Iterator[str]:

@@ -10,6 +10,7 @@ from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.tables import Tabulate
 from nodes.query import filters
 from nodes.query.limits import ScanLimits
+from nodes.query.readability import ReadabilityCheck
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.parts import PartIndex
 
@@ -44,6 +45,7 @@ class Reducer(ABC, Generic[RequestT]):
 
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
+        self.readability = ReadabilityCheck(request)
 
     @abstractmethod
     def add(self, batches: Iterable[Batch]) -> str | None:

@@ -10,7 +10,8 @@ import pyarrow.compute as pc
 from common import ids
 from common.errors import TableLimitError
 from common.protocol.messages import PAGE_BYTES, REPLY_BYTES
-from common.protocol.tables import SKIPPED_COLUMNS, Skipped, Tabulated, packed_rows
+from common.protocol.tables import EXAMPLE_CHARACTERS, SKIPPED_COLUMNS, Skipped, Tabulated, UnreadableCell, packed_rows
+from common.query.readability import lenient, unreadable_tests
 from common.query.table.plan import (
     Aggregate,
     Dimension,
@@ -23,6 +24,7 @@ from common.query.table.plan import (
     Stats,
     TableStage,
     Where,
+    conditions_of,
     sources_of,
 )
 from nodes.query import quantities
@@ -61,6 +63,8 @@ def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[
         skipped=tuple(skipped[:SKIPPED_COLUMNS]),
         approximate=tuple(name for name in kinds if name in result.approximate),
         unmatched=unmatched,
+        unreadable=result.unreadable,
+        is_readable=reducer.readability.is_readable,
     )
     return [head, *(Tabulated(rows=rows) for rows in others)]
 
@@ -73,6 +77,7 @@ class _Result:
     """
 
     table: pa.Table
+    unreadable: UnreadableCell | None = None
 
     def __init__(self, reducer: TableReducer, limits: ScanLimits) -> None:
         self._schema, self._remarks, self._limits = reducer.schema, reducer.remarks, limits
@@ -87,6 +92,7 @@ class _Result:
         self._finish(reducer.aggregation)
 
     def apply(self, stage: TableStage) -> None:
+        self.unreadable = self.unreadable or next(self._unreadable_cells(stage), None)
         self._schema.apply(stage)
         self._remarks.rounded.clear()
         if isinstance(stage, Where | Sort):
@@ -145,6 +151,17 @@ class _Result:
             for column in columns
             if self._is_selection_approximate or self._reads_approximate(column) or self._is_rounded(column.name)
         }
+
+    def _unreadable_cells(self, stage: TableStage) -> Iterator[UnreadableCell]:
+        for condition in conditions_of(stage):
+            for term, test in unreadable_tests(condition).items():
+                name = str(term.subject)
+                for rows in self._slices() if self._schema.columns[name] is Kind.TEXT else ():
+                    if (mask := rows.meeting(test)).true_count:
+                        cells = rows.columns[name].filter(pc.and_(mask, rows.meeting(lenient(condition))))
+                        yield from (
+                            UnreadableCell(name, term.kind, cell.as_py()[:EXAMPLE_CHARACTERS]) for cell in cells
+                        )
 
     def _reads_approximate(self, node: PlanNode) -> bool:
         return not self.approximate.isdisjoint(sources_of(node))

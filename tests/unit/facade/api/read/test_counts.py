@@ -16,7 +16,7 @@ def answers(system, seconds=3, **params):
     cursor = ""
     while cursor is not None:
         question, clock = counts.parse({**params, "after": cursor}), lambda: seconds * len(system.attempts())
-        answer = counts.count(system.client, question, Timing(), lambda: False, clock=clock)
+        answer, _ = counts.count(system.client, question, Timing(), lambda: False, clock=clock)
         cursor = answer.next
         yield answer.counts
 

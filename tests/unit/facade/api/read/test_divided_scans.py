@@ -266,7 +266,7 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
     answers, question = [], counts.parse({"step": "1s"})
     for fault in (partial(end_only_probes, journal), lambda *_: None):
         journal.scan_s, network.fault = math.inf, fault
-        answers.append(counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0))
+        answers.append(counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0])
 
     assert answers[0] == answers[1]
     assert network.most_running > 1
@@ -278,7 +278,7 @@ def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
     journal = journal_of(ordered_batches(1, 4_200, lambda number: {"client": number % 2_100}))
     network.fault = partial(end_only_probes, journal)
     question = counts.parse({"step": "all", "by": "client", "top": "1"})
-    (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0).counts
+    (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0].counts
 
     assert [True, False] == [request.brief for _, request in network.scans]
     assert ({"0": 2}, True, False) == (step.by, step.more_values, bool(step.approximate))
@@ -293,6 +293,6 @@ def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, jour
     monkeypatch.setattr("nodes.query.scanner.OVERTIME", 1e12)
     journal.scan_s = 1e-9
     question = counts.parse({"step": "all", "by": "client", "top": "2"})
-    (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0).counts
+    (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0].counts
 
     assert (1, {"0": 2, "1": 2}, False) == (len(network.scans), step.by, bool(step.approximate))

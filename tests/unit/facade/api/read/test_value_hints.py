@@ -1,8 +1,13 @@
 """Hints about values that cannot be read, and about queries in other languages."""
 
+import asyncio
+import random
+
 import pytest
 
 from common.query import dialects
+from nodes.storage.values import SegmentLimits
+from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 
 @pytest.fixture
@@ -68,9 +73,47 @@ def test_our_own_queries_are_no_other_language(q):
 
 
 @pytest.mark.usefixtures("_values")
-@pytest.mark.parametrize("q", ["app=b v>100 | stats count()", "app=b | stats count() if (v>100) as n"])
+@pytest.mark.parametrize(
+    "q",
+    [
+        "app=b v>100 | stats count()",
+        "app=b | stats count() if (v>100) as n",
+        "app=b | math 1 as k | where k>0 v>100 | stats count()",
+        "app=b | stats count() by v | stats count() if (v>100)",
+        "| stats count() by app, v | where app=b v>100 | stats count()",
+    ],
+)
 def test_a_table_names_an_unreadable_value(get, q):
     answer = get("table", q=q)
 
     assert answer["rows"] == [[1]]
     assert "250ms" in answer["hint"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(12))
+def test_one_unreadable_value_is_named_in_any_tier_and_readable_ones_need_no_second_search(system, store, get, seed):
+    chance, journal = random.Random(seed), system.tables.journal
+    spell, bound = [(int, "9000"), (" {} ".format, "0"), ("{}ms".format, "9s")][seed % 3]
+    journal.sealing = True
+    for tier, indexed_rows in enumerate([10**6, 1, None]):
+        values = [
+            spell(number % chance.choice([3, 2_000][: 1 + seed % 2])) for number in range(2_400 if tier == 1 else 9)
+        ]
+        if tier == seed // 3:
+            values[chance.randrange(len(values))] = "n/a"
+        store([{"_msg": f"took {value}", "v": value} for value in values], begin_ms=BEGIN_MS + tier * 60_000)
+        if indexed_rows:
+            journal.sizes = SegmentLimits(indexed_rows=indexed_rows)
+            asyncio.run(journal.sealer.seal_all())
+    asked = [("table", {"q": f"| stats count() if (v>{bound})"})]
+    for q in (f"v>{bound}", f'| extract "took <t>" | t>{bound}'):
+        asked += [("counts", {"q": q, "step": "all"}), ("table", {"q": f"{q} | stats count()"})]
+    if bound != "9s":
+        asked += [("counts", {"of": "v"}), ("counts", {"q": '| extract "took <t>"', "of": "t"})]
+
+    for route, parameters in asked:
+        for _ in range(2):  # the second time, indexes remember what was readable
+            attempts = len(system.attempts())
+            assert ("n/a" in get(route, **parameters).get("hint", "")) == (seed < 9), parameters
+        assert seed < 9 or route == "table" or len(system.attempts()) == attempts + 1

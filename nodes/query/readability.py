@@ -1,0 +1,77 @@
+"""Checks during a scan that its comparisons can read all values, which spares the facade a search for an example."""
+
+from collections import Counter
+from collections.abc import Iterator
+
+from common.protocol.messages import BaseScan, Count, Read
+from common.protocol.search import staged_of
+from common.protocol.tables import Tabulate, decoded_plan
+from common.query import tree
+from common.query.cost import TimeBudget
+from common.query.readability import lenient, unreadable_tests
+from common.query.table.plan import Stats, conditions_of
+from common.query.text import composed
+from nodes.query import filters, parsing_terms, pruning
+from nodes.query.extraction import ExtractedBatch
+from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.segments.index.parts import PartIndex
+
+
+class ReadabilityCheck:
+    """Looks at the batches and the skipped parts of a scan, in any thread, until its first doubt.
+
+    Attributes:
+        is_readable: the request compares or sums up values, and all of them were readable so far.
+    """
+
+    def __init__(self, request: BaseScan) -> None:
+        staged = staged_of(request.search)
+        self._tests = {pair for condition in _conditions(request) for pair in unreadable_tests(condition).items()}
+        suspects = tree.Or(tuple(unreadable_tests(staged.condition).values()))
+        self._left_out = tree.And((suspects, lenient(staged.condition)))
+        extracted = Counter(name for stage in staged.stages for name in stage.names)
+        self.is_readable = (
+            isinstance(request, Read | Count | Tabulate)
+            and bool(self._tests)
+            and max(extracted.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
+            and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
+        )
+
+    def add_skipped(self, part: PartIndex) -> None:
+        """Note a part that its index has ruled out, maybe because its values are unreadable."""
+        if self.is_readable and pruning.may_match(self._left_out, part):
+            self.is_readable = False
+
+    def add(self, batch: Batch, budget: TimeBudget) -> None:
+        """Note a batch, after the stages of the search."""
+        if self.is_readable and any(_has_unreadable(batch, term, test, budget) for term, test in self._tests):
+            self.is_readable = False
+
+
+def _conditions(request: BaseScan) -> Iterator[tree.Condition]:
+    """The conditions that a request applies to messages. A statistic reads its field as a comparison does."""
+    staged = staged_of(request.search)
+    yield from (staged.condition, *(stage.condition for stage in staged.stages))
+    if isinstance(request, Count) and request.of:
+        yield tree.Compare(composed(request.of), ">", "0")
+    if isinstance(request, Tabulate):
+        for stage in decoded_plan(request.plan).stages:
+            yield from conditions_of(stage)
+            if isinstance(stage, Stats):
+                return
+
+
+def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, budget: TimeBudget) -> bool:
+    if isinstance(batch, ExtractedBatch):
+        extracted = filters.Evaluator(batch.stored, None, budget, 0, fields=batch)
+        if term.subject in batch.replaced and extracted.evaluate(test, batch.replaced[str(term.subject)]).true_count:
+            return True
+        batch = batch.stored
+    if batch.index and not pruning.may_match(term, batch.index):
+        return False
+    evaluator = filters.Evaluator(batch, batch.index, budget, 0)
+    if (unreadable := evaluator.evaluate(term)).true_count:
+        return bool(evaluator.evaluate(test, unreadable).true_count)
+    if batch.index and batch.is_whole_part:
+        parsing_terms.confirm_readable(term, batch.index)
+    return False
