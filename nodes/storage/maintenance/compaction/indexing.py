@@ -6,6 +6,7 @@ import itertools
 
 from common.errors import StoreError
 from nodes.storage.log.snapshot import Log
+from nodes.storage.maintenance.compaction.merge_policy import is_large
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
@@ -51,13 +52,20 @@ class UnindexedSegments:
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
-        """True if a segment needs an index and has none, or that of an earlier version."""
-        if segment.messages < self._journal.sizes.indexed_rows:
+        """True if a segment needs an index and has none, or is a file with that of an earlier version.
+
+        An object keeps any index, because an upgrade must not download and upload the whole archive. Large ones
+        always have one, so they are not fetched.
+        """
+        limits = self._journal.sizes
+        if segment.messages < limits.indexed_rows or (
+            segment.is_archived and (segment.has_index or is_large(segment, limits))
+        ):
             return False
         return await self._journal.in_background(
             lambda log: (
                 bool(catalog.find(log.sql, segment.name))
-                and not any(part.is_current for part in log.file_reader(segment).indexes)
+                and not any(part.is_current or segment.is_archived for part in log.file_reader(segment).indexes)
             )
         )
 

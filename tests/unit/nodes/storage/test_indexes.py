@@ -274,9 +274,13 @@ def patched(owner, name, value):
 
 
 def as_in_0_3_0():
-    """Within the block, indexes are written without numbers and addresses."""
+    """Within the block, indexes are written without numbers, addresses and `array_columns`."""
     pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES)
-    return patched(layout, "pack", lambda entry, parts: pack(entry, {n: parts[n] for n in parts if n not in added}))
+    return patched(
+        layout,
+        "pack",
+        lambda entry, parts: pack(replace(entry, array_columns=None), {n: parts[n] for n in parts if n not in added}),
+    )
 
 
 @pytest.mark.parametrize(("count", "most_bytes"), [(1, 200), (40, 200), (500, 1_500), (500, 200_000)])

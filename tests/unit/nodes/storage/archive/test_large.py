@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import Count
@@ -16,6 +18,7 @@ from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
+from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ALL = messages(120)
 
@@ -98,3 +101,16 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     assert [(12_000, (("error", 1),))] == [(step.messages, step.values) for step in counted.steps]
     first.bucket.requests_left = 1
     assert [entries[5_000]] == bare((await search_page(first.journal, "", 10, search=Search("needle"))).entries)
+
+
+@pytest.mark.parametrize("noted", [0, 1])
+async def test_an_upgrade_does_not_rewrite_objects_that_have_an_earlier_index(node, tmp_path, noted):
+    first = node("first", leads=True, sizes=SegmentLimits(segment_rows=200, large_parts=1))
+    with as_in_0_3_0():
+        await first.journal.commit([range_of([Message(ids.new_id(), "hay") for _ in range(400)])], None)
+        await first.settle()
+    assert (earlier := objects(tmp_path))
+    execute(first.path, f"UPDATE segment_states SET has_index = {noted}")  # noqa: S608
+    first.open()
+    await first.settle()
+    assert earlier == objects(tmp_path)
