@@ -20,6 +20,7 @@ from common.query.tree import (
     EVERYTHING,
     And,
     Builtin,
+    Compare,
     Condition,
     Contains,
     Equals,
@@ -96,8 +97,22 @@ def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
     """
     if not (derived := [Contains(SUBJECTS[name], "") for name in dimensions if name in SUBJECTS]):
         return search
+    return _naming(search, derived)
+
+
+def for_upgraded_nodes(search: Search) -> Search:
+    """An equivalent search that a node of 0.3.0 refuses; raises RequestError if it is too long."""
+    return _naming(search, [Contains(Builtin.HOST, "")])
+
+
+@functools.lru_cache(maxsize=256)
+def compares_numbers(search: Search) -> bool:
+    return any(isinstance(term, Compare) for term, _ in terms(staged_of(search).conditions))
+
+
+def _naming(search: Search, unused: Iterable[Condition]) -> Search:
     staged = staged_of(Search(tree=search.tree))
-    tree = Search.of(StagedQuery(And((staged.condition, Or((EVERYTHING, *derived)))), staged.stages)).tree
+    tree = Search.of(StagedQuery(And((staged.condition, Or((EVERYTHING, *unused)))), staged.stages)).tree
     if len(tree) > TREE_CHARACTERS:
         raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
     return search._replace(tree=tree)

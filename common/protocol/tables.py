@@ -82,7 +82,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     approximate: Annotated[tuple[Name, ...], Meta(max_length=COLUMNS)] = ()
     unmatched: Amount = 0
     unreadable: UnreadableCell | None = None
-    is_readable: bool = False
+    is_readable: bool | None = None
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
 

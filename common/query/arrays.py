@@ -1,4 +1,4 @@
-"""RE2 patterns for the elements of arrays, which are stored as JSON in a string."""
+"""Finds the elements of arrays, which are stored as JSON in a string: by RE2, or by decoding an IRREGULAR one."""
 
 import json
 import re
@@ -6,9 +6,19 @@ from collections.abc import Sequence
 
 import re2
 
+from common.query.text import as_text, folded
+
+WILDCARDS = 8  # limit on the stars of an element in a pattern; many would make RE2 slow
+MOST_WORDS = 8  # that are required of an array; further ones would rule out little more
+
 _CHARACTER = r'(?:[^"\\]|\\.)'
 _FLAT = rf'[^][{{}}"]|"{_CHARACTER}*"'  # a string, or a character outside strings that is no bracket
-_EARLIER = rf"(?:{_FLAT}|[\[{{](?:{_FLAT}|[\[{{](?:{_FLAT})*[]}}])*[]}}])*"  # elements, nested at most two deep
+_SHALLOW = rf"(?:{_FLAT}|[\[{{](?:{_FLAT})*[]}}])*"
+_EARLIER = rf"(?:{_FLAT}|[\[{{]{_SHALLOW}[]}}])*"  # elements, nested at most two deep
+# An array with an optional escape or with deeper nesting, in which `having` may miss an element.
+IRREGULAR = rf"(?s)^\[(?:.*\\[u/]|{_EARLIER}[\[{{]{_SHALLOW}[\[{{](?:{_FLAT})*[\[{{])"
+
+_decode = json.JSONDecoder(parse_int=str, parse_float=str).decode
 
 
 def having(element: str) -> str:
@@ -18,12 +28,24 @@ def having(element: str) -> str:
 
 def element_of(parts: Sequence[str]) -> str:
     """The pattern for a string, number or boolean that consists of some parts with anything between them."""
-    string = '"' + f"{_CHARACTER}*".join(re2.escape(escaped(part)) for part in parts) + '"'
-    if re.fullmatch(r"true|false|[-0-9.]+(e[-+][0-9]+)?", "".join(parts)):
-        return f"{string}|{'[-0-9.]*'.join(map(re2.escape, parts))}"
-    return string
+    escaped = (re2.escape(json.dumps(part, ensure_ascii=False)[1:-1]) for part in parts)
+    choices = ['"' + f"{_CHARACTER}*".join(escaped) + '"']
+    if len("".join(parts)) <= len("false"):
+        choices += (word for word in ("true", "false") if re.fullmatch(".*".join(map(re.escape, parts)), word))
+    if re.fullmatch(r"[-0-9.]+(e[-+]?[0-9]+)?", "".join(parts)):
+        choices.append("[-+0-9.e]*".join(map(re2.escape, parts)))
+    return "|".join(choices)
 
 
-def escaped(text: str) -> str:
-    """A text as it is stored inside an array."""
-    return json.dumps(text, ensure_ascii=False)[1:-1]
+def words_of(parts: Sequence[str]) -> list[str]:
+    """The longest pieces of some folded parts that no encoder of JSON escapes, the longest last."""
+    return sorted(re.findall(r"[a-z0-9 _.:@-]+", "\n".join(parts)), key=len)[-MOST_WORDS:]
+
+
+def elements(value: str) -> list[str]:
+    """The folded strings, numbers and booleans of an array; none for another value."""
+    try:
+        items = _decode(value) if value.startswith("[") else []
+    except (ValueError, RecursionError):
+        return []
+    return [folded(as_text(item)) for item in items if isinstance(item, str | bool)]

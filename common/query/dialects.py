@@ -30,6 +30,7 @@ _LOGQL_RULES: _Rules = (
 _SQL = (
     r"(?is)^\s*select\s+(?:\*|\w+\(|.*\sfrom\s)|^\s*where\s+[\w.]+\s*[=<>!]|\si?like\s+'|\w\s*(?:!?=|<>)\s*'"
     r"|(?-i:\sIS (?:NOT )?NULL\b|\sBETWEEN\s.*\sAND\s|\s(?:GROUP|ORDER) BY\s|\sI?LIKE\s+\")|\sin\s*\('"
+    r"|^\s*with\s+\w+\s+as\s*\(|^\s*[\w.]+\s+between\s+[0-9]+\s+and\s+[0-9]"
 )
 _SQL_RULES: _Rules = (
     (r"^select\s+\*\s+from\s+[\w.]+\s+where\b|^where\b|and\b|;$", ""),
@@ -45,6 +46,7 @@ _SQL_RULES: _Rules = (
 )
 
 _LUCENE = r'\w:\s?[\[{]\S+ TO |(?<![^\s(+-])[^\W\d][\w.]*(?::\(|\s:\s*")|[\w"]~(?![^\s)])|[a-z")]\^[0-9.]+(?![^\s)])'
+_KIBANA = r"[\w.]+ ?: \S+(?: (?:AND|OR|and|or) [\w.]+ ?: \S+)+"  # a single `error: timeout` may be a pasted text
 _LUCENE_RULES: _Rules = (
     (rf"(?-i:AND|OR|NOT)\b|[()]|{_STRING}", r"\g<0>"),
     (rf"{_NAME}:\[{_AMOUNT} TO {_AMOUNT}\]", r"(\1>=\2 \1<=\3)"),
@@ -72,7 +74,7 @@ def hint(query: str) -> str:
         ours = _translated(query, _SQL_RULES) or 'host="web 1" status>=500'
         advice = f"This looks like SQL. Quote it to search for this text, or write conditions such as {ours}"
         return f"{advice}. {_TABLE}" if re.search(r"(?i)\w\(|\b(?:group by|distinct)\b", outside) else advice
-    if re.search(_LUCENE, outside):
+    if re.search(_LUCENE, outside) or re.fullmatch(_KIBANA, outside):
         ours = _translated(query, _LUCENE_RULES) or "(host=web OR host=db) status>=400 status<500 time*t"
         return f"This looks like Lucene. Write conditions such as {ours}"
     return ""

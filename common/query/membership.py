@@ -1,7 +1,8 @@
 """Lets `name=value` also find an element of an array, and an address in a network.
 
 A node of 0.3.0 does not know these terms, but must answer the commonest filter correctly. So they travel as the
-regular expressions that they stand for, and later nodes restore them, because the terms are faster.
+regular expressions that they stand for, and later nodes restore them, because the terms are faster,
+and also decode the rare arrays that need it.
 """
 
 import contextlib
@@ -9,8 +10,6 @@ from collections.abc import Callable
 
 from common.query import networks
 from common.query.tree import And, Builtin, Condition, Equals, HasElement, InNetwork, Not, Or, Regex, Wildcard
-
-WILDCARDS = 8  # limit on the stars of a value that is compared with elements; many would make RE2 slow
 
 Member = HasElement | InNetwork
 
@@ -49,7 +48,7 @@ def _members(term: Condition) -> list[Member]:
     match term:
         case Equals(str(name), text):
             members.append(HasElement(name, (text,)))
-        case Wildcard(str(name), parts) if len(parts) <= WILDCARDS + 1:
+        case Wildcard(str(name), parts):
             members.append(HasElement(name, parts))
     match term:
         case Equals(str() | Builtin.HOST as subject, text) if networks.parsed(text):

@@ -36,7 +36,8 @@ def _addresses(network: Network) -> str:
     first, last = network.network_address, network.broadcast_address
     if network.version == 4:  # noqa: PLR2004
         address = r"\.".join(map(_octet, first.packed, last.packed))
-        return rf"(?:(?:{_MAPPED})?{address}|\[{_MAPPED}{address}\]){_PORT}"
+        in_hex = ":".join(_group(first.packed[at : at + 2].hex(), last.packed[at : at + 2].hex()) for at in (0, 2))
+        return rf"(?:(?:{_MAPPED})?{address}|\[{_MAPPED}{address}\]){_PORT}|{_MAPPED}{in_hex}"
     lowest = first.exploded.split(":")
     groups = list(map(_group, lowest, last.exploded.split(":")))
     spellings = [":".join(groups)]

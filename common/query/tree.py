@@ -10,7 +10,7 @@ import operator
 import re
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, ClassVar, Literal
 
 import re2
 from msgspec import Meta, Struct
@@ -23,6 +23,8 @@ NUMBER = quantities.NUMBER
 EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
 PATTERN_INSTRUCTIONS = 3_000  # limit on a compiled regular expression; the class of all letters takes about 1,200
 RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+
+_NOTHING = r"^\b\B"  # matches no value
 
 
 class Builtin(enum.IntEnum):
@@ -184,15 +186,34 @@ class HasElement(ParsingTerm, frozen=True):
 
     @property
     def expression(self) -> str:
-        """The equivalent regular expression."""
-        return arrays.having(arrays.element_of(self.parts))
+        """The equivalent regular expression, except for the values that match `decoded`."""
+        return arrays.having(arrays.element_of(self.parts)) if self.has_pattern else _NOTHING
+
+    @property
+    def decoded(self) -> str:
+        """The regular expression for the values that have to be decoded."""
+        return arrays.IRREGULAR if self.has_pattern else r"^\["
+
+    @property
+    def has_pattern(self) -> bool:
+        return len(self.parts) <= arrays.WILDCARDS + 1
 
     def accepts(self, value: str) -> bool:
-        return value.startswith("[") and bool(compiled(self.expression).search(folded(value)))
+        if not value.startswith("["):
+            return False
+        return _finds(self.expression, value) or (_finds(self.decoded, value) and self.accepts_decoded(value))
+
+    def accepts_decoded(self, value: str) -> bool:
+        """Test each element. The array must also have the words by which an index finds it."""
+        term = Wildcard(self.subject, self.parts) if self.parts[1:] else Equals(self.subject, self.parts[0])
+        has_words = all(map(folded(value).__contains__, arrays.words_of(self.parts)))
+        return has_words and any(map(term.accepts, arrays.elements(value)))
 
 
 class InNetwork(ParsingTerm, frozen=True):
     """The value is an IP address in a network, or an array with one. The constructor raises ValueError."""
+
+    decoded: ClassVar[str] = arrays.IRREGULAR
 
     network: str
 
@@ -202,11 +223,14 @@ class InNetwork(ParsingTerm, frozen=True):
 
     @property
     def expression(self) -> str:
-        """The equivalent regular expression."""
+        """The equivalent regular expression, except for the values that match `decoded`."""
         return networks.expression(self.network)
 
     def accepts(self, value: str) -> bool:
-        return bool(compiled(self.expression).search(folded(value)))
+        return _finds(self.expression, value) or (_finds(self.decoded, value) and self.accepts_decoded(value))
+
+    def accepts_decoded(self, value: str) -> bool:
+        return any(element.isascii() and _finds(self.expression, element) for element in arrays.elements(value))
 
 
 class Unreadable(ParsingTerm, frozen=True):
@@ -216,7 +240,7 @@ class Unreadable(ParsingTerm, frozen=True):
 
     def accepts(self, value: str) -> bool:
         if self.kind == "address":
-            return not compiled(networks.expression(*networks.ALL)).search(folded(value))
+            return not _finds(networks.expression(*networks.ALL), value)
         return quantities.READERS[self.kind](value) is None
 
 
@@ -303,3 +327,7 @@ def compiled(expression: str, *, captures: bool = False) -> Any:
         return re2.compile(expression, options)
     except re2.error as error:
         raise ValueError(error.args[0].decode(errors="replace").partition(":")[0]) from error
+
+
+def _finds(expression: str, value: str) -> bool:
+    return bool(compiled(expression).search(folded(value)))

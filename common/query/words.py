@@ -48,7 +48,7 @@ def required_by(term: Term) -> Words:
         case Wildcard(parts=parts) | WildWord(parts=parts):
             return Words(needs_all=True, items=tuple(sorted(filter(None, parts), key=len)[-MOST_WORDS:]))
         case HasElement(parts=parts):
-            return Words(needs_all=True, items=("[", *map(arrays.escaped, filter(None, parts))))
+            return Words(needs_all=True, items=("[", *arrays.words_of(parts)))
         case Regex(pattern=pattern):
             tokens = [token for token in _TOKEN.finditer(pattern) if token.lastgroup != "flags"]
             if all(token[0] not in ("\\", "[") for token in tokens) and pattern.count("(") <= DEEPEST:

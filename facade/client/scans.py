@@ -155,7 +155,7 @@ class DividedScan(Generic[ReplyT]):
             reply = outcome.result()
         self._release(self._splits.pop(0))
         self._returned += reply.results
-        self.is_readable &= reply.is_readable
+        self.is_readable &= bool(reply.is_readable)
         if self._splits:
             following = self._splits[0].request
             reply = replace(reply, next=following.before if following.newest_first else following.after)

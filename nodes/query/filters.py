@@ -186,6 +186,8 @@ class Evaluator:
         is_sparse = wanted.true_count < SPARSE * len(wanted)
         if (column := batch.field_where(name, wanted) if is_sparse else batch.field(name)) is None:
             return constant(len(wanted), value=False)
+        if batch.index and batch.is_whole_part and not is_sparse:
+            parsing_terms.note_values(term, name, column, batch.index)
         results = self._test_column(term, column)
         return _spread(results, wanted) if is_sparse else results
 

@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query import networks, tree
+from common.query import arrays, networks, tree
 from nodes.query import quantities
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index.parts import PartIndex
@@ -23,7 +23,7 @@ def accepted(term: tree.ParsingTerm, values: pa.Array) -> pa.Array:
         case tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
             return is_array
         case tree.HasElement() | tree.InNetwork():
-            return pc.match_substring_regex(strings.folded(values), term.expression)
+            return _has_member(term, values)
         case tree.Unreadable(kind="address"):
             return pc.invert(pc.match_substring_regex(strings.folded(values), networks.expression(*networks.ALL)))
         case tree.Unreadable(kind=kind):
@@ -35,7 +35,9 @@ def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
     """False if the types or the known values of a column show that none of its values passes a term."""
     entry = part.entry
     if isinstance(term, tree.HasElement):
-        return column in (entry.text_columns if entry.array_columns is None else entry.array_columns)
+        if entry.array_columns is not None:
+            return column in entry.array_columns
+        return column in entry.text_columns and not part.is_proven(f"no array in {column}", lambda: False)
     if not (isinstance(term, tree.Unreadable) and column.startswith(FIELD)):
         return True
 
@@ -52,6 +54,27 @@ def confirm_readable(term: tree.Unreadable, part: PartIndex) -> None:
     """Note for `may_pass` that a scan of a whole part has found no value that passes a term."""
     if isinstance(term.subject, str):
         part.confirm(f"{term.kind} in {FIELD}{term.subject}")
+
+
+def note_values(term: tree.Term, name: str, values: pa.Array, part: PartIndex) -> None:
+    """Given all values of a field, note for `may_pass` what an index of 0.3.0 lacks: that none is an array."""
+    if isinstance(term, tree.HasElement) and part.entry.array_columns is None:
+        distinct = values.dictionary if isinstance(values, pa.DictionaryArray) else values
+        if not pc.starts_with(distinct, "[").true_count:
+            part.confirm(f"no array in {FIELD}{name}")
+
+
+def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.Array:
+    folded = strings.folded(values)
+    results = pc.match_substring_regex(folded, term.expression)
+    is_open = pc.and_not(pc.starts_with(values, "["), results)
+    if is_open.true_count and isinstance(term, tree.HasElement) and (words := arrays.words_of(term.parts)):
+        is_open = pc.and_(is_open, pc.match_substring(folded, words[-1]))
+    if not is_open.true_count:
+        return results
+    is_open = pc.and_(is_open, pc.match_substring_regex(folded, term.decoded))
+    decoded = pa.array(map(term.accepts_decoded, values.filter(is_open).to_pylist()), pa.bool_())
+    return pc.replace_with_mask(results, is_open, decoded)
 
 
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:

@@ -21,7 +21,7 @@ class ReadabilityCheck:
     """Looks at the batches and the skipped parts of a scan, in any thread, until its first doubt.
 
     Attributes:
-        is_readable: the request compares or sums up values, and all of them were readable so far.
+        is_readable: all values that the request compares or sums up were readable so far; None if there are none.
     """
 
     def __init__(self, request: BaseScan) -> None:
@@ -30,12 +30,12 @@ class ReadabilityCheck:
         suspects = tree.Or(tuple(unreadable_tests(staged.condition).values()))
         self._left_out = tree.And((suspects, lenient(staged.condition)))
         extracted = Counter(name for stage in staged.stages for name in stage.names)
-        self.is_readable = (
+        can_tell = (
             isinstance(request, Read | Count | Tabulate)
-            and bool(self._tests)
             and max(extracted.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
             and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
         )
+        self.is_readable = can_tell if self._tests else None
 
     def add_skipped(self, part: PartIndex) -> None:
         """Note a part that its index has ruled out, maybe because its values are unreadable."""

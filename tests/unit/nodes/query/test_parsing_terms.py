@@ -3,7 +3,8 @@
 import ipaddress
 import json
 import random
-from contextlib import closing
+from contextlib import closing, nullcontext
+from fnmatch import fnmatchcase
 
 import msgspec
 import pytest
@@ -21,6 +22,7 @@ from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
+from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ADMINS = ["admin", '["dev", "Admin"]', '[{"a":["x"]},"]","admin",null]']
 FINDS = {
@@ -32,7 +34,14 @@ FINDS = {
     "v=adm*n": ADMINS,
     "v=443": ["[80,443]"],
     r'v="é\"\\"': [r'["É\"\\"]'],
-    "v=10.0.0.0/8": ["10.0.0.0/8", "10.255.0.1", "10.0.0.7:8080", "::ffff:10.1.2.3", '["::1","10.0.0.1"]'],
+    "v=10.0.0.0/8": [
+        "10.0.0.0/8",
+        "10.255.0.1",
+        "10.0.0.7:8080",
+        "::ffff:10.1.2.3",
+        "::ffff:a01:203",
+        '["::1","10.0.0.1"]',
+    ],
     "v=2001:DB8::/32": ["2001:0DB8::1", "[2001:db8:1::]:443"],
 }
 NEAR_MISSES = ["[admin]", '["admins","n"]', '[["x","admin","y"]]', json.dumps(['x","admin']), "[4.43]", '["1,443,2"]']
@@ -92,3 +101,30 @@ def test_a_network_has_exactly_its_addresses(kind, bits):
         for bit in range(bits):
             address = kind(base ^ 1 << bit)
             assert term.accepts(chance.choice((str(address), address.exploded))) == (bit < bits - prefix)
+
+
+@pytest.mark.parametrize("release", [as_in_0_3_0, nullcontext])
+async def test_an_element_is_found_whatever_the_nesting_the_escapes_and_the_stars(tmp_path, release):
+    chance = random.Random(59)
+    scalars = ["Admin", "É/ü", 'x","admin', "]", "\\", "abcdefghijk", "10.0.0.1", "😀", 443, 1.5, True]
+
+    def nested(depth):
+        return chance.choice([[inner := nested(depth - 1), "admin"], {"k": inner}]) if depth else chance.choice(scalars)
+
+    arrays = [[nested(chance.choice([0, 0, 0, 2, 3, 6])) for _ in range(3)] for _ in range(120)]
+    texts = (json.dumps(array, ensure_ascii=chance.random() < 0.5) for array in arrays)
+    messages = messages_with(text.replace("/", chance.choice(["/", r"\/"])) for text in texts)
+    with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(indexed_rows=0))) as journal:
+        journal.sealing, journal.scan_s = True, float("inf")
+        await journal.commit([range_of(messages)], None)
+        with release():
+            await journal.sealer.seal_all()
+        for value in ("admin", "é/ü", "é*", "😀", "*".join("abcdefghijk"), "4*3", "1.5", "tr*", "10.0.0.1/8"):
+            search, glob = Search.of(parse(f"v={value}")), value.removesuffix("/8")
+            expected = [
+                message
+                for message, array in zip(messages, arrays, strict=True)
+                if any(item in scalars and fnmatchcase(str(item).lower(), glob) for item in array)
+            ]
+            assert expected == list(filter(Matcher(search).matches, messages)) != [], value
+            assert expected == list((await search_page(journal, "", 200, search=search)).entries), value
