@@ -17,7 +17,7 @@ from common.query.dimensions import (
     is_field,
     shaped_field,
 )
-from nodes.query import masking, sources
+from nodes.query import grouping, masking, sources
 from nodes.query.reducers import aggregates
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
@@ -71,10 +71,14 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
 def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
     """The first value that each selected message has in some columns."""
     if mask.false_count:
-        columns = [values.filter(mask) for values in columns]
+        columns = [_selected(values, mask) for values in columns]
     if len(columns) > 1:
         return pc.coalesce(*(values.cast(pa.string()) for values in columns))
     return columns[0] if columns else pa.nulls(mask.true_count, pa.string())
+
+
+def _selected(values: pa.Array, mask: pa.Array) -> pa.Array:
+    return grouping.present(values) if values.null_count and mask == values.is_valid() else values.filter(mask)
 
 
 def _encoded(values: pa.Array) -> pa.Array:

@@ -70,10 +70,10 @@ class Grouping:
             texts = [key for key in self.keys if table[key].type == pa.string()]
             is_long = texts and len(table) >= PARTITIONED_ROWS
             if is_long and (may_repeat := repeats.candidates(table, texts)) is not None:
-                if may_repeat.true_count:
-                    table = pa.concat_tables([merge(table.filter(may_repeat)), table.filter(pc.invert(may_repeat))])
+                if len(groups := merge(table.filter(may_repeat))) < may_repeat.true_count:
+                    table = pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
             elif is_long:
-                slices = [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
+                slices = slices_of(table)
                 self._partials, table = [], None  # each copy is freed when the next one exists
                 slices = threads.each(functools.partial(_partitions, texts=texts), slices)
                 table = pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
@@ -110,7 +110,9 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
     if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:
         return grouped(_ungrouped(keys, states), list(keys), merges)
     codes = _codes(list(columns.values()))
-    if all(state.type == pa.bool_() for state in states.values()):
+    if not states:
+        distinct, totals = codes.unique(), []
+    elif all(state.type == pa.bool_() for state in states.values()):
         distinct, sizes = codes.value_counts().flatten()
         totals = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
     else:
@@ -127,22 +129,43 @@ def first_rows(table: pa.Table, order: Order, limit: int) -> pa.Table:
         sample = pa.Table.from_batches([batch[:length] for batch in table.to_batches(256 * length)])
         sample = sample[: max(length, len(table) // 8)].combine_chunks()
         last = pc.sort_indices(sample, order)[limit - 1].as_py()
-        is_before = pa.scalar(value=True)
-        for name, direction in reversed(order):
-            column, bound = table[name], sample[name][last]
-            if bound.is_valid:
-                precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
-                is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
-            else:
-                is_before = pc.or_kleene(column.is_valid(), is_before)
-        table = table.filter(is_before)
+        up_to_last = functools.partial(_up_to, bounds=sample.slice(last, 1), order=order)
+        table = pa.concat_tables(threads.each(up_to_last, slices_of(table)))
     table = table.combine_chunks()
     return table.take(pc.sort_indices(table, order)[:limit])
+
+
+def slices_of(table: pa.Table) -> list[pa.Table]:
+    """A table in slices for threads."""
+    return [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
+
+
+def present(column: pa.Array) -> pa.Array:
+    """A column without its nulls. Texts that fill their buffer are not copied."""
+    if column.type != pa.string() or pc.sum(pc.binary_length(column)).as_py() != column.buffers()[2].size:
+        return column.drop_null()
+    _, offsets, data = column.buffers()
+    starts = pa.Array.from_buffers(pa.int32(), len(column), [None, offsets], offset=column.offset)
+    bounds = pa.concat_arrays([starts.filter(column.is_valid()), pa.array([data.size], pa.int32())])
+    return pa.Array.from_buffers(pa.string(), len(bounds) - 1, [None, bounds.buffers()[1], data])
 
 
 def plain(column: pa.Array) -> pa.Array:
     """A column without dictionary encoding."""
     return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
+
+
+def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
+    """The rows that do not follow the one row of `bounds` in an order."""
+    is_before = pa.scalar(value=True)
+    for name, direction in reversed(order):
+        column, bound = table[name], bounds[name][0]
+        if bound.is_valid:
+            precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
+            is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
+        else:
+            is_before = pc.or_kleene(column.is_valid(), is_before)
+    return table.filter(is_before)
 
 
 def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:

@@ -5,7 +5,7 @@ Arrow needs about 200 ns to make a group. Showing that no other row has the same
 """
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -43,27 +43,40 @@ def _fingerprints(texts: pa.Array, end: tuple[int, int]) -> pa.Array:
 
 
 def _repeated(hashes: pa.Array) -> pa.Array | None:
-    """Like `candidates`, for hashes.
-
-    Each row writes its index into a slot of a table, and the last one owns that slot. Equal hashes meet in one slot, so
-    either they all find that they equal its owner, or they all continue in the next round.
-    """
+    """Like `candidates`, for hashes."""
     length, repeated = len(hashes), list[pa.Array]()
-    rows = indices = pa.arange(0, length).cast(pa.int32(), safe=False)
+    rows = pa.arange(0, length)
     for _ in range(ROUNDS):
-        bits = len(rows).bit_length()
-        slots = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
-        written = pc.inverse_permutation(slots, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
-        owners = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written]).take(slots)  # nulls would be slow
-        others = pc.indices_nonzero(pc.not_equal(owners, indices[: len(rows)]))
-        owners, other_hashes = owners.take(others), hashes.take(others)
-        is_equal = pc.equal(other_hashes, hashes.take(owners))
-        if is_equal.true_count > length / 4:
+        equal, undecided = _round(hashes)
+        if len(equal) > length / 2:
             return None
-        if is_equal.true_count:
-            repeated += [rows.take(owners.filter(is_equal)), rows.take(others.filter(is_equal))]
-            others, other_hashes = others.filter(pc.invert(is_equal)), other_hashes.filter(pc.invert(is_equal))
-        rows, hashes = rows.take(others), pc.multiply(other_hashes, _MIXER)
+        repeated.append(rows.take(equal))
+        rows, hashes = rows.take(undecided), pc.multiply(hashes.take(undecided), _MIXER)
         if not len(rows):
             break
-    return pc.inverse_permutation(pa.concat_arrays([*repeated, rows]), max_index=length - 1).is_valid()
+    rows = pa.concat_arrays([*repeated, rows])
+    return pc.inverse_permutation(rows, max_index=length - 1, output_type=pa.int32()).is_valid()
+
+
+def _round(hashes: pa.Array) -> Iterator[pa.Array]:
+    """The indices of the hashes that repeat, and of those that are undecided. All others are unique.
+
+    Each hash writes its index into a slot of a table, and the last one owns that slot. Equal hashes meet in one slot,
+    so either they all equal its owner, or they all remain undecided.
+    """
+    bits = len(hashes).bit_length()
+    slots = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
+    written = pc.inverse_permutation(slots, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
+    owners_by_slot = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written])  # nulls would slow down `take`
+
+    def decide(start: int) -> tuple[pa.Array, pa.Array]:
+        owners = owners_by_slot.take(slots.slice(start, SLICE_ROWS)).cast(pa.int64())
+        indices = pa.arange(start, start + len(owners))
+        others = pc.indices_nonzero(pc.not_equal(owners, indices))
+        owners, indices = owners.take(others), indices.take(others)
+        is_equal = pc.equal(hashes.take(owners), hashes.take(indices))
+        equal = pa.concat_arrays([owners.filter(is_equal), indices.filter(is_equal)])
+        return equal, indices.filter(pc.invert(is_equal))
+
+    decided = threads.each(decide, range(0, len(hashes), SLICE_ROWS)) if len(hashes) > SLICE_ROWS else [decide(0)]
+    return map(pa.concat_arrays, zip(*decided, strict=True))

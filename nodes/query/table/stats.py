@@ -4,6 +4,7 @@ The *main* grouping has a row for each group, and the states of most aggregates.
 *side* grouping, with a row for each group and value. At the end, their results become states of the main one.
 """
 
+import functools
 from collections.abc import Callable, Mapping
 from decimal import Decimal
 
@@ -13,7 +14,7 @@ import pyarrow.compute as pc
 from common.errors import TableLimitError
 from common.query.table.plan import TIME, Aggregate, Kind, Stats, Value
 from common.query.tree import EVERYTHING, Condition
-from nodes.query import filters, grouping
+from nodes.query import filters, grouping, threads
 from nodes.query.grouping import Grouping, grouped, partial_of
 from nodes.query.table.rows import POSITION_CHARACTERS, Rows, finite, only
 
@@ -106,8 +107,9 @@ class Aggregation:
             if values.rows and percents[side]:
                 main.add(self._percentiles(values.merged(), percents))
             elif values.rows:
-                sizes = values.merged().group_by(self.keys, use_threads=False).aggregate([([], "count_all")])
-                main.add(pa.table({key: sizes[key] for key in self.keys} | dict.fromkeys(percents, sizes["count_all"])))
+                count = functools.partial(self._sizes, states=list(percents))
+                for sizes in threads.each(count, grouping.slices_of(values.merged())):
+                    main.add(sizes)
         table = main.merged()
         columns = {dimension.name: table[key] for dimension, key in zip(self.stats.by, self.keys, strict=False)}
         return pa.table(columns | {column.name: self._result(table, state) for state, column in self.states.items()})
@@ -122,13 +124,12 @@ class Aggregation:
         return dict(zip(self.keys, columns or [pa.nulls(len(rows), pa.dictionary(pa.int8(), pa.int8()))], strict=True))
 
     def _side_partial(self, keys: dict[str, pa.Array], cells: pa.Array, side: str) -> pa.Table:
-        keys = keys | {"value": cells}
         if cells.null_count:
-            present = pc.indices_nonzero(cells.is_valid())
-            keys = {name: column.take(present) for name, column in keys.items()}
+            keys, cells = {name: key.filter(cells.is_valid()) for name, key in keys.items()}, grouping.present(cells)
+        keys = keys | {"value": cells}
         if not self.states[side].percent:
             return partial_of(keys, {}, {})
-        partial = partial_of(keys, {"weight": keys["value"].is_valid()}, _POINTS)
+        partial = partial_of(keys, {"weight": cells.is_valid()}, _POINTS)
         return partial.append_column("point", partial["value"])
 
     def _merge(self) -> None:
@@ -147,6 +148,11 @@ class Aggregation:
                 raise TableLimitError(f"the table has over {grouping.GROUPS:,} {what}; {_ADVICE}")
         self._merged_bytes = self.nbytes
         check_size(self.nbytes)
+
+    def _sizes(self, values: pa.Table, states: list[str]) -> pa.Table:
+        """The main partial that counts some rows of a side grouping."""
+        sizes = values.group_by(self.keys, use_threads=False).aggregate([([], "count_all")])
+        return pa.table({key: sizes[key] for key in self.keys} | dict.fromkeys(states, sizes["count_all"]))
 
     def _percentiles(self, points: pa.Table, percents: Mapping[str, str]) -> pa.Table:
         """The keys of each group that has numbers, and a state for each percentage."""

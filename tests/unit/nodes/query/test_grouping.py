@@ -43,6 +43,7 @@ def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
     """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
     monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
     monkeypatch.setattr(repeats, "ROUNDS", rounds)
+    monkeypatch.setattr(repeats, "SLICE_ROWS", 700)
     chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}), Counter()
     for _ in range(3):
         texts = [None, "", " ", "a" * 20, "a" * 21, *map(form.format, chance.choices(range(30_000), k=1_000))]
@@ -67,6 +68,13 @@ def test_a_partial_has_the_totals_of_its_rows(dimensions, state):
             counter[tuple(key)] += number or 0
 
     assert dict(expected) == dict(totals)
+
+
+def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
+    texts = pa.array([None, "", "ab", None, "é", None])
+    hiding = pa.Array.from_buffers(pa.string(), 6, [pa.py_buffer(b"\x12"), *texts.buffers()[1:]])
+    for column in (whole[start:stop] for whole in (texts, hiding) for stop in range(7) for start in range(stop)):
+        assert column.drop_null() == grouping.present(column)
 
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 1_100])
