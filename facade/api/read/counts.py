@@ -22,7 +22,7 @@ from common.query.steps import ALL_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
 from facade.api import query
-from facade.api.read.groups import Listing, merge_similar, step_of
+from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of
 from facade.api.read.patterns import PatternSearch
 from facade.api.responses import SEARCH_S
 from facade.api.schema import CountedStep, Counts
@@ -180,17 +180,24 @@ class _StepMerger(Merger[Counted]):
         if not (question.listing.form or question.request.of):
             self._add_totals(reply, split_ms)
             return
-        for index, ((begin_ms, *_), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
+        plain: dict[int, CountedStep] = {}
+        for index, ((begin_ms, _, _), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
             is_shared = begin_ms in unfinished or begin_ms == split_ms  # with the previous reply, or the next one
             if sent.has_more and is_shared and self._can_restart():
                 raise _LossyDivisionError
+            if not is_shared and (listed := plain_step_of(question.listing, begin_ms, sent)):
+                plain[begin_ms] = listed
+                continue
             step = unfinished[begin_ms]
             if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:
                 step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
             sent.add_to(step)
             if step.histogram:
                 step.histogram.add(*reply.histograms[index])
-        for begin_ms in self._paced(sorted(unfinished.keys() - {split_ms})):
+        for begin_ms in self._paced(sorted([*plain, *unfinished.keys() - {split_ms}])):
+            if begin_ms in plain:
+                self._complete[begin_ms] = plain[begin_ms]
+                continue
             summary = unfinished.pop(begin_ms)
             self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
 

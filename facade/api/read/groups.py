@@ -7,6 +7,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from common import ids
+from common.protocol.summaries import SentSummary
 from common.query.dimensions import PATTERN, characters_of, key_of, values_of
 from common.query.reducers.summaries import EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary
 from common.query.reducers.templates import Paced
@@ -84,6 +85,15 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bo
         by = {name: tally.counts[key] for key, name in names.items()}
         return replace(step, by=by, stats_by=stats_by if listing.percentiles else UNSET)
     return step
+
+
+def plain_step_of(listing: Listing, begin_ms: int, sent: SentSummary) -> CountedStep | None:
+    """A quick `step_of` for a whole step that only lists all values of a field; None for any other."""
+    if listing.dimensions or listing.percentiles or sent.has_more or len(sent.values) > listing.top:
+        return None
+    by = dict(sent.values)
+    is_approximate = sent.is_approximate or VALUE_CHARACTERS in map(len, by)
+    return CountedStep(ids.text_of_ms(begin_ms), sent.messages, by, approximate=is_approximate or UNSET)
 
 
 def _rest(summary: Summary, statistics: Mapping[str, dict[str, float]]) -> CountedRest | UnsetType:

@@ -27,6 +27,7 @@ from nodes.storage.segments.index.parts import PartIndex
 POINT_BYTES = 12  # of one point of a distribution in a reply
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
 FEW_VALUES = 200  # of a batch in one step are added up in Python, because a call to Arrow would take longer
+FEW_KEYS = 24  # of any length stay below SENT_BYTES
 
 _MERGES = {"messages": "sum"}
 _ORDER = [("messages", "descending"), ("group", "ascending")]
@@ -182,15 +183,17 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
         """The groups of each step. A statistic can rank any value first, so then the summary needs them all."""
-        values, messages = (column.combine_chunks() for column in partial.columns)
+        pairs, first = list[tuple[str, int]](), 0  # rows are converted for many steps at once
         for start, stop in itertools.pairwise([*starts, len(partial)]):
             if stop - start > FEW_VALUES and not self.request.sort:
                 yield partial[start:stop]
-            else:
-                counts: dict[str, int] = {}
-                for value, count in zip(values[start:stop].to_pylist(), messages[start:stop].to_pylist(), strict=True):
-                    counts[value] = counts.get(value, 0) + count
-                yield counts
+                continue
+            if stop > first + len(pairs):
+                pairs, first = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True)), start
+            counts: dict[str, int] = {}
+            for value, count in pairs[start - first : stop - first]:
+                counts[value] = counts.get(value, 0) + count
+            yield counts
 
     def _add_totals(self, prepared: Sequence[_BatchSteps]) -> str | None:
         for steps in prepared:
@@ -201,9 +204,19 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
 
     def _start_step(self, begin_ms: int) -> None:
-        self._finish_step(self.request.top if self._finished else SENT_VALUES)
-        self._begin_ms, self._numbers = begin_ms, aggregates.NumberTable()
-        self._current = Summary.for_count(self.request.sort, self.request.bins)
+        current, request = self._current, self.request
+        is_plain = not (request.of or request.bins or self._values.rows) and len(current.values.counts) <= FEW_KEYS
+        if is_plain and self._finished and self._begin_ms is not None:  # a shortcut for thousands of short steps
+            values = sorted(sorted(current.values.counts.items()), key=itemgetter(1), reverse=True)
+            self._keep(
+                self._begin_ms, SentSummary(current.messages, tuple(values[: request.top]), len(values) > request.top)
+            )
+            current.messages = 0
+            current.values.counts.clear()
+        else:
+            self._finish_step(request.top if self._finished else SENT_VALUES)
+            self._current, self._numbers = Summary.for_count(request.sort, request.bins), aggregates.NumberTable()
+        self._begin_ms = begin_ms
 
     def _add_to_step(self, matches: _StepSlice) -> None:
         self._current.messages += matches.messages
@@ -234,14 +247,17 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             if self.request.of and not self.request.sort:  # Arrow then adds up the rest
                 self._current.values.keep(limit)
             self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
-            sent = SentSummary.of(self._current, limit, has_keys=bool(self.request.group))
-            self._finished[self._begin_ms] = sent
+            self._keep(self._begin_ms, SentSummary.of(self._current, limit, has_keys=bool(self.request.group)))
             if histogram := self._current.histogram:
                 self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
                 self._bytes += POINT_BYTES * len(histogram.cells)
-            # A reply has a value up to three times: in `steps`, in the summary, and with its numbers.
-            self._bytes += sum(3 * (len(value.encode()) + 12) for value, _ in sent.values)
-            self._bytes += POINT_BYTES * sum(len(numbers.points) for numbers in sent.numbers)
+
+    def _keep(self, begin_ms: int, sent: SentSummary) -> None:
+        self._finished[begin_ms] = sent
+        for value, _ in sent.values:  # a reply has it up to three times: in `steps`, in the summary, with its numbers
+            self._bytes += 3 * (len(value.encode()) + 12)
+        for numbers in sent.numbers:
+            self._bytes += POINT_BYTES * len(numbers.points)
 
 
 def _key_of(names: Sequence[str], group: Group) -> str:

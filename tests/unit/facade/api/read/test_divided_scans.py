@@ -6,6 +6,7 @@ import itertools
 import json
 import math
 import random
+from collections import Counter, defaultdict
 from functools import partial
 
 import pytest
@@ -271,6 +272,34 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
     assert answers[0] == answers[1]
     assert network.most_running > 1
     assert (1_000, ids.last_id(BEGIN_MS + 999_999)) == (len(answers[0].counts), answers[0].next)
+
+
+@pytest.mark.parametrize("options", [{}, {"by": "user", "top": 2}, {"by": "user"}])
+def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, journal_of, monkeypatch, options):
+    """Segments overlap, some seconds are empty, and replies and responses are full after seven steps."""
+    for module in ("nodes.query.reducers", "facade.api.read"):
+        monkeypatch.setattr(f"{module}.counts.PAGE_MESSAGES", 7)
+    rng, messages, expected = random.Random(1), [], defaultdict(Counter)
+    for number, second in enumerate(sorted(rng.choices(rng.sample(range(32), 25), k=240))):
+        begin_ms, user = BEGIN_MS + 1_000 * second, rng.choice("aabcd")
+        message_id = ids.id_at((begin_ms + rng.choice((0, 500, 999))) * 10**6, number)
+        messages.append(Message(message_id, "text", canonical({"user": user})))
+        expected[ids.text_of_ms(begin_ms)][user] += 1
+    journal = journal_of([messages[:60], messages[60:180:2], messages[61:180:2], messages[180:]])
+    network.cuts = lambda _: tuple(message.id for message in rng.choices(messages, k=12))
+    top = options.get("top", 4) if options else 0
+    for journal.scan_s in (0.0, math.inf):
+        pages = [get("counts", step="1s", **options)]
+        while pages[-1]["next"]:
+            pages.append(get("counts", step="1s", after=pages[-1]["next"], **options))
+
+        assert [
+            (time, users.total(), sorted(users.items(), key=lambda item: (-item[1], item[0]))[:top])
+            for time, users in expected.items()
+        ] == [
+            (step["time"], step["messages"], [*step.get("by", {}).items()]) for page in pages for step in page["counts"]
+        ]
+    assert sum(bool(request.before) for _, request in network.scans) > 5
 
 
 def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
