@@ -64,23 +64,29 @@ class Grouping:
         """One row for each group, in any order. It needs at least one partial."""
         if self.rows > self.groups and (self._shards or self.nbytes > SHARDED_BYTES or self.rows > GROUPS):
             self._merge_in_shards()
-        table = pa.concat_tables(self._partials, promote_options="default")
-        if self.rows > self.groups:
-            merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
-            texts = [key for key in self.keys if table[key].type == pa.string()]
-            is_long = texts and len(table) >= PARTITIONED_ROWS
-            if is_long and (may_repeat := repeats.candidates(table, texts)) is not None:
-                if len(groups := merge(table.filter(may_repeat))) < may_repeat.true_count:
-                    table = pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
-            elif is_long:
-                slices = slices_of(table)
-                self._partials, table = [], None  # each copy is freed when the next one exists
-                slices = threads.each(functools.partial(_partitions, texts=texts), slices)
-                table = pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
-            else:
-                table = merge(table)
+        table = self._merge_partials()
         self._partials, self.rows, self.groups, self.nbytes = [table], len(table), len(table), table.nbytes
         return table
+
+    def _merge_partials(self) -> pa.Table:
+        """Empty the list of partials into one table. A sample of many rows tells which way is the fastest."""
+        table, self._partials = pa.concat_tables(self._partials, promote_options="default"), []
+        if self.rows == self.groups:
+            return table
+        merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
+        texts = [key for key in self.keys if table[key].type == pa.string()]
+        if not texts or len(table) < PARTITIONED_ROWS:
+            return merge(table)
+        sample = repeats.sample_of(table.select(self.keys))
+        if len(merge(sample)) < repeats.DISTINCT_SHARE * len(sample):  # so few groups fit into the processor's cache
+            return merge(table)
+        if (may_repeat := repeats.candidates(table, sample.select(texts))) is not None:
+            if len(groups := merge(table.filter(may_repeat))) == may_repeat.true_count:
+                return table
+            return pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
+        slices, table = slices_of(table), None  # each copy is freed when the next one exists
+        slices = threads.each(functools.partial(_partitions, texts=texts), slices)
+        return pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
 
     def _merge_in_shards(self) -> None:
         if self._shards:

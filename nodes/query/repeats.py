@@ -1,19 +1,20 @@
 """Finds the few rows whose key may repeat among many that differ, such as request ids.
 
 Arrow needs about 200 ns to make a group. Showing that no other row has the same eight bytes at one end of a text, its
-*fingerprint*, takes a quarter of that, and copies no row.
+*fingerprint*, takes a third of that, and copies no row.
 """
 
 import functools
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Iterator
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.query import threads
 
-SAMPLE_ROWS = 2_048  # tell which column and which end differ most
-DISTINCT_SHARE = 0.9  # of their fingerprints must differ
+SAMPLE_PAIRS = 32  # of equal keys are expected in a sample if each key occurs twice
+DISTINCT_SHARE = 0.9  # of the rows of a sample differ if there are many groups
 SLICE_ROWS = 65_536  # that a thread takes at once
 ROUNDS = 16  # each decides about three quarters of the remaining rows
 
@@ -21,16 +22,26 @@ _ENDS = (-8, 2**31), (0, 8)  # as slices of bytes
 _MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # odd, so that different numbers stay different
 
 
-def candidates(table: pa.Table, keys: Sequence[str]) -> pa.Array | None:
-    """A mask that is true at least for each row whose texts in `keys` recur; None if that may be half of the rows."""
-    sizes = {
-        (key, end): len(_fingerprints(table[key][-SAMPLE_ROWS:].combine_chunks(), end).unique())
-        for key in keys
+def sample_of(table: pa.Table) -> pa.Table:
+    """Evenly spread rows; see SAMPLE_PAIRS."""
+    stride = math.isqrt(len(table) // (2 * SAMPLE_PAIRS)) + 1
+    batches = (rows.take(pa.arange(0, len(rows), stride)) for rows in table.to_batches())
+    return pa.Table.from_batches(batches).combine_chunks()
+
+
+def candidates(table: pa.Table, sample: pa.Table) -> pa.Array | None:
+    """A mask that is true at least for each row whose keys recur; None if that may be half of the rows.
+
+    A `sample_of` the keys that are texts tells which of them differs most, and at which end.
+    """
+    counts = {
+        (key, end): _fingerprints(sample[key].chunk(0), end).value_counts().field("counts")
+        for key in sample.column_names
         for end in _ENDS
     }
-    if max(sizes.values()) < DISTINCT_SHARE * min(len(table), SAMPLE_ROWS):
+    (key, end), best = max(counts.items(), key=lambda item: len(item[1]))
+    if len(best) < DISTINCT_SHARE * len(sample) or pc.greater(best, 1).true_count > SAMPLE_PAIRS / 2:
         return None
-    key, end = max(sizes, key=sizes.__getitem__)
     slices = [rows[key] for rows in table.select([key]).to_batches(SLICE_ROWS) if len(rows)]
     return _repeated(pa.concat_arrays(threads.each(functools.partial(_fingerprints, end=end), slices)))
 

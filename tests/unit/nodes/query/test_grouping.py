@@ -42,6 +42,7 @@ def test_partitions_keep_equal_keys_together(monkeypatch, texts, threshold):
 def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
     """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
     monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
+    monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
     monkeypatch.setattr(repeats, "ROUNDS", rounds)
     monkeypatch.setattr(repeats, "SLICE_ROWS", 700)
     chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}), Counter()
@@ -51,7 +52,10 @@ def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
         groups.add(pa.table({"id": texts, "n": [1] * len(texts)}))
 
         assert expected == dict(zip(*groups.merged().to_pydict().values(), strict=True))
-    assert repeats.candidates(groups.merged(), ["id"]).false_count > len(expected) / 2
+    assert (
+        repeats.candidates(groups.merged(), repeats.sample_of(groups.merged().select(["id"]))).false_count
+        > len(expected) / 2
+    )
 
 
 @pytest.mark.parametrize("dimensions", [1, 2, 16])
