@@ -202,7 +202,8 @@ class Client:
             # A node of 0.3.0 skips numbers with blanks around them, so its reply counts only if no other node answers.
             with contextlib.suppress(UnavailableError, RequestError):
                 repeated = structs.replace(request, search=for_upgraded_nodes(request.search))
-                return self.ask(LOGGING, repeated, expect, timing=timing)
+                policy = structs.replace(self._policy, rounds=1)
+                return self.ask(LOGGING, repeated, expect, policy=policy, timing=timing)
         return reply
 
     def description(self) -> str:
