@@ -78,5 +78,5 @@ def test_long_words_and_wildcards_are_found(get, store):
 def test_a_wildcard_matches_as_its_regular_expression_does():
     """Facades use the first, and nodes mostly the second."""
     texts = ["".join(letters) for length in range(6) for letters in itertools.product("ab", repeat=length)]
-    for term in map(parse, ["x=a*a", "x=*ab*", "x=ab*ba*b", "x=*a*b*a", "x=aa*"]):
+    for term in map(parse, ["msg=a*a", "msg=*ab*", "msg=ab*ba*b", "msg=*a*b*a", "msg=aa*"]):
         assert [bool(compiled(term.expression).search(text)) for text in texts] == list(map(term.accepts, texts))
