@@ -6,8 +6,8 @@ fields come first, and each condition is tested only on the messages that the ea
 """
 
 import math
-from collections.abc import Iterable, Iterator
-from functools import cached_property, lru_cache
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property, lru_cache, partial
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -31,7 +31,8 @@ SLICE_BYTES = 1_000_000  # of strings that are tested at once: they stay in the 
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
 MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
-SPARSE = 1 / 8  # the same for quick tests: those of fields, and of words that need no folding
+OFTEN = 1 / 3  # the same for a word that needs no folding
+SPARSE = 1 / 8  # the same for fields and shapes
 FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
@@ -118,10 +119,12 @@ class Evaluator:
             case tree.Not(operand):
                 return pc.invert(self.evaluate(operand, wanted))
             case tree.Or(operands):
+                union = constant(length, value=False)
                 for operand in self._ordered(operands):
-                    if (mask := self.evaluate(operand, wanted)).true_count:
-                        wanted = pc.and_not(wanted, mask)
-                return pc.invert(wanted)
+                    if not self._index or pruning.may_match(operand, self._index):
+                        undecided = pc.and_not(wanted, union) if union.true_count else wanted
+                        union = _any_of(length, [union, self.evaluate(operand, undecided)])
+                return union
             case tree.And(operands):
                 for operand in self._ordered(operands):
                     mask = self.evaluate(operand, wanted)
@@ -141,10 +144,10 @@ class Evaluator:
         batch, index = self._batch, self._index
 
         def may_pass(column: str) -> bool:
-            return not index or (column in index.entry.text_columns and pruning.may_pass_column(term, column, index))
+            return not index or column in pruning.columns_for(term, index)
 
         if isinstance(term.subject, str):
-            if not index or pruning.may_pass_field(term, term.subject, index):
+            if not index or pruning.may_pass(term, index):
                 names = spellings_of(self._fields, term.subject)
                 yield from (self._test_field(term, self._fields, name, wanted) for name in names)
         elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT):
@@ -167,7 +170,7 @@ class Evaluator:
             return term.subject in (Builtin.ANY_TEXT, composed(name))
 
         def may_have(column: str) -> bool:
-            return not index or pruning.may_have_number(term, column, index)
+            return not index or column in pruning.columns_for(term, index)
 
         for name in filter(is_subject, batch.columns):
             if may_have(FIELD + name):
@@ -184,7 +187,7 @@ class Evaluator:
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         is_sparse = wanted.true_count < SPARSE * len(wanted)
-        if (column := batch.field_where(name, wanted) if is_sparse else batch.field(name)) is None:
+        if (column := batch.field_where(name, wanted if is_sparse else None)) is None:
             return constant(len(wanted), value=False)
         if batch.index and batch.is_whole_part and not is_sparse:
             parsing_terms.note_values(term, name, column, batch.index)
@@ -213,15 +216,12 @@ class Evaluator:
 
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """The results for the wanted texts. Another text has its result, or false."""
-        results = []
-        for within, texts in self._batch.text_chunks(wanted, keep=self._keeps_texts):
-            if texts is None or not within.true_count:
-                results.append(within)
-            elif within.true_count > (SPARSE if _is_quick(term) else MOSTLY) * len(within):
-                results.append(self._test_column(term, texts))
-            else:
-                results.append(_spread(self._test_column(term, texts.filter(within)), within))
-        return pa.concat_arrays(results)
+        chunks = self._batch.text_chunks(wanted, keep=self._keeps_texts)
+        if wanted.true_count > (OFTEN if _is_quick(term) else MOSTLY) * len(wanted):
+            results = [within if texts is None else self._test_column(term, texts) for within, texts in chunks]
+            return pa.concat_arrays(results)
+        chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
+        return _spread(self._test_column(term, chosen), wanted)  # each test compiles its expression again
 
     @cached_property
     def _forms(self) -> pa.Array:
@@ -257,7 +257,8 @@ class Evaluator:
         with self._budget:
             match term:
                 case tree.Contains(text=text):
-                    results = _containing(self._comparable(values, text), text)
+                    values = self._comparable(values, text)
+                    results = _test_among(substrings.candidates(values, (text,)), values, partial(_containing, text))
                 case tree.Equals(text=text):
                     results = pc.equal(self._comparable(values, text), pa.scalar(text, pa.string()))
                 case tree.IsNumber(spellings=spellings):
@@ -273,17 +274,16 @@ class Evaluator:
         return results
 
     def _test_expression(self, term: tree.Wildcard | tree.WildWord | tree.Regex, values: pa.Array) -> pa.Array:
-        """Runs RE2 only on the values that have a keyword of the term, if those are few."""
-        keywords, candidates = substrings.keywords(words.required_by(term)), None
+        """Runs the expression only near the keywords of the term, if those are rare."""
+
+        def test(some: pa.Array) -> pa.Array:
+            comparable = strings.composed(some) if isinstance(term, tree.Regex) else self._fold(some)
+            return pc.match_substring_regex(comparable, term.expression)
+
+        keywords = substrings.keywords(words.required_by(term))
         if 0 < len(keywords) <= FEW_KEYWORDS and strings.is_ascii(values):  # folding other letters is slower than RE2
-            candidates = substrings.containing(pc.ascii_lower(values), keywords)
-        if candidates is not None:
-            if not candidates.true_count:
-                return candidates
-            values = values.filter(candidates)
-        values = strings.composed(values) if isinstance(term, tree.Regex) else self._fold(values)
-        results = pc.match_substring_regex(values, term.expression)
-        return results if candidates is None else _spread(results, candidates)
+            return _test_among(substrings.candidates(pc.ascii_lower(values), keywords), values, test)
+        return test(values)
 
     def _comparable(self, values: pa.Array, word: str) -> pa.Array:
         return self._fold(values) if substrings.needs_folding(word) else values
@@ -323,9 +323,14 @@ def _is_quick(term: tree.Term) -> bool:
     return isinstance(term, tree.Contains) and not substrings.needs_folding(term.text)
 
 
-def _containing(values: pa.Array, word: str) -> pa.Array:
-    if (results := substrings.containing(values, [word])) is not None:
-        return results
+def _test_among(candidates: pa.Array | None, values: pa.Array, test: Callable[[pa.Array], pa.Array]) -> pa.Array:
+    """The results of a test that only the `candidates` can pass; None stands for all values."""
+    if candidates is None:
+        return test(values)
+    return _spread(test(values.filter(candidates)), candidates) if candidates.true_count else candidates
+
+
+def _containing(word: str, values: pa.Array) -> pa.Array:
     if len(word) >= LONG_WORD:
         return pc.match_substring(values, word)
     return pc.match_substring_regex(values, re2.escape(word))  # twice as fast as match_substring
@@ -335,6 +340,8 @@ def _spread(results: pa.Array, selected: pa.Array) -> pa.Array:
     """The results of the selected rows as a mask over all rows, with false for the others."""
     if not results.true_count:
         return constant(len(selected), value=False)
+    if results.true_count == len(results):
+        return selected
     return pc.replace_with_mask(selected, selected, _any_of(len(results), [results]))
 
 
@@ -350,6 +357,7 @@ def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:
     return union
 
 
+@lru_cache(maxsize=32)
 def constant(length: int, *, value: bool) -> pa.Array:
     bits = (b"\xff" if value else b"\0") * (length // 8 + 1)
     return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bits)])

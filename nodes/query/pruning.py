@@ -2,6 +2,8 @@
 
 import functools
 from collections.abc import Callable
+from typing import TypeVar
+from weakref import WeakKeyDictionary
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,10 +26,27 @@ from nodes.storage.segments.parquet.columns import FIELD
 MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one
 PYTHON_COST, PYTHON_VALUES = 32, 32  # limits on a term that is tested on each value of a field, and on those values
 
+KeyT = TypeVar("KeyT")
+T = TypeVar("T")
+
+_FALSE = pa.scalar(value=False)
 _forms = functools.lru_cache(maxsize=4 * MOST_WORDS)(shapes.forms_of)
 _word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
 _number_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(number_filter.keys_of_word)
 _address_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(address_filter.keys_of_word)
+
+
+def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
+    """Keep the results while the snapshot of a part lasts: planning a window and filtering it ask the same."""
+    by_part = WeakKeyDictionary[PartIndex, dict[KeyT, T]]()
+
+    @functools.wraps(function)
+    def cached(key: KeyT, part: PartIndex) -> T:
+        if key not in (results := by_part.setdefault(part, {})):
+            results[key] = function(key, part)
+        return results[key]
+
+    return cached
 
 
 @functools.lru_cache(maxsize=256)
@@ -46,29 +65,38 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
             return any(may_match(operand, part) for operand in operands)
         case tree.Not():
             return True
-    return _may_pass(condition, part)
+    return may_pass(condition, part)
 
 
-def _may_pass(term: tree.Term, part: PartIndex) -> bool:
+@_once_per_part
+def may_pass(term: tree.Term, part: PartIndex) -> bool:
+    """False if no message of a part passes a term."""
     if isinstance(term, tree.IsNumber):
-        fields = (FIELD + name for name in part.entry.fields if term.subject in (Builtin.ANY_TEXT, composed(name)))
-        return any(may_have_number(term, column, part) for column in (*fields, OVERFLOW_COLUMN))
+        return bool(columns_for(term, part))
     if isinstance(subject := term.subject, str):
         return may_pass_field(term, subject, part)
     if subject in (Builtin.SERVICE, Builtin.HOST):
         in_text = tree.Contains(Builtin.TEXT, term.text if isinstance(term, tree.Equals) else "")
         in_fields = any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
-        return in_fields or (sources.needs_texts(part, subject) and _may_pass(in_text, part))
+        return in_fields or (sources.needs_texts(part, subject) and may_pass(in_text, part))
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
         return not is_cheap(term) or any(map(term.accepts, values))
-    columns = part.entry.text_columns if subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
+    return bool(columns_for(term, part))
+
+
+@_once_per_part
+def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
+    """The columns in which a number, or a term about the text or all texts, may match."""
+    if isinstance(term, tree.IsNumber):
+        return _columns_with_number(term, part)
+    columns = part.entry.text_columns if term.subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
     if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
         if not _word_keys(term.text) and not _may_be_in_texts(term.text, part):
-            return False
+            return []
         core, known = _forms(term.text).core, part.all_shapes()
         columns = [column for column in columns if core in known.get(column, core)]
-    return any(may_pass_column(term, column, part) for column in columns)
+    return [column for column in columns if may_pass_column(term, column, part)]
 
 
 def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
@@ -121,24 +149,27 @@ def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     return _may_have_digits(term.text[: number_filter.NUMBER_PREFIX], part)
 
 
-def may_have_number(term: tree.IsNumber, column: str, part: PartIndex) -> bool:
-    """False if a field's column, or the overflow, has no value with the spelling of a number."""
-    if column == OVERFLOW_COLUMN and part.entry.overflow_names == []:
-        return False
-    joined = part.shapes(column)
-    return any(
-        (joined is None or shapes.is_among(_forms(spelling).core, joined))
+def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
+    """The columns of fields, and the overflow, that may have a value with the spelling of a number."""
+    entry, known, cores = part.entry, part.all_shapes(), {text: _forms(text).core for text in term.spellings}
+    names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
+    columns = [FIELD + name for name in names] + [OVERFLOW_COLUMN] * (entry.overflow_names != [])
+    return [
+        column
+        for spelling, core in cores.items()
+        for column in columns
+        if shapes.is_among(core, known.get(column, core))
         and may_pass_column(tree.Equals(term.subject, spelling), column, part)
-        for spelling in term.spellings
-    )
+    ]
 
 
 def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
     """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
-    none = pa.repeat(pa.scalar(value=False), len(distinct))
-    is_exact = isinstance(term, tree.Contains) and _forms(term.text).is_literal
-    passes = part.shapes_containing(term.text.encode()) if is_exact else none  # type: ignore[attr-defined]
-    return passes, pc.and_not(_shapes_with(words.required_by(term), distinct, part), passes)
+    possible = _shapes_with(words.required_by(term), part)
+    if not (isinstance(term, tree.Contains) and _forms(term.text).is_literal):
+        return pa.repeat(_FALSE, len(distinct)), possible
+    passes = part.shapes_containing(term.text.encode())
+    return passes, pc.and_not(possible, passes)
 
 
 def _may_have(keys: list[id_filter.Alternatives], column: str, part: PartIndex) -> bool:
@@ -149,16 +180,19 @@ def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
     """False if no single text has all that is required. Among many shapes, each word alone often occurs."""
     if len(list(required)) <= 1 or part.shapes(TEXT_COLUMN) is None:
         return True
-    return bool(_shapes_with(required, part.distinct_shapes(), part).true_count)
+    return bool(_shapes_with(required, part).true_count)
 
 
-def _shapes_with(required: Words | str, distinct: pa.Array, part: PartIndex) -> pa.Array:
-    """Whether the texts of each of the `distinct` shapes may have some words."""
+@_once_per_part
+def _shapes_with(required: Words | str, part: PartIndex) -> pa.Array:
+    """Whether the texts of each of the distinct shapes may have some words."""
     if isinstance(required, str):
-        return functools.reduce(pc.or_, map(part.shapes_containing, _forms(required).variants))
-    start = pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(distinct))
-    masks = (_shapes_with(item, distinct, part) for item in required.items)
-    return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks, start)
+        first, *others = map(part.shapes_containing, _forms(required).variants)
+        return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
+    if not required.items:
+        return pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(part.distinct_shapes()))
+    masks = (_shapes_with(item, part) for item in required.items)
+    return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks)
 
 
 def _may_be_in_texts(word: str, part: PartIndex) -> bool:
@@ -167,6 +201,7 @@ def _may_be_in_texts(word: str, part: PartIndex) -> bool:
     return (not keys or address_filter.may_have(part.addresses(), keys)) and _may_have_digits(word, part)
 
 
+@_once_per_part
 def _may_have_digits(word: str, part: PartIndex) -> bool:
     return not (keys := _number_keys(word)) or number_filter.may_have(part.numbers(), keys)
 

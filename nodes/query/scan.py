@@ -33,6 +33,7 @@ from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
+CACHED_WINDOWS = 3  # the texts of later windows of a count or a table would only flush the cache
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
@@ -141,6 +142,8 @@ class Scan:
 
         results: list[Callable[[], object]] = []
         for batch in window.batches:
+            if isinstance(batch, FileBatch):
+                batch.caches_texts = self._windows < CACHED_WINDOWS
             work = partial(prepare, batch, reducer.limits.fork())
             results.append(pool.submit(work).result if self._is_worth_a_thread(batch) else work)
         return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched)

@@ -1,44 +1,37 @@
-"""Finds rare words in the joined bytes of many strings, which is ten times as fast as testing each string."""
+"""Finds rare words in blocks of joined strings, which is five times as fast as testing each string."""
 
-import bisect
-import ctypes
+import functools
 import re
-from collections.abc import Iterable
 
 import pyarrow as pa
 import pyarrow.compute as pc
+import re2
 
 from common.query.words import Words
 from nodes.storage.segments.arrow import strings
 
 KEYWORD_CHARACTERS = range(3, 25)  # a shorter word rules out too little, and the beginning of a longer one is enough
-HIT_VALUES = 12  # RE2 tests so many values in the time that one hit takes here
-FREE_HITS = 48  # are accepted at any density, because similar messages come in bursts
+BLOCK_VALUES = 64
+FEW_VALUES = 512  # are tested in the time that compiling another expression takes
 
 # Printable ASCII without letters, and without ; < = > and `, which Unicode composition can make or consume.
 _UNAFFECTED = re.compile(r"[ -:?@\[-_{-~]*")
-# It needs no copy, and is 2 to 3 times as fast as bytes.find. It keeps the interpreter lock, for 0.2 ms a megabyte,
-# because waiting for the lock after each hit would take longer.
-_memmem = ctypes.PyDLL(None).memmem
-_memmem.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t
-_memmem.restype = ctypes.c_void_p
+_BLOCK_BITS = pa.scalar(2**BLOCK_VALUES - 1, pa.uint64()), pa.scalar(0, pa.uint64())
 
 
-def containing(values: pa.Array, words: Iterable[str]) -> pa.Array | None:
-    """Whether each string contains any of some non-empty words; None if they are too frequent for this method."""
-    offsets, address = strings.offsets_of(values), values.buffers()[2].address
-    bits, end = bytearray(len(values) // 8 + 1), offsets[-1]
-    for word in map(str.encode, words):
-        start, hits = offsets[0], 0
-        while start < end and (hit := _memmem(address + start, end - start, word, len(word))):
-            row = bisect.bisect_right(offsets, hit - address) - 1
-            start, hits = offsets[row + 1], hits + 1
-            if hits > FREE_HITS + row // HIT_VALUES:
-                return None
-            if hit - address + len(word) <= start:  # otherwise it ends in a later string
-                bits[row // 8] |= 1 << row % 8
-    mask = pa.Array.from_buffers(pa.bool_(), len(values), [None, pa.py_buffer(bits)])
-    return pc.and_(mask, values.is_valid()) if values.null_count and mask.true_count else mask
+def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
+    """A mask of the strings that contain any of some words, and of their neighbours; None if it would save no time."""
+    if len(values) <= FEW_VALUES:
+        return None
+    offsets = strings.offsets_of(values)
+    starts = offsets[:-1:BLOCK_VALUES]
+    bounds = pa.py_buffer(starts.tobytes() + offsets[-1:].tobytes())
+    blocks = pa.Array.from_buffers(pa.string(), len(starts), [None, bounds, values.buffers()[2]])
+    hits = pc.match_substring_regex(blocks, options=_any_word(words))
+    if hits.true_count > hits.false_count:
+        return None
+    bits = pc.if_else(hits, *_BLOCK_BITS).buffers()[1] if hits.true_count else pa.py_buffer(bytes(8 * len(hits)))
+    return pa.Array.from_buffers(pa.bool_(), len(values), [None, bits])
 
 
 def needs_folding(word: str) -> bool:
@@ -54,3 +47,8 @@ def keywords(required: Words | str) -> tuple[str, ...]:
     if required.needs_all:
         return max(filter(None, choices), key=lambda some: min(map(len, some)), default=())
     return tuple(word for some in choices for word in some) if all(choices) else ()
+
+
+@functools.lru_cache(maxsize=256)
+def _any_word(words: tuple[str, ...]) -> pc.MatchSubstringOptions:
+    return pc.MatchSubstringOptions("|".join(re2.escape(word[: KEYWORD_CHARACTERS[-1]]) for word in words))

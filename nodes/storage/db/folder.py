@@ -3,7 +3,7 @@
 import contextlib
 import fnmatch
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from common.files import flush_folder, write_flushed
@@ -45,6 +45,14 @@ class Folder:
         descriptor = os.open(f"{self.path}/{name}", os.O_RDONLY)
         try:
             return os.pread(descriptor, end - start, start)
+        finally:
+            os.close(descriptor)
+
+    def read_into(self, name: str, ranges: Iterable[tuple[int, int]], image: memoryview) -> bool:
+        """Copy each [start, end) of a file to the same place in `image`; False if the file is too short."""
+        descriptor = os.open(f"{self.path}/{name}", os.O_RDONLY)
+        try:
+            return all(os.preadv(descriptor, [image[start:end]], start) == end - start for start, end in ranges)
         finally:
             os.close(descriptor)
 

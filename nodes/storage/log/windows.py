@@ -97,15 +97,46 @@ def windows(
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, min(1, most_groups)
     log.course = course._replace(needs_rows=partial(_needs_rows, shortcuts, (after, before)))
+    listing, has_rows = _Listing(log, after, before, newest_first=newest_first), True
     while True:
-        end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
+        end = None
+        if has_rows:
+            end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
+            has_rows = rows > 0
         bounds = _bounds(after, before, end, newest_first)
-        end = _end_of_groups(log, bounds, groups, cost, shortcuts, newest_first=newest_first) or end
-        yield ScanWindow(_batches(log, *_bounds(after, before, end, newest_first), shortcuts), end)
+        end = _end_of_groups(log, listing, bounds, limit=groups, cost=cost, shortcuts=shortcuts) or end
+        bounds = _bounds(after, before, end, newest_first)
+        segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
+        yield ScanWindow(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
         if end is None:
             return
         after, before = (after, end) if newest_first else (end, before)
         rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, MOST_GROUPS / (usual_cost or cost))
+
+
+class _Listing:
+    """The segments of a scan, from one lazy query of the catalog."""
+
+    def __init__(self, log: Log, after: str, before: str, *, newest_first: bool) -> None:
+        self.newest_first = newest_first
+        self._unread, self._reached = log.overlapping(after, before, newest_first=newest_first), list[Segment]()
+
+    def overlapping(self, after: str, before: str) -> Iterator[Segment]:
+        """Like `Log.overlapping`. The start of the range must not move against the direction of the scan."""
+
+        def is_passed(segment: Segment) -> bool:
+            return segment.first_id >= before if self.newest_first else segment.last_id <= after
+
+        def is_begun(segment: Segment) -> bool:
+            return segment.last_id > after if self.newest_first else segment.first_id < before
+
+        def further() -> Iterator[Segment]:
+            for segment in itertools.filterfalse(is_passed, self._unread):
+                self._reached.append(segment)
+                yield segment
+
+        self._reached = list(itertools.filterfalse(is_passed, self._reached))
+        return itertools.takewhile(is_begun, itertools.chain(self._reached, further()))
 
 
 def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
@@ -131,12 +162,15 @@ def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tup
 def _end_of_rows(
     log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool
 ) -> tuple[str | None, int]:
-    """The id of the last SQLite row that fits into a window, or None if all do; and the limit that made them fit."""
+    """The id of the last SQLite row that fits into a window, or None if all do; and the limit that made them fit.
+
+    That limit is 0 if there are no rows.
+    """
     query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
     while True:
         count, size, first, last = log.sql.execute(query, (*bounds, limit)).fetchone()
         if size <= most_bytes or count == 1:
-            return (first if newest_first else last) if count == limit else None, limit
+            return (first if newest_first else last) if count == limit else None, limit if count else 0
         limit = max(1, int(0.9 * count * most_bytes / size))
 
 
@@ -161,14 +195,14 @@ def _group_ends(
 
 
 def _end_of_groups(
-    log: Log, bounds: tuple[str, str], limit: float, cost: int, shortcuts: Shortcuts, *, newest_first: bool
+    log: Log, listing: _Listing, bounds: tuple[str, str], *, limit: float, cost: int, shortcuts: Shortcuts
 ) -> str | None:
     """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
 
     The end of a part is preferred, so that the next window need not open it again: from half of the limit on, and
     always if the limit is about one part.
     """
-    after, before = bounds
+    (after, before), newest_first = bounds, listing.newest_first
     unfinished = 0  # segments; each costs a row group that the next window reads again
     ends_within = partial(_group_ends, limit=limit, newest_first=newest_first)
 
@@ -183,13 +217,15 @@ def _end_of_groups(
             yield from ends_within(reader, after, before)
         for part in reader.indexes[:: -1 if newest_first else 1]:
             first_id, last_id = part.entry.first_id, part.entry.last_id
+            if last_id <= after or before <= first_id:
+                continue
             if _needs_rows(shortcuts, bounds, reader, part):
                 yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
-            elif part.overlaps(*bounds):
+            else:
                 yield first_id if newest_first else last_id, _End(index_work, ends_part=False)
         unfinished -= limit >= 1
 
-    segments = log.overlapping(after, before, newest_first=newest_first)
+    segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
     done = 0.0
     for end, (work, ends_part) in merge(iter(()), sources, descending_id if newest_first else str):
@@ -203,7 +239,9 @@ def _end_of_groups(
     return None
 
 
-def _batches(log: Log, after: str, before: str, shortcuts: Shortcuts) -> Iterator[Batch]:
+def _batches(
+    log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: Shortcuts, *, has_rows: bool
+) -> Iterator[Batch]:
     @cache
     def strings(name: str) -> pa.Array:
         (joined,) = log.sql.execute(_COLUMN.format(name, log.row_condition), (after, before)).fetchone()
@@ -218,12 +256,10 @@ def _batches(log: Log, after: str, before: str, shortcuts: Shortcuts) -> Iterato
         found = log.get(wanted)
         return [log.message(found[message_id]) for message_id in wanted]
 
-    opened = together(
-        lambda segment: _pieces(log.reader(segment), after, before, shortcuts), log.overlapping(after, before)
-    )
+    opened = together(lambda segment: _pieces(log.reader(segment), after, before, shortcuts), segments)
     readers = list(itertools.chain.from_iterable(opened))
     query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608 (a constant)
-    if count := log.sql.execute(query, (after, before)).fetchone()[0]:
+    if has_rows and (count := log.sql.execute(query, (after, before)).fetchone()[0]):
         yield JsonBatch(count, strings, messages)
     for reader, rows, part in readers:
         if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message, part)):

@@ -8,9 +8,9 @@ chunks. Arrow gets only the copy in memory that was verified, never the file.
 """
 
 import bisect
+import contextlib
 import heapq
 import itertools
-import mmap
 import zlib
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -26,7 +26,7 @@ import pyarrow.parquet as pq
 from common.errors import DamagedError, StoreError
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import PartIndex, parts_of
-from nodes.storage.segments.parquet import chunks, columns, footers
+from nodes.storage.segments.parquet import chunks, columns, footers, images
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -263,23 +263,22 @@ class FileReader(Reader):
         return arrays.chunk(0) if arrays.num_chunks == 1 else arrays.combine_chunks()
 
     def scanned_column(self, name: str, groups: Sequence[int]) -> pa.Array:
-        """Like `column`. A dictionary-encoded one is cached, mostly in one or two bytes a row."""
+        """Like `column`. A dictionary-encoded one is cached, and its indices have the narrowest type that fits."""
         if name not in self.footer.dictionaries:
             return self.column(name, groups)
 
-        def load() -> tuple[tuple[pa.Array, pa.Array], int]:
+        def load() -> tuple[pa.Array, int]:
             array = self.column(name, groups)
-            values = array.dictionary
+            values = pa.concat_arrays([array.dictionary])  # without spare capacity
             narrowest = next(kind for kind in _INDEX_TYPES if len(values) <= 2**kind.bit_width)
-            pair = array.indices.cast(narrowest, safe=False), pa.concat_arrays([values])  # without spare capacity
-            return pair, sum(kept.get_total_buffer_size() + OBJECT_BYTES for kept in pair)
+            array = pa.DictionaryArray.from_arrays(array.indices.cast(narrowest, safe=False), values, safe=False)
+            return array, array.get_total_buffer_size() + 2 * OBJECT_BYTES
 
-        indices, values = self._segments.columns.get((self.segment.name, name, *groups), load)
-        return pa.DictionaryArray.from_arrays(indices.cast(pa.int32(), safe=False), values, safe=False)
+        return self._segments.columns.get((self.segment.name, name, *groups), load)
 
-    def texts(self, groups: Sequence[int]) -> Iterator[pa.Array]:
+    def texts(self, groups: Sequence[int], *, may_cache: bool = True) -> Iterator[pa.Array]:
         """The texts of each row group, decoded on demand. A few are cached, because a page decodes its matches next."""
-        if len(groups) <= CACHED_TEXT_GROUPS:
+        if may_cache and len(groups) <= CACHED_TEXT_GROUPS:
             return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
 
@@ -502,34 +501,37 @@ class FileReader(Reader):
         _, footer, leaves = self._metadata
         dictionaries = [leaves[name][0] for name in names if name in footer.dictionaries]
         numbers = [number for name in names for number in leaves[name]]
-        file = pa.BufferReader(pa.py_buffer(self._verified(groups, names)))
-        try:
+        with self._verified(groups, names) as image:
+            file = pa.BufferReader(pa.py_buffer(image))
             for part, some in itertools.groupby(groups, self.part_of):
                 parquet, within = pq.ParquetReader(), [group - part.start for group in some]
                 parquet.open(file, metadata=self._parquet(part), read_dictionary=dictionaries)
                 for together in [[group] for group in within] if by_group else [within]:
                     yield parquet.read_row_groups(together, column_indices=numbers, use_threads=False)
-        except (OSError, pa.ArrowException) as error:
-            raise self._segments.report(self.segment.name, error) from error
 
-    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> memoryview:
-        """An image of the file in memory, in which these columns of these row groups are present and intact."""
-        size, checksums, needed = (
-            self.segment.size_bytes,
-            self._checksums(names, min(groups)),
-            self._chunks(groups, names),
-        )
-        contents = self._from_disk((run[0][0], run[-1][1]) for run in in_runs(needed))
-        contents = contents or self._contents(needed, names, min(groups))
-        if whole := contents.get((0, size)):
-            image = memoryview(whole)
-        else:
-            image = memoryview(mmap.mmap(-1, size, mmap.MAP_PRIVATE))  # only written pages take memory
-            for (start, _), data in contents.items():
-                image[start : start + len(data)] = data
-        if not all(chunks.is_intact(checksums, number, image[start:end]) for (start, end), number in needed.items()):
-            raise self._segments.report(self.segment.name, "the checksum of a column is wrong")
-        return image
+    @contextlib.contextmanager
+    def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
+        """An image of the file in which these columns of these row groups are intact. Reports errors in decoding it."""
+        name, size = self.segment.name, self.segment.size_bytes
+        checksums, needed = self._checksums(names, min(groups)), self._chunks(groups, names)
+        runs = [(run[0][0], run[-1][1]) for run in in_runs(needed)]
+        try:
+            with images.borrowed(size, runs[0][0], runs[-1][1]) as image:
+                try:
+                    if not self._segments.folder.read_into(name, runs, image):
+                        raise self._segments.report(name, "it has the wrong size")
+                except FileNotFoundError:
+                    if not self.segment.is_archived:
+                        raise
+                    contents = self._contents(needed, names, min(groups))
+                    for start, end in needed:
+                        image[start:end] = contents.get((start, end)) or memoryview(contents[0, size])[start:end]
+                for (start, end), number in needed.items():
+                    if not chunks.is_intact(checksums, number, image[start:end]):
+                        raise self._segments.report(name, "the checksum of a column is wrong")
+                yield image
+        except (OSError, pa.ArrowException) as error:
+            raise self._segments.report(name, error) from error
 
     def _checksums(self, names: Sequence[str], group: int) -> bytes:
         """The checksums of all chunks. If the footer lacks them, they are computed once from the verified file."""

@@ -179,6 +179,8 @@ class Segments:
         for name in [name for name, needed_by in self._garbage.items() if not needed_by]:
             self.folder.remove(name)
             del self._garbage[name]
+        if unlisted:  # they may have erased values
+            self.columns.discard_if(lambda key: key[0] in unlisted)
         return not self._garbage
 
     def look_for(self, listed: Iterable[Segment]) -> None:

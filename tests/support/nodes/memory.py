@@ -71,6 +71,13 @@ class MemoryFolder:
             raise FileNotFoundError(name)
         return self.files[name]
 
+    def read_into(self, name, ranges, image):
+        for start, end in ranges:
+            if len(data := self.read_at(name, start, end)) < end - start:
+                return False
+            image[start:end] = data
+        return True
+
     def read_at(self, name, start, end):
         return self.read(name)[start:end]
 

@@ -115,9 +115,10 @@ class Batch(ABC):
         """
         yield mask, self.texts()
 
-    def field_where(self, name: str, mask: pa.Array) -> pa.Array | None:
-        """Like `field`, for the messages, at least one, for which a mask is true."""
-        return None if (column := self.field(name)) is None else column.filter(mask)
+    def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
+        """Like `field`, for all messages or at least one that a mask selects. Dictionary indices may have any width."""
+        column = self.field(name)
+        return column if column is None or mask is None else column.filter(mask)
 
     def is_text(self, name: str) -> pa.Array:
         """Whether the value of one of the `columns` is a JSON string."""

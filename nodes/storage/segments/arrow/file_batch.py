@@ -24,7 +24,13 @@ _LEVEL_TYPE = pa.dictionary(pa.int32(), pa.string())  # as the column is read
 
 
 class FileBatch(Batch):
-    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts."""
+    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts.
+
+    Attributes:
+        caches_texts: the texts of a few row groups may stay in the cache of decoded rows.
+    """
+
+    caches_texts = True
 
     def __init__(
         self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None
@@ -85,22 +91,26 @@ class FileBatch(Batch):
             return
         masks = {group: mask[messages] for group, messages in self._group_slices.items()}
         missing = [group for group, within in masks.items() if within.true_count and group not in self._texts]
-        decoded = self._reader.texts(missing)
+        decoded = self._reader.texts(missing, may_cache=self.caches_texts)
         for group, within in masks.items():
             texts = self._in_group(next(decoded), group) if group in missing else self._texts.get(group)
             if keep and texts is not None:
                 self._texts[group] = texts
             yield within, texts
 
-    def field_where(self, name: str, mask: pa.Array) -> pa.Array | None:
+    def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Reads only the row groups that have such messages, unless most do."""
-        if name not in self.columns or FIELD + name in self._arrays:
+        if name not in self.columns:
             return super().field_where(name, mask)
+        reader, column = self._reader, FIELD + name
+        if mask is None:
+            return self._stored_column(column)
         masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
-        if 2 * len(masks) > len(self._group_slices):
-            return super().field_where(name, mask)
-        arrays = (self._in_group(self._reader.scanned_column(FIELD + name, [group]), group) for group in masks)
-        return pa.concat_arrays([array.filter(within) for array, within in zip(arrays, masks.values(), strict=True)])
+        if column in self._arrays or 2 * len(masks) > len(self._group_slices):
+            return self._stored_column(column).filter(mask)
+        reader.require([column], list(masks))  # in one round trip to the bucket
+        arrays = (self._in_group(reader.scanned_column(column, [group]), group).filter(masks[group]) for group in masks)
+        return pa.concat_arrays(list(map(_widened, arrays)))
 
     def levels(self) -> pa.Array:
         """The levels in the file, with corrections if it was written under other rules."""
@@ -129,7 +139,7 @@ class FileBatch(Batch):
 
     def is_text(self, name: str) -> pa.Array:
         """The types of a field, from the column `layout`."""
-        layout, code = self._column("layout"), 2 * self._reader.footer.fields.index(name) + 1
+        layout, code = self._stored_column("layout"), 2 * self._reader.footer.fields.index(name) + 1
         is_text = pc.match_substring(layout.dictionary, bytes([code]))
         return is_text.take(layout.indices) if is_text.false_count else layout.is_valid()
 
@@ -187,6 +197,10 @@ class FileBatch(Batch):
         return [self._rows[row] for row in rows]
 
     def _column(self, name: str) -> pa.Array:
+        self._arrays[name] = _widened(self._stored_column(name))
+        return self._arrays[name]
+
+    def _stored_column(self, name: str) -> pa.Array:
         if name not in self._arrays:
             groups = self._reader.groups_of(self._rows)
             array = self._reader.scanned_column(name, groups)
@@ -197,6 +211,13 @@ class FileBatch(Batch):
         """The elements of this batch in an array that begins at some row."""
         array = array.slice(self._rows.start - first_row, len(self._rows))
         return array if self._mask is None else array.filter(self._mask)
+
+
+def _widened(array: pa.Array) -> pa.Array:
+    """An array whose dictionary indices, if it has any, are int32, so that callers can compute with them."""
+    if not isinstance(array, pa.DictionaryArray) or array.type.index_type == pa.int32():
+        return array
+    return pa.DictionaryArray.from_arrays(array.indices.cast(pa.int32(), safe=False), array.dictionary, safe=False)
 
 
 def _field_arrays(lists: pa.Array) -> FieldArrays:

@@ -1,4 +1,4 @@
-"""Searching the joined bytes of strings gives the results of searching each one."""
+"""Searching blocks of joined strings never rules out a match."""
 
 import random
 import string
@@ -9,18 +9,22 @@ from common.query.text import folded
 from nodes.query import substrings
 
 
-def test_words_are_found_only_within_one_value():
+def test_candidates_include_each_match_in_a_slice():
     chance = random.Random(1)
-    for _ in range(300):
-        values = [chance.choice([None, "".join(chance.choices("1\0é", k=chance.randrange(6)))]) for _ in range(40)]
-        words = ["".join(chance.choices("1\0é", k=chance.randint(1, 4))) for _ in range(2)]
-        rows = slice(chance.randrange(20), chance.randrange(20, 41))
-        expected = [any(word in (value or "") for word in words) for value in values[rows]]
-        assert substrings.containing(pa.array(values, pa.string())[rows], words).to_pylist() == expected
+    for _ in range(100):
+        values = chance.choices([None, "", "x"], k=2_000)
+        rows = slice(chance.randrange(200), chance.randrange(1_800, 2_001))
+        for row in (rows.start, rows.stop - 1, *chance.sample(range(2_000), 8)):
+            values[row] = "".join(chance.choices("1\0é.\n", k=chance.randrange(9)))
+        words = tuple("".join(chance.choices("1\0é.\n", k=chance.randint(1, 2))) for _ in range(2))
+        mask = substrings.candidates(pa.array(values, pa.string())[rows], words).to_pylist()
+        skipped = {value or "" for value, is_kept in zip(values[rows], mask, strict=True) if not is_kept}
+        assert skipped
+        assert not any(word in value for word in words for value in skipped)
 
 
 def test_a_frequent_word_is_left_to_the_caller():
-    assert substrings.containing(pa.array(["404"] * 1_000), ["404"]) is None
+    assert substrings.candidates(pa.array(["404"] * 1_000), ("404",)) is None
 
 
 def test_folding_neither_makes_nor_consumes_the_characters_that_skip_it():
