@@ -54,10 +54,21 @@ class ScanLoad:
     Attributes:
         running: the number of unanswered requests by the address of their node.
         ahead: the number of parts that run ahead, or whose replies wait for their turn.
+        preferred: the order in which nodes are asked, so that a question finds the caches that the last one filled.
     """
 
     running: Counter[str] = field(default_factory=Counter)
     ahead: int = 0
+    preferred: list[str] = field(default_factory=list)
+
+    def prefer_last(self, node: str) -> None:
+        """Note that a node has left a request to another."""
+        self.preferred.sort(key=lambda other: other == node)
+
+    def idle(self, nodes: list[str]) -> list[str]:
+        """Those of the listed nodes that have no request, in the preferred order. New nodes come last."""
+        self.preferred = [node for node in dict.fromkeys([*self.preferred, *nodes]) if node in nodes]
+        return [node for node in self.preferred if not self.running[node]]
 
 
 class Client:

@@ -198,8 +198,7 @@ class DividedScan(Generic[ReplyT]):
         return sum(count for cursor, count in self._unmatched if not end or (cursor and is_covered(cursor, end)))
 
     def _idle_nodes(self) -> list[str]:
-        nodes = self._client.listed_nodes() if self._needs_scan else []
-        return [node for node in nodes if not self._load.running[node]]
+        return self._load.idle(self._client.listed_nodes()) if self._needs_scan else []
 
     def _start_ahead(self) -> None:
         """Start the earliest splits on idle nodes, unless the splits before them will probably find enough."""
@@ -254,6 +253,8 @@ class DividedScan(Generic[ReplyT]):
             reply = self._client.scan(request, self._expect, timing, first=split.node)
         finally:
             self._load.running[split.node] -= self._needs_scan
+        if reply.node != split.node:
+            self._load.prefer_last(split.node)
         self._found += reply.results
         self._work += split.work
         rest: list[_Split[ReplyT]] = [_Split(following) for following in rest_of(request, reply)]

@@ -8,6 +8,7 @@ fields come first, and each condition is tested only on the messages that the ea
 import math
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
+from typing import TypeGuard
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -29,6 +30,7 @@ from nodes.storage.segments.parquet.columns import FIELD
 
 SLICE_BYTES = 1_000_000  # of strings that are tested at once: they stay in the processor's cache
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
+RARE_NUMBER = 5  # characters from which a number is missing in most row groups
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
 MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
 OFTEN = 1 / 3  # the same for a word that needs no folding
@@ -216,8 +218,13 @@ class Evaluator:
 
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """The results for the wanted texts. Another text has its result, or false."""
+        is_dense = wanted.true_count > (OFTEN if _is_quick(term) else MOSTLY) * len(wanted)
+        if is_dense and not self._keeps_texts and _is_quick(term) and len(term.text) >= RARE_NUMBER:
+            wanted = self._batch.narrowed(wanted, substrings.finder(term.text))
+        if not wanted.true_count:
+            return wanted
         chunks = self._batch.text_chunks(wanted, keep=self._keeps_texts)
-        if wanted.true_count > (OFTEN if _is_quick(term) else MOSTLY) * len(wanted):
+        if is_dense:
             results = [within if texts is None else self._test_column(term, texts) for within, texts in chunks]
             return pa.concat_arrays(results)
         chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
@@ -302,8 +309,8 @@ def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
     """The result of each row, given those of the values of a dictionary."""
     if results.true_count > FEW_VALUES:
         return results.take(indices)
-    accepted = pc.indices_nonzero(results).cast(indices.type) if results.true_count else ()
-    return _any_of(len(indices), (pc.equal(indices, index) for index in accepted))
+    accepted = pc.indices_nonzero(results).to_pylist() if results.true_count else ()
+    return _any_of(len(indices), (pc.equal(indices, pa.scalar(index, indices.type)) for index in accepted))
 
 
 @lru_cache(maxsize=1_024)
@@ -318,7 +325,7 @@ def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition
     return sorted(operands, key=lambda operand: max((rank(term) for term, _ in tree.terms(operand)), default=0))
 
 
-def _is_quick(term: tree.Term) -> bool:
+def _is_quick(term: tree.Term) -> TypeGuard[tree.Contains]:
     """True for a word that is found in the stored bytes as they are."""
     return isinstance(term, tree.Contains) and not substrings.needs_folding(term.text)
 
@@ -342,6 +349,9 @@ def _spread(results: pa.Array, selected: pa.Array) -> pa.Array:
         return constant(len(selected), value=False)
     if results.true_count == len(results):
         return selected
+    if len(results) > SPARSE * len(selected):  # replacing takes long for each selected row
+        rows = pc.indices_nonzero(selected).filter(results).view(pa.int64())
+        return pc.inverse_permutation(rows, max_index=len(selected) - 1, output_type=pa.int32()).is_valid()
     return pc.replace_with_mask(selected, selected, _any_of(len(results), [results]))
 
 

@@ -48,6 +48,7 @@ class ScanLimits:
     def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_probe: bool = False) -> None:
         self.budget, self.messages = TimeBudget(math.inf), 0
         self.split_s = SPLIT_SHARE * scan_s
+        self._usual_end_s = time.monotonic() + scan_s
         self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
         self._is_queued = is_queued
         self._narrowing = narrowing
@@ -57,6 +58,10 @@ class ScanLimits:
     def allows_threads(self) -> bool:
         """False for a costly scan, which must leave the other processors to posts."""
         return not self._is_queued
+
+    def end_as_usual(self) -> None:
+        """Give a probe the time of any other scan."""
+        self._ends_s = self._usual_end_s
 
     def fork(self) -> "ScanLimits":
         """The limits for a batch in another thread."""

@@ -102,10 +102,14 @@ class Scan:
     def _add_windows(self, log: Log, pool: Executor) -> None:
         reducer, limits = self.reducer, self.reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
+        reads_texts = filters.reads_texts(reducer.request.search)
+        if is_parallel and not (reads_texts or reducer.reads_texts):
+            limits.end_as_usual()  # other nodes would decode the fields that this one has cached
         planned, started = _windows(log, reducer, self.cursor), deque[_Window]()
         was_large = reducer.is_large()
         for added in itertools.count():
-            ahead = min(self._windows // 2, threads.THREADS) if is_parallel else 0  # a short reply wastes little
+            # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
+            ahead = min(2 * self._windows if reads_texts else self._windows // 2, threads.THREADS) if is_parallel else 0
             if not (added and (limits.is_late() or reducer.is_large() > was_large)):
                 for window in itertools.islice(planned, 1 + ahead - len(started)):
                     started.append(self._start(window, pool if is_parallel else None))

@@ -2,6 +2,7 @@
 
 import functools
 import re
+from collections.abc import Callable
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -32,6 +33,15 @@ def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
         return None
     bits = pc.if_else(hits, *_BLOCK_BITS).buffers()[1] if hits.true_count else pa.py_buffer(bytes(8 * len(hits)))
     return pa.Array.from_buffers(pa.bool_(), len(values), [None, bits])
+
+
+@functools.lru_cache(maxsize=64)
+def finder(word: str) -> Callable[[memoryview], object]:
+    """A search whose result is true at least for all bytes that contain an ASCII word."""
+    options = re2.Options()
+    options.encoding, options.literal = re2.Options.Encoding.LATIN1, True
+    search: Callable[[memoryview], object] = re2.compile(word[: KEYWORD_CHARACTERS[-1]].encode(), options).search
+    return search
 
 
 def needs_folding(word: str) -> bool:

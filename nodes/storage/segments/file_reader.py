@@ -26,7 +26,7 @@ import pyarrow.parquet as pq
 from common.errors import DamagedError, StoreError
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import PartIndex, parts_of
-from nodes.storage.segments.parquet import chunks, columns, footers, images
+from nodes.storage.segments.parquet import chunks, columns, footers, images, pages
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -49,6 +49,7 @@ OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
 FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
 CACHED_TEXT_GROUPS = 4  # a read of more texts is part of a long scan, which would only flush the cache
+LACKING_SHARE = 0.5  # of row groups must be ruled out undecoded, because the others are decompressed twice
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
 TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 4, 1 / 2, 1
 TAIL_BYTES = 32_768  # at least
@@ -281,6 +282,18 @@ class FileReader(Reader):
         if may_cache and len(groups) <= CACHED_TEXT_GROUPS:
             return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
+
+    def groups_lacking(self, groups: Sequence[int], finds: Callable[[memoryview], object]) -> list[int]:
+        """Some row groups in whose undecoded texts a search `finds` nothing. It stops if hits are frequent."""
+        lacking = list[int]()
+        if groups := [group for group in groups if not self._is_cached(("msg", group))]:
+            with self._verified(groups, ["msg"]) as image:
+                for tried, (start, end) in enumerate(self._chunks(groups, ["msg"])):
+                    if len(lacking) < LACKING_SHARE * tried:
+                        break
+                    if (contents := pages.plain_contents(image[start:end])) and not any(map(finds, contents)):
+                        lacking.append(groups[tried])
+        return lacking
 
     def corrected_levels(self, group: int) -> pa.Array | None:
         """What `keep_levels` has cached for a row group, or None."""

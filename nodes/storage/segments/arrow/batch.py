@@ -115,6 +115,10 @@ class Batch(ABC):
         """
         yield mask, self.texts()
 
+    def narrowed(self, mask: pa.Array, _finds: Callable[[memoryview], object], /) -> pa.Array:
+        """The mask, maybe without some messages whose texts lie in stored bytes in which a search finds nothing."""
+        return mask
+
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Like `field`, for all messages or at least one that a mask selects. Dictionary indices may have any width."""
         column = self.field(name)

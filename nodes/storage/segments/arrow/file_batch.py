@@ -98,6 +98,16 @@ class FileBatch(Batch):
                 self._texts[group] = texts
             yield within, texts
 
+    def narrowed(self, mask: pa.Array, finds: Callable[[memoryview], object], /) -> pa.Array:
+        """Rules out whole row groups."""
+        if self._texts or "msg" in self._arrays or len(self._group_slices) == 1:
+            return mask
+        slices, none = self._group_slices, pc.and_not(mask, mask)
+        wanted = [group for group, rows in slices.items() if mask[rows].true_count]
+        if (lacking := self._reader.groups_lacking(wanted, finds)) == wanted:
+            return none
+        return pa.concat_arrays([(none if group in lacking else mask)[rows] for group, rows in slices.items()])
+
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Reads only the row groups that have such messages, unless most do."""
         if name not in self.columns:

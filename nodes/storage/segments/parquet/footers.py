@@ -5,6 +5,7 @@ slice of that list, it is a valid footer for those row groups, because their off
 """
 
 from collections.abc import Sequence
+from typing import Any
 
 from nodes.storage.segments.parquet.columns import FOOTER_KEY
 
@@ -49,11 +50,28 @@ def with_description(footer: bytes, value: bytes) -> bytes:
     return _closed(footer[:start] + _encode_number(len(value)) + value + rest)
 
 
+def decode_struct(data: memoryview, position: int) -> tuple[dict[int, Any], int]:
+    """The booleans, non-negative integers and structs of a page header by field number, and the position after it."""
+    fields, number = dict[int, Any](), 0
+    while header := data[position]:
+        number, kind, position = number + (header >> 4), header & 15, position + 1
+        if kind == _STRUCT:
+            fields[number], position = decode_struct(data, position)
+        elif kind == _I32:
+            zigzag, position = _decode_number(data, position)
+            fields[number] = zigzag >> 1
+        elif kind in (_TRUE, _FALSE):
+            fields[number] = kind == _TRUE
+        else:
+            position = _skip(data, position, kind)
+    return fields, position + 1
+
+
 def _closed(struct: bytes) -> bytes:
     return struct + len(struct).to_bytes(4, "little") + b"PAR1"
 
 
-def _skip(data: bytes, position: int, kind: int) -> int:
+def _skip(data: bytes | memoryview, position: int, kind: int) -> int:
     """The position after a value. Parquet has no maps, and no lists of booleans in its footer."""
     if kind == _STRUCT:
         while header := data[position]:
@@ -72,12 +90,12 @@ def _skip(data: bytes, position: int, kind: int) -> int:
     return position + {_TRUE: 0, _FALSE: 0, _BYTE: 1, _DOUBLE: 8}[kind]
 
 
-def _list_header(data: bytes, position: int) -> tuple[int, int]:
+def _list_header(data: bytes | memoryview, position: int) -> tuple[int, int]:
     count = data[position] >> 4
     return _decode_number(data, position + 1) if count == _LONG_LIST else (count, position + 1)
 
 
-def _decode_number(data: bytes, position: int) -> tuple[int, int]:
+def _decode_number(data: bytes | memoryview, position: int) -> tuple[int, int]:
     """A number with 7 bits in each byte, and the position after it."""
     number = shift = 0
     while data[position] & 0x80:

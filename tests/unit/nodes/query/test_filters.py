@@ -15,7 +15,7 @@ from tests.support.nodes.journals import range_of
 
 TEXTS = ["Disk {} full", "from 10.0.{}.7", "ok", "took {} ms", "face"]
 TERMS = ["disk", "12", "10.0.1", "face", '"took 1"', 'msg~"disk 1.|took 2"', "fr*m", "burst=3", "n=7", "n>5", "n=*"]
-TERMS += ["trace=t1*", "burst>270", "burst<20", "(burst=9 OR burst=299)", "strasse"]
+TERMS += ["trace=t1*", "burst>270", "burst<20", "(burst=9 OR burst=299)", "strasse", "10.0.17.7"]
 
 
 async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
@@ -24,7 +24,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
     def message(row):
         fields = {"burst": row // 2, "trace": f"T{row}"} | ({"n": chance.choice([7, "7", 12, 1])} if row % 3 else {})
         text = chance.choice(TEXTS).format(chance.randrange(30)) if row % 250 else "Straße"
-        return Message(ids.new_id(), text, canonical(fields))
+        return Message(ids.new_id(), text if row % 4 == 3 else f"{text} {70_000 + row}", canonical(fields))
 
     def query(depth):
         if not depth:
@@ -36,8 +36,9 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
         (segment,) = log.overlapping("", ABOVE_ALL)
         whole = log.reader(segment)
         hiding = whole.showing(segment.hiding([*range(0, 600, 7), *range(140, 220)]))
-        for _ in range(60):
-            reader, text = chance.choice([whole, hiding]), query(3)
+        for text in [*(query(3) for _ in range(50)), *(str(70_000 + row) for row in range(0, 600, 29))]:
+            reader = chance.choice([whole, hiding])
+            log.segments.decoded.discard_if(lambda _key: chance.randrange(4))
             rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))
             batch = FileBatch(reader, rows, log.message, chance.choice([None, *reader.indexes * 3]))
             expected = map(Matcher(search).matches, (messages[row] for row in rows if reader.visible[row]))
