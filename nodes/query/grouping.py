@@ -17,7 +17,7 @@ from nodes.query.shards import Shards
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
 STATE_BYTES = 600_000_000  # limit on the merged partials of one query; all its memory then stays below 1 GB
-WAITING_BYTES = 150_000_000  # limit on the partials of one query that are not merged yet
+WAITING_BYTES = 150_000_000  # of partials wait for the first merge of a table
 SHARDED_BYTES = 125_000_000  # more than this is merged in Shards, which is slower, but needs little more memory
 SMALL_BYTES = 32_000_000  # only one query at a time continues with more than this
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end

@@ -26,9 +26,7 @@ class Shards:
     def absorb(self, tables: list[pa.Table]) -> pa.Table:
         """Empty a list into the shards, which frees each table as soon as possible. Returns all groups."""
         threads.each(self._divide, _bundles(tables))
-        release_memory()
         threads.each(self._merge_shard, filter(None, self._shards))
-        release_memory()
         return pa.concat_tables(itertools.chain(*self._shards), promote_options="default")
 
     def _divide(self, bundle: list[pa.Table]) -> None:
@@ -40,9 +38,11 @@ class Shards:
         for shard, (start, stop) in zip(self._shards, itertools.pairwise([*starts, len(rows)]), strict=True):
             if start < stop:
                 shard.append(pa.Table.from_batches([rows.take(order[start:stop])]))
+        release_memory()
 
     def _merge_shard(self, shard: list[pa.Table]) -> None:
         shard.append(self._merge(_drained(shard)))
+        release_memory()
 
 
 def release_memory() -> None:

@@ -5,7 +5,7 @@ The *main* grouping has a row for each group, and the states of most aggregates.
 """
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 
 import pyarrow as pa
@@ -16,6 +16,7 @@ from common.query.table.plan import TIME, Aggregate, Kind, Stats, Value
 from common.query.tree import EVERYTHING, Condition
 from nodes.query import filters, grouping, threads
 from nodes.query.grouping import Grouping, grouped, partial_of
+from nodes.query.shards import Shards, release_memory
 from nodes.query.table.rows import POSITION_CHARACTERS, Rows, finite, only
 
 MAIN = "main"
@@ -93,26 +94,41 @@ class Aggregation:
         """Raises TableLimitError."""
         for name, partial in partials.items():
             self._groupings[name].add(_in_buckets(partial) if name in self._bucketed else partial)
-        is_due = self.nbytes > self._merged_bytes + grouping.WAITING_BYTES
-        if is_due or any(groups.groups > grouping.GROUPS for groups in self._groupings.values()):
+        # A merge reads all groups again, so merges become rarer as the groups grow, up to the limit.
+        waiting = grouping.WAITING_BYTES
+        due_bytes = min(4 * self._merged_bytes + waiting, grouping.STATE_BYTES + waiting // 2)
+        if self.nbytes > due_bytes or any(groups.groups > grouping.GROUPS for groups in self._groupings.values()):
             self._merge()
 
     def finish(self) -> pa.Table:
         """The rows, in any order. Raises TableLimitError."""
         self._merge()
         main = self._groupings.pop(MAIN)
-        while self._groupings:
-            side, values = self._groupings.popitem()
-            percents = {state: self.states[state].percent for state, name in self._sides.items() if name == side}
-            if values.rows and percents[side]:
-                main.add(self._percentiles(values.merged(), percents))
-            elif values.rows:
-                count = functools.partial(self._sizes, states=list(percents))
-                for sizes in threads.each(count, grouping.slices_of(values.merged())):
-                    main.add(sizes)
-        table = main.merged()
-        columns = {dimension.name: table[key] for dimension, key in zip(self.stats.by, self.keys, strict=False)}
-        return pa.table(columns | {column.name: self._result(table, state) for state, column in self.states.items()})
+        for side in [side for side, values in self._groupings.items() if values.rows]:
+            main.add(self._finish_side(side))
+        if main.merged().nbytes <= grouping.SHARDED_BYTES or not main.rows:
+            return self._rows_of(main.merged())
+        batches, results = main.merged().to_batches(), []
+        del main  # each batch is freed when its rows exist
+        while batches:
+            results.append(self._rows_of(pa.Table.from_batches([batches.pop()])))
+            release_memory()
+        return pa.concat_tables(results)
+
+    def _finish_side(self, side: str) -> pa.Table:
+        """Consume a side grouping, and return its results as a partial of the main one."""
+        percents = {state: self.states[state].percent for state, name in self._sides.items() if name == side}
+        reduce = functools.partial(self._percentiles if percents[side] else self._sizes, states=percents)
+        tables = [self._groupings.pop(side).merged().drop_columns("value")]
+        if tables[0].nbytes > grouping.SHARDED_BYTES:
+            return Shards(self.keys, reduce).absorb(tables)
+        if percents[side]:
+            return reduce(tables[0])
+        return pa.concat_tables(threads.each(reduce, grouping.slices_of(tables[0])))
+
+    def _rows_of(self, groups: pa.Table) -> pa.Table:
+        columns = {dimension.name: groups[key] for dimension, key in zip(self.stats.by, self.keys, strict=False)}
+        return pa.table(columns | {column.name: self._result(groups, state) for state, column in self.states.items()})
 
     def _keys_of(self, rows: Rows) -> dict[str, pa.Array]:
         columns = []
@@ -149,19 +165,19 @@ class Aggregation:
         self._merged_bytes = self.nbytes
         check_size(self.nbytes)
 
-    def _sizes(self, values: pa.Table, states: list[str]) -> pa.Table:
+    def _sizes(self, values: pa.Table, states: Iterable[str]) -> pa.Table:
         """The main partial that counts some rows of a side grouping."""
         sizes = values.group_by(self.keys, use_threads=False).aggregate([([], "count_all")])
         return pa.table({key: sizes[key] for key in self.keys} | dict.fromkeys(states, sizes["count_all"]))
 
-    def _percentiles(self, points: pa.Table, percents: Mapping[str, str]) -> pa.Table:
+    def _percentiles(self, points: pa.Table, states: Mapping[str, str]) -> pa.Table:
         """The keys of each group that has numbers, and a state for each percentage."""
         lists = [("point", "list"), ("weight", "list"), ("weight", "sum")]
         groups = points.combine_chunks().sort_by("point").group_by(self.keys, use_threads=False).aggregate(lists)
         numbers, weights = (groups[name].combine_chunks().flatten() for name in ("point_list", "weight_list"))
         sizes, reached = groups["weight_sum"].combine_chunks(), pc.cumulative_sum(weights)
         earlier, result = pc.subtract(pc.cumulative_sum(sizes), sizes), groups.select(self.keys)
-        for state, percent in percents.items():
+        for state, percent in states.items():
             numerator, denominator = (Decimal(percent) / 100).as_integer_ratio()  # floats would round a rank
             ranks = pc.divide(pc.add(pc.multiply(sizes, numerator), denominator - 1), denominator)
             places = pc.search_sorted(reached, pc.add(earlier, pc.max_element_wise(ranks, 1)))
