@@ -24,6 +24,7 @@ from common.protocol.content import (
 )
 from common.protocol.packed import Packed, Runs
 from common.protocol.position import PositionText
+from common.protocol.samples import SAMPLED_NAMES, SampleChunk
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
 from common.protocol.summaries import REPLY_FORMS, FormCount, SentHistogram, SentSummary
 from common.query.dimensions import DIMENSIONS
@@ -388,7 +389,26 @@ class Classify(BaseScan, frozen=True, kw_only=True):
     dated: bool = True
 
 
-ScanRequest = Read | Count | Survey | Classify
+class Sample(BaseScan, frozen=True, kw_only=True):
+    """Asks a logging node for random messages as columns, newest first. Answered by Sampled.
+
+    Attributes:
+        selection: tells the matches from the other messages. It has no stages, but sees the fields of the search's.
+        match_share, other_share: the probability that a message of each kind is drawn.
+        names: the dimensions of the columns.
+        step_ms: by which the time of each message is divided.
+    """
+
+    newest_first: ClassVar[bool] = True
+
+    selection: Search = NO_SEARCH
+    match_share: Annotated[float, Meta(ge=0, le=1)] = 1.0
+    other_share: Annotated[float, Meta(ge=0, le=1)] = 1.0
+    names: Annotated[tuple[Wanted, ...], Meta(max_length=SAMPLED_NAMES)] = ()
+    step_ms: Annotated[int, Meta(ge=1, lt=2**48)] = 1
+
+
+ScanRequest = Read | Count | Survey | Classify | Sample
 
 
 class Describe(WireMessage, frozen=True, kw_only=True):
@@ -604,7 +624,13 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
     step_ms: Annotated[int, Meta(ge=1)]
 
 
-ScanReply = Page | Counted | Surveyed | Classified
+class Sampled(BaseScanReply, frozen=True, kw_only=True):
+    """The messages that a node has drawn, in any order."""
+
+    chunks: tuple[SampleChunk, ...]
+
+
+ScanReply = Page | Counted | Surveyed | Classified | Sampled
 
 
 class Description(WireReply, frozen=True, kw_only=True):

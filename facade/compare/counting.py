@@ -1,10 +1,10 @@
-"""Gets the counts of a comparison from the nodes: by field lists, patterns and table queries."""
+"""Reads what a comparison needs from the nodes: totals, a field list, a sample, and exact counts of the findings."""
 
 import math
 import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -12,37 +12,39 @@ import msgspec
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import TableLimitError
-from common.protocol.messages import Classified, Classify, Survey, Surveyed
+from common.client.discovery import LOGGING
+from common.errors import UnavailableError
+from common.protocol.messages import Sample, Sampled, Survey, Surveyed
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import sources
 from common.query.dimensions import LEVEL, PATTERN, TOPIC
 from common.query.reducers import templates
-from common.query.reducers.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
+from common.query.reducers.summaries import FIELD_NAMES, most_common
 from common.query.stages import StagedQuery
 from common.query.table import plan
 from common.query.text import SPELLINGS
-from common.query.tree import EVERYTHING, Builtin, Condition, Not, Or, terms
+from common.query.tree import EVERYTHING, Builtin, terms
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.scans import DividedScan, Merger
 from facade.client.surveys import FieldMerger
 from facade.client.tables import tabulate
-from facade.compare.model import FEWEST_MATCHES, Against, Group
-from facade.compare.ranking import FieldCounts, GroupSeries, Strata
+from facade.compare.model import FEWEST_MATCHES, Against, Group, Shares
+from facade.compare.sample import Columns, MessageSample
 from facade.compare.statistics import MatchCounts
 from facade.compare.terms import Terms, is_clock, states_level
 
-# Time limits: of each field list, of the patterns, of the fields with many values, and of each breakdown.
-SURVEY_S, PATTERNS_S, LARGE_FIELDS_S, STRATA_S = 5.0, 4.0, 4.0, 6.0
-MOST_MESSAGES = 10_000_000  # of a period, roughly. Indexes list their fields at once, but tables must read them
-SAMPLE_MESSAGES, SAMPLE_MATCHES = 300_000, 20_000  # more of both would add time, but hardly any certainty
-MOST_VALUES = 2_000  # of a field in each period: those with the most matches
-MOST_FORMS = 10_000
-STRATA_ROWS = 10_000  # one table has as many fields as give at most about so many combinations
-STEPS, EARLIER_STEPS = 30, 120  # of the series in the range, and at most before it
+SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
+INDEX_S = 1.0  # a field list that takes longer does not come from indexes
+DEADLINE_S = 60.0  # of a whole comparison
+MOST_MESSAGES = 10_000_000  # of a period, roughly
+SAMPLE_MESSAGES, SAMPLE_CELLS = 120_000, 4_000_000  # limits on a sample; a message has a cell for each dimension
+SAMPLE_BYTES, CELL_BYTES, TEXT_BYTES = 100_000_000, 8, 100  # limit on the memory for a period; what counts towards it
+MOST_FORMS = 5_000
+STEPS, EARLIER_STEPS = 30, 120  # of time in the range, and at most before it
 LISTED_NAMES = 8  # in a note
+
 
 
 class Period(NamedTuple):
@@ -60,275 +62,193 @@ class Period(NamedTuple):
         return self.to_ms - self.from_ms
 
 
-class _FormCounter(Merger[Classified]):
-    def __init__(self) -> None:
-        self.forms = Counter[str]()
-
-    def add(self, reply: Classified) -> None:
-        self.forms.update({counted.form: counted.messages for counted in reply.forms})
-
-    def is_done(self) -> bool:
-        return len(self.forms) > MOST_FORMS
-
-
 class ClusterSource:
-    """The CountSource of one comparison. `survey` comes first. Its methods raise UnavailableError and RequestError.
+    """The messages of one comparison. `measure` comes first. Its methods raise UnavailableError and RequestError.
 
     Attributes:
         periods: the range, and the time before it if that is compared.
-        left_out: the fields that were not compared in full, by the reason.
-        is_partial: a limit has left something out.
+        total: their messages, as `measure` has counted them.
+        is_partial: a limit has left fields or patterns out.
     """
 
     def __init__(
-        self,
-        client: Client,
-        search: Search,
-        timing: Timing,
-        must_end: Callable[[], bool],
-        *,
-        has_topics: bool,
-        clock: Callable[[], float] = time.monotonic,
+        self, client: Client, search: Search, timing: Timing, must_end: Callable[[], bool], *, has_topics: bool
     ) -> None:
-        self._client, self._timing, self._must_end, self._clock = client, timing, must_end, clock
-        self._paced, self._has_topics = client.scheduler.paced, has_topics
+        self._client, self._timing, self._has_left = client, timing, must_end
+        self._ends_s = time.monotonic() + DEADLINE_S
         staged = staged_of(search)
         stages = tuple(replace(stage, condition=EVERYTHING) for stage in staged.stages)
-        self._selection = staged.conditions
-        # The searches for the matches and for all messages, which get the extracted fields too.
-        self._searches = search, Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH
-        self._surveys: list[FieldMerger] = []  # for each period and search
-        self._sizes: dict[str, int] = {}
+        self._search, self._selection = search, staged.conditions
+        self._everything = Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH  # with extracted fields
+        self._left_out = defaultdict[str, list[str]](list)  # names by the reason
         self.terms = Terms(has_topics=has_topics)
-        self.periods: list[Period] = []
-        self.left_out = defaultdict[str, list[str]](list)
+        self.periods, self.total = list[Period](), MatchCounts()
         self.is_partial = False
 
-    @property
-    def total(self) -> MatchCounts:
-        return _counts([survey.messages for survey in self._surveys])
+    def measure(self, periods: Sequence[Period]) -> None:
+        """Count the messages of each period. One that has too many is shortened to its newest part."""
 
-    def survey(self, periods: Sequence[Period]) -> None:
-        """List the fields in each period. One that takes too long is shortened to its newest part."""
-        calls = [partial(self._survey, period, is_sampled=period == periods[-1]) for period in periods]
-        for period, surveys in self._client.scheduler.all(calls):
-            self.periods.append(period)
-            self._surveys += surveys
+        def measured(period: Period) -> tuple[Period, int, int]:
+            (messages,) = self._count([()], period, NO_SEARCH)
+            if messages > MOST_MESSAGES:
+                period = Period(period.to_ms - math.ceil(period.length_ms * MOST_MESSAGES / messages), period.to_ms)
+                (messages,) = self._count([()], period, NO_SEARCH)
+            return period, self._count([()], period, self._search)[0] if self._search else messages, messages
+
+        rows = self._client.scheduler.all(partial(measured, period) for period in periods)
+        self.periods, self.total = [row[0] for row in rows], _counts([cell for row in rows for cell in row[1:]])
 
     def forget_earlier(self) -> None:
-        del self.periods[1:], self._surveys[2:]
+        self.periods, self.total = self.periods[:1], MatchCounts(*self.total.recent)
 
-    def fields(self, against: Against) -> dict[str, FieldCounts]:
-        """The counts for the values of all fields that can be compared, and for patterns."""
-        subjects = {term.subject for term, _ in terms(self._selection)}
-        listed, total = most_common(self._surveys[0].fields), self.total
-        if self._surveys[0].truncated or len(listed) < len(self._surveys[0].fields):
-            self._omit(f"only the {FIELD_NAMES} most common fields are compared", "the rarer fields")
-        fields, large = dict[str, FieldCounts](), self._derived(subjects)
-        for name, summary in self._paced(listed.items()):
-            values = summary.values.counts
-            is_restated = name in subjects and against is Against.OTHERS
-            is_restated |= Builtin.LEVEL in subjects and states_level(name)
-            if name in (SPELLINGS, *large) or is_restated or summary.messages < FEWEST_MATCHES:
-                continue
-            if name in (LEVEL, PATTERN, TOPIC, plan.TIME) or name.startswith("@shape(") or not name:
-                self.left_out["their names are reserved"].append(name)
-            elif is_clock(name, values):
-                self.left_out["they are clocks"].append(name)
-            elif (surveyed := self._surveyed(name)) is not None:
-                fields[name] = FieldCounts(surveyed, total)
-            else:
-                if re.fullmatch(r"[\w.-]+", name) and all(text.startswith(("/", "http")) for text in values):
-                    large.append(f"@shape({name})")
-                if max(values.values(), default=0) >= FEWEST_MATCHES:
-                    large.append(name)
-                else:
-                    self.left_out["their values hardly repeat"].append(name)
-        fields |= {name: FieldCounts(values, total) for name, values in self._large_fields(large)}
-        fields[PATTERN] = self._patterns(against)
-        fields = {name: field for name, field in fields.items() if list(field.values.values()) not in ([], [total])}
-        self._sizes = {name: len(field.values) + 1 for name, field in fields.items()}
-        return fields
+    def shares(self, dimensions: int = 1) -> Shares:
+        """The shares of the messages that fit into a sample."""
+        return Shares.fitting(self.total, min(SAMPLE_MESSAGES, SAMPLE_CELLS // dimensions))
 
-    def strata(self, groups: Sequence[Group], fields: Sequence[str]) -> list[dict[str, Strata]]:
-        conditions, ends_s = list(map(self.terms.condition, groups)), self._clock() + STRATA_S
-        strata: list[dict[str, Strata]] = [{} for _ in groups]
-        for index, names in enumerate(self._packed(fields)):
-            if index and self._clock() >= ends_s:
-                self._omit("time ran out, so they were compared only singly", *names)
-                continue
-            tables = self._tables(plan.Plan((_stats(conditions, names),)))
-            for place, name in enumerate(names):
-                sums = [self._sums(rows, place, len(names)) for rows in tables]
-                texts = dict.fromkeys(text for by_text in sums for text in by_text)
-                for column, by_field in self._paced(enumerate(strata)):
-                    cells = ([by_text[text][column] if text in by_text else 0 for by_text in sums] for text in texts)
-                    by_field[name] = {text: _counts(row) for text, row in zip(texts, cells, strict=True) if any(row)}
-        return strata
+    def sample(self, against: Against) -> tuple[MessageSample, Shares]:
+        """Random messages of each period, with all dimensions that can be compared."""
+        names = tuple(dict.fromkeys(self._dimensions(against)))
+        shares = self.shares(len(names))
+        mergers = [_SampleMerger(names, self._client.scheduler.paced) for _ in range(2)]
 
-    def series(self, groups: Sequence[Group], without: Sequence[Group] = ()) -> list[GroupSeries]:
-        step_ms = max(self.periods[0].length_ms // STEPS, 1)
-        stages: tuple[plan.TableStage, ...] = (_stats(list(map(self.terms.condition, groups)), [plan.TIME]),)
-        if without:
-            stages = (plan.Where(Not(Or(tuple(map(self.terms.condition, without))))), *stages)
-        tables = self._tables(plan.Plan(stages, step_ms))
-        steps: list[list[list[tuple[float, float]]]] = [[[], []] for _ in groups]
-        for period, (matching, everything) in enumerate(zip(tables[::2], tables[1::2], strict=True)):
-            matches_at = {row[0]: row[1:] for row in matching}
-            for step, *row in everything:
-                for own, matches, messages in zip(steps, matches_at.get(step, [0] * len(row)), row, strict=True):
-                    own[period].append((matches, max(messages - matches, 0)))
-        return [GroupSeries(*own) for own in steps]
+        def draw(period: Period, merger: _SampleMerger) -> Period:
+            request = Sample(
+                search=self._everything,
+                selection=Search.of(self._selection),
+                names=names,
+                match_share=shares.matches,
+                other_share=shares.others,
+                step_ms=max(self.periods[0].length_ms // STEPS, period.length_ms // EARLIER_STEPS, 1),
+                **period.bounds,
+            )
+            scan = DividedScan(self._client, request, Sampled, self._timing, probes=False)
+            cursor = scan.merge(merger, SAMPLE_S, self._must_end)
+            return period._replace(from_ms=ids.time_ms(cursor)) if cursor else period
+
+        self.periods = self._client.scheduler.all(partial(draw, *pair) for pair in zip(self.periods, mergers, strict=False))
+        cells = [cell for merger in mergers for cell in (merger.matches, merger.others)]
+        self._merge_forms(cells)
+        for name, subject in sources.SUBJECTS.items():  # a derived dimension may only repeat a field
+            if name in names and any(cells[0][name] == cells[0].get(field) for field in {*sources.FIELDS[subject]} - {name}):
+                for cell in cells:
+                    del cell[name]
+        return MessageSample(cells, self._client.scheduler.paced), shares
+
+    def exact(self, groups: Sequence[Group]) -> list[MatchCounts]:
+        """Count the messages that the query of each group selects."""
+        tables = [(period, search) for period in self.periods for search in (self._search, self._everything)]
+        calls = {table: partial(self._count, groups, *table) for table in tables}  # without a query, two are the same
+        rows = dict(zip(calls, self._client.scheduler.all(calls.values()), strict=True))
+        return [_counts([rows[table][at] for table in tables]) for at in range(len(groups))]
 
     def notes(self) -> Iterator[str]:
-        """A sentence for each reason in `left_out`."""
-        for reason, repeated in self.left_out.items():
-            names = list(dict.fromkeys(repeated))
+        """A sentence for each reason for which something was not compared."""
+        for reason, names in self._left_out.items():
             more = f" and {len(names) - LISTED_NAMES} more" if len(names) > LISTED_NAMES else ""
             yield f"Left out, because {reason}: {', '.join(names[:LISTED_NAMES])}{more}."
 
-    def _survey(self, period: Period, *, is_sampled: bool) -> tuple[Period, list[FieldMerger]]:
-        """A period that `is_sampled` only shows what is usual, so its newest part may be enough."""
-        surveys: dict[Search, FieldMerger] = {}
-        densities: dict[Search, float] = {}  # messages per millisecond
-        for may_shorten in (True, False):  # the second round repeats what was read for a longer period
-            for search in dict.fromkeys(self._searches[::-1]):
-                if search in surveys:
-                    continue
-                request, surveys[search] = Survey(search=search, **period.bounds), FieldMerger()
-                scan = DividedScan(self._client, request, Surveyed, self._timing, probes=False)
-                cursor = scan.merge(surveys[search], SURVEY_S if may_shorten else math.inf, self._must_end, self._clock)
-                if may_shorten and cursor:
-                    period, surveys = period._replace(from_ms=ids.time_ms(cursor)), {search: surveys[search]}
-                densities[search] = max(surveys[search].messages, 1) / max(period.length_ms, 1)
-            matches, messages = (densities[search] for search in self._searches)
-            enough_ms = max(SAMPLE_MATCHES / matches, SAMPLE_MESSAGES / messages) if is_sampled else math.inf
-            if may_shorten and (length_ms := math.ceil(min(enough_ms, MOST_MESSAGES / messages))) < period.length_ms:
-                period, surveys = period._replace(from_ms=period.to_ms - length_ms), {}
-        return period, [surveys[search] for search in self._searches]
+    def _must_end(self) -> bool:
+        """Raises UnavailableError instead of returning True, so that no further pass begins."""
+        if self._has_left():
+            raise UnavailableError(LOGGING, "the request was ended before the comparison was complete")
+        if time.monotonic() >= self._ends_s:
+            raise UnavailableError(LOGGING, f"the comparison took over {DEADLINE_S:g} s; choose a later start")
+        return False
 
-    def _derived(self, subjects: set[Builtin | str]) -> list[str]:
-        """The dimensions that no stored field stands for, and that the query does not fix."""
-        stored = self._surveys[0].fields.keys()
-        derived = {name: subject for name, subject in sources.SUBJECTS.items() if not stored & sources.FIELDS[subject]}
-        if not any(map(states_level, stored)):
+    def _count(self, groups: Sequence[Group], period: Period, search: Search) -> list[int]:
+        self._must_end()
+        conditions = enumerate(map(self.terms.condition, groups))
+        stats = plan.Stats(tuple(plan.Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
+        request = Tabulate(search=search, plan=encoded_plan(plan.Plan((stats,))), **period.bounds)
+        (page,) = tabulate(self._client, request, self._timing, self._must_end)
+        return msgspec.json.decode(page.rows, type=list[list[int]])[0]
+
+    def _survey(self) -> FieldMerger:
+        """The fields of the matches in the range; or those of all its messages, if indexes list them quickly."""
+        searches = {self._search: SURVEY_S}
+        if sum(self.total.recent) > SAMPLE_MESSAGES and not self._everything:
+            searches = {NO_SEARCH: INDEX_S} | searches
+        for search, limit_s in searches.items():
+            request, survey = Survey(search=search, **self.periods[0].bounds), FieldMerger()
+            scan = DividedScan(self._client, request, Surveyed, self._timing, probes=False)
+            cursor = scan.merge(survey, limit_s, self._must_end)
+            if not (cursor or survey.truncated or len(survey.fields) > FIELD_NAMES):
+                return survey
+        if cursor:
+            self._omit("time ran out", "the fields that only older messages have")
+        else:
+            self._omit(f"only the {FIELD_NAMES} most common fields are compared", "the rarer fields")
+        return survey
+
+    def _dimensions(self, against: Against) -> Iterator[str]:
+        """What can be compared: patterns, the derived dimensions that no field stands for, and most fields."""
+        subjects, survey = {term.subject for term, _ in terms(self._selection)}, self._survey()
+        usual = {name for name, summary in survey.fields.items() if summary.messages == survey.messages}
+        derived = {name: subject for name, subject in sources.SUBJECTS.items() if not usual & {*sources.FIELDS[subject]}}
+        if not any(map(states_level, survey.fields)):
             derived[LEVEL] = Builtin.LEVEL
-        if self._has_topics:
+        if self.terms.has_topics:
             derived[TOPIC] = Builtin.TOPIC
-        return [name for name, subject in derived.items() if subject not in subjects]
+        yield PATTERN
+        yield from (name for name, subject in derived.items() if subject not in subjects)
 
-    def _surveyed(self, name: str) -> dict[str, MatchCounts] | None:
-        """The counts of a field from the field lists; None unless these have all of its values in full."""
-        tallies = [survey.fields.get(name, Summary()).values for survey in self._surveys]
-        if any(tally.has_more or tally.is_approximate for tally in tallies):
-            return None
-        if any(name not in names for survey in self._surveys for names in survey.truncated):
-            return None
-        texts = dict.fromkeys(text for tally in tallies for text in tally.counts)
-        if len(texts) > MOST_VALUES or any(len(text) == VALUE_CHARACTERS for text in texts):
-            return None
-        return {text: _counts([tally.counts[text] for tally in tallies]) for text in texts}
-
-    def _large_fields(self, names: Sequence[str]) -> Iterator[tuple[str, dict[str, MatchCounts]]]:
-        ends_s = self._clock() + LARGE_FIELDS_S
-        for name in names:
-            if self._clock() >= ends_s:
-                self._omit("time ran out", name)
+        for name, summary in self._client.scheduler.paced(most_common(survey.fields).items()):
+            values = summary.values.counts
+            is_restated = name in subjects and against is Against.OTHERS
+            is_restated |= Builtin.LEVEL in subjects and states_level(name)
+            if name == SPELLINGS or is_restated or summary.messages < FEWEST_MATCHES:
                 continue
-            try:
-                yield name, self._tabulated(name)
-            except TableLimitError:
-                self._omit("they have too many values", name)
+            if name in (LEVEL, PATTERN, TOPIC, plan.TIME) or name.startswith("@shape(") or not name:
+                self._left_out["their names are reserved"].append(name)
+            elif is_clock(name, values):
+                self._left_out["they are clocks"].append(name)
+            else:
+                is_path = re.fullmatch(r"[\w.-]{1,200}", name) and all(text.startswith(("/", "http")) for text in values)
+                if is_path and (summary.values.has_more or min(values.values()) < FEWEST_MATCHES):
+                    yield f"@shape({name})"
+                if max(values.values()) >= FEWEST_MATCHES:
+                    yield name
+                else:
+                    self._left_out["their values hardly repeat"].append(name)
 
-    def _tabulated(self, name: str) -> dict[str, MatchCounts]:
-        """The counts of the values that have the most matches in either period."""
-        stats = _stats([self._selection, EVERYTHING], [name])
-        order = plan.Sort(tuple(plan.SortKey(aggregate.name, descending=True) for aggregate in stats.aggregates))
-        wanted = plan.Plan((stats, order, plan.Limit(MOST_VALUES)))
-        calls = [partial(self._rows, wanted, period, self._searches[1]) for period in self.periods]
-        tables = self._client.scheduler.all(calls)
-        if len(tables[0]) == MOST_VALUES and tables[0][-1][1] >= FEWEST_MATCHES:
-            self._omit(f"only {MOST_VALUES:,} values of a field are compared", f"the rarer values of {name}")
-        by_text = [{text: cells for text, *cells in rows if text is not None} for rows in tables]
-        # A value beyond the limit may have as many messages as the last one. Candidates are counted again.
-        floors = [rows[-1][1:] if len(rows) == MOST_VALUES else [0, 0] for rows in tables]
-        return {
-            text: _counts([cell for rows, floor in zip(by_text, floors, strict=True) for cell in rows.get(text, floor)])
-            for text in self._paced(dict.fromkeys(text for rows in by_text for text in rows))
-        }
+    def _merge_forms(self, cells: Sequence[Columns]) -> None:
+        """Replace each form by its template."""
+        paced, forms = self._client.scheduler.paced, Counter(filter(None, cells[0][PATTERN] + cells[2][PATTERN]))
+        if len(forms) > MOST_FORMS:
+            self._omit("the texts vary too much", "the rarer patterns")
+        others = Counter(filter(None, cells[1][PATTERN] + cells[3][PATTERN]))
+        frequent = dict(forms.most_common(MOST_FORMS) + others.most_common(MOST_FORMS))
+        template_of = {form: template for template, members in templates.merged(frequent, paced) for form in members}
+        for cell in paced(cells):
+            cell[PATTERN] = list(map(template_of.get, cell[PATTERN]))
 
-    def _patterns(self, against: Against) -> FieldCounts:
-        """The counts of the patterns. With an earlier period, those of the matches suffice to find candidates."""
-
-        def forms(period: Period, search: Search) -> Counter[str]:
-            request, merger = Classify(search=search, dated=False, **period.bounds), _FormCounter()
-            scan = DividedScan(self._client, request, Classified, self._timing)
-            if scan.merge(merger, PATTERNS_S, self._must_end, self._clock, drains=False):
-                self._omit("there are too many texts", "the patterns that only older messages have")
-            return merger.forms
-
-        searches = self._searches if against is Against.OTHERS else self._searches[:1]
-        calls = [partial(forms, period, search) for period in self.periods for search in searches]
-        first, second = self._client.scheduler.all(calls)
-        # A scan that has ended early is a sample.
-        whole = self._surveys[0].messages, self._surveys[1 if against is Against.OTHERS else 2].messages
-        scales = whole[0] / (first.total() or 1), whole[1] / (second.total() or 1)
-        values = {}
-        for template, members in templates.merged(dict.fromkeys([*first, *second]), self._paced):
-            matches = scales[0] * sum(first[form] for form in members)
-            reference = scales[1] * sum(second[form] for form in members)
-            values[template] = _counts(
-                [matches, reference] if against is Against.OTHERS else [matches, 0, reference, 0]
-            )
-        return FieldCounts(values, self.total)
-
-    def _packed(self, fields: Sequence[str]) -> Iterator[list[str]]:
-        """The fields for each table."""
-        names: list[str] = []
-        for name in fields:
-            if names and math.prod(self._sizes[field] for field in (*names, name)) > STRATA_ROWS:
-                yield names
-                names = []
-            names.append(name)
-        if names:
-            yield names
-
-    def _sums(self, rows: list[list[Any]], place: int, dimensions: int) -> Mapping[str | None, list[int]]:
-        """The counts of a table, added up by one of its dimensions."""
-        grouped = defaultdict(list)
-        for row in self._paced(rows):
-            grouped[row[place]].append(row[dimensions:])
-        return {text: list(map(sum, zip(*cells, strict=True))) for text, cells in self._paced(grouped.items())}
-
-    def _tables(self, wanted: plan.Plan) -> list[list[list[Any]]]:
-        """The rows for each period and search. A facade asks for at most two tables at once."""
-
-        def of_period(period: Period) -> list[list[list[Any]]]:
-            own = replace(wanted, step_ms=max(wanted.step_ms, period.length_ms // EARLIER_STEPS))
-            rows = {search: self._rows(own, period, search) for search in dict.fromkeys(self._searches)}
-            return [rows[search] for search in self._searches]
-
-        tables = self._client.scheduler.all([partial(of_period, period) for period in self.periods])
-        return [rows for pair in tables for rows in pair]
-
-    def _rows(self, wanted: plan.Plan, period: Period, search: Search) -> list[list[Any]]:
-        request = Tabulate(search=search, plan=encoded_plan(wanted), **period.bounds)
-        pages = tabulate(self._client, request, self._timing, self._must_end)
-        return [row for page in self._paced(pages) for row in msgspec.json.decode(page.json_rows())]
-
-    def _omit(self, reason: str, *names: str) -> None:
+    def _omit(self, reason: str, what: str) -> None:
         self.is_partial = True
-        self.left_out[reason] += names
+        self._left_out[reason].append(what)
 
 
-def _stats(conditions: Sequence[Condition], dimensions: Sequence[str]) -> plan.Stats:
-    return plan.Stats(
-        tuple(plan.Aggregate(f"n{place}", "count", condition=condition) for place, condition in enumerate(conditions)),
-        tuple(plan.Dimension(f"by{place}", plan.Value(name)) for place, name in enumerate(dimensions)),
-    )
+class _SampleMerger(Merger[Sampled]):
+    """The sampled messages of one period."""
+
+    def __init__(self, names: Sequence[str], paced: templates.Paced) -> None:
+        self.matches: Columns = {name: [] for name in (plan.TIME, *names)}
+        self.others: Columns = {name: [] for name in self.matches}
+        self._texts: dict[str | None, str | None] = {}  # equal values share their memory
+        self._paced, self._size_bytes = paced, 0
+
+    def add(self, reply: Sampled) -> None:
+        sides = ((self.matches if chunk.matches else self.others, chunk.columns) for chunk in reply.chunks)
+        for cells, column in self._paced(pair for side, sent in sides for pair in zip(side.values(), sent, strict=True)):
+            self._size_bytes += sum(TEXT_BYTES + len(text) for text in column.values if text and text not in self._texts)
+            values, indices = list(map(self._texts.setdefault, column.values, column.values)), column.indices()
+            cells.extend([values[index] for index in indices])
+            self._size_bytes += CELL_BYTES * len(indices)
+
+    def is_done(self) -> bool:
+        return self._size_bytes > SAMPLE_BYTES
 
 
 def _counts(cells: Sequence[float]) -> MatchCounts:
-    """Convert the numbers of matches and of all messages in one or two periods."""
+    """Convert the numbers of matches and of all messages in up to two periods."""
     matches, messages, earlier_matches, earlier_messages, *_ = *cells, 0, 0, 0, 0
     return MatchCounts(matches, max(messages - matches, 0), earlier_matches, max(earlier_messages - earlier_matches, 0))

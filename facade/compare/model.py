@@ -51,12 +51,27 @@ class Expected(NamedTuple):
     mix: float = 1.0
 
 
+class Shares(NamedTuple):
+    """The shares of the matches and of the other messages that a sample has, in both periods."""
+
+    matches: float = 1.0
+    others: float = 1.0
+
+    @classmethod
+    def fitting(cls, total: MatchCounts, limit: int) -> "Shares":
+        """Each kind gets half of a limit, and what the other kind leaves of its half."""
+        matches, others = total.pooled
+        room = max(limit / 2, limit - min(matches, others))
+        return cls(room / max(matches, room), room / max(others, room))
+
+
 @dataclass(frozen=True, slots=True)
 class Model:
-    """The tests of one comparison. `total` counts all messages."""
+    """The tests of one comparison. `total` counts the whole sample."""
 
     against: Against
     total: MatchCounts
+    shares: Shares = Shares()
 
     def kind_of(self, counts: MatchCounts) -> FindingKind:
         if self.against is Against.BEFORE:
@@ -67,9 +82,14 @@ class Model:
             return FindingKind.SYMPTOM
         return FindingKind.NEW if self.is_new(counts) else FindingKind.RISEN
 
+    def messages(self, split: Split) -> float:
+        """The number of messages for which some sampled matches and others stand."""
+        return split[0] / self.shares.matches + split[1] / self.shares.others
+
     def is_new(self, counts: MatchCounts) -> bool:
         """True if a group had too few messages before to have a rate of its own."""
-        growth = sum(counts.recent) * sum(self.total.earlier), sum(counts.earlier) * sum(self.total.recent)
+        size, total = self.messages, self.total
+        growth = size(counts.recent) * size(total.earlier), size(counts.earlier) * size(total.recent)
         return growth[0] > FAR_MORE * growth[1] and counts.earlier_matches < FEWEST_MATCHES
 
     def score(
@@ -83,7 +103,8 @@ class Model:
         def excess(observed: Split, reference: Split, ratio: float = 1.0) -> float:
             is_large = observed[0] * reference[1] >= least_ratio * ratio * observed[1] * reference[0]
             if ratio > LEAST_RATIO:  # when all rates rise by one factor, the odds of a high one rise by more
-                is_large &= observed[0] * sum(reference) >= least_ratio * ratio * sum(observed) * reference[0]
+                rates = observed[0] * self.messages(reference), reference[0] * self.messages(observed)
+                is_large &= rates[0] >= least_ratio * ratio * rates[1]
             return excess_score(observed, reference, ratio) if is_large else 0.0
 
         if kind is FindingKind.NEW or self.against is Against.OTHERS:
@@ -101,7 +122,7 @@ class Model:
         return min(share, excess(*among_all, expected.mix))
 
     def mirrored(self) -> "Model":
-        return Model(self.against, self.total.mirrored())
+        return Model(self.against, self.total.mirrored(), self.shares)
 
     def _mostly_matches(self, split: Split) -> bool:
-        return split[0] >= split[1] * max(1, FAR_MORE * odds(self.total.pooled))
+        return split[0] >= split[1] * max(self.shares.matches / self.shares.others, FAR_MORE * odds(self.total.pooled))

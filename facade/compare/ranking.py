@@ -1,10 +1,9 @@
-"""Ranks the values that stand out in a selection. It gets all counts from a CountSource; DESIGN.md has the reasons."""
+"""Ranks the values that stand out in a sample of messages. Pure; DESIGN.md has the reasons."""
 
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import NamedTuple, Protocol
 
 from common.query.dimensions import PATTERN
 from common.query.reducers.templates import Paced
@@ -20,51 +19,24 @@ from facade.compare.model import (
     Model,
     Trait,
 )
+from facade.compare.sample import FEW_VALUES, FieldCounts, MessageSample
 from facade.compare.statistics import CLEAR, NOTABLE, MatchCounts, Split, excess_score, odds, p_value, rise_score
 
 FALSE_ALARMS = 0.01  # the chance that a comparison of unchanged data names anything
 CANDIDATES = 24  # limit on the single values that are examined closely, and on the pairs
 CANDIDATES_OF_FIELD = 8
 PAIRS = 6  # limit on the pairs that are examined closely if there is no earlier period, where most differ
-SUSPECTS = 12  # values that are combined with those of other fields, even if chance explains them alone
-FEW_VALUES = 300  # limit on the values of a field by which candidates are broken down
-SUSPECTS_OF_FIELD = 4
+SUSPECTS = 16  # values that are combined with those of other fields, even if chance explains them alone
+BREAKDOWNS = 16  # limit on the fields by which suspects are broken down, and on those that may explain a mix
+SUSPECTS_OF_FIELD = 6
+OUTLIER_TRIALS = {1: 1.0, 2: 0.25}  # by the length of a group: few pairs differ from both of their values for good
+OBVIOUS = 60.0  # a group with this standing cannot have looked ordinary before by chance
 NEW_TRIALS = 4  # for each new value. They are few, and likelier causes than others
 NESTED = 0.9  # a value lies within another if this share of its messages has both
 NARROW = 0.3  # limit on the share of all messages that a value may have to locate a new one
 RIVAL = 0.8  # a value with this share of the evidence of a finding may as well be the cause
 ECHO_ROUNDS = 3  # findings whose messages are removed from the later ones
-SHIFTED_SHARE = 0.02  # of the other messages must have moved between the values of a field to change the mix
 
-Strata = Mapping[str | None, MatchCounts]  # by the value of one field; None for the messages without it
-
-
-class FieldCounts(NamedTuple):
-    """The counts of a field's values, and of all messages that were read for them."""
-
-    values: Mapping[str, MatchCounts]
-    total: MatchCounts
-
-
-class GroupSeries(NamedTuple):
-    """The matches and the other messages of a group in each step of time."""
-
-    recent: Sequence[Split]
-    earlier: Sequence[Split]
-
-    @property
-    def counts(self) -> MatchCounts:
-        return MatchCounts(*(sum(step[side] for step in steps) for steps in self for side in (0, 1)))
-
-
-class CountSource(Protocol):
-    """Counts messages."""
-
-    def strata(self, groups: Sequence[Group], fields: Sequence[str]) -> list[dict[str, Strata]]:
-        """Each group by the values of each field. The last fields are missing if time runs out."""
-
-    def series(self, groups: Sequence[Group], without: Sequence[Group] = ()) -> list[GroupSeries]:
-        """Each group over the same steps of time, without the messages of some groups."""
 
 
 @dataclass(slots=True)
@@ -74,7 +46,7 @@ class Candidate:
     Attributes:
         counts: what is tested. Until a new pair is verified, its earlier counts are the rest of its first value.
         trials: the number of groups that had as good a chance, by which its p-value is multiplied.
-        standing: the score of its odds over both periods together, which is independent of that of their rise.
+        contrast, standing: the scores of its odds against those of the rest: in the range, and in both periods.
         support: evidence beyond `score`, which only affects the order.
     """
 
@@ -85,6 +57,7 @@ class Candidate:
     score: float
     trials: float
     dispersion: float = 1.0
+    contrast: float = 0.0
     standing: float = 0.0
     support: float = 0.0
     is_new_pair: bool = False
@@ -106,22 +79,14 @@ class Candidate:
 class Ranking:
     """One comparison. `has_more` becomes true if there are too many candidates to examine."""
 
-    def __init__(
-        self, model: Model, fields: Mapping[str, FieldCounts], source: CountSource, paced: Paced = iter
-    ) -> None:
-        self._model, self._fields, self._source, self._paced = model, fields, source, paced
+    def __init__(self, model: Model, sample: MessageSample, paced: Paced = iter) -> None:
+        self._model, self._sample, self._fields, self._paced = model, sample, sample.fields, paced
         self._singles: dict[Trait, Candidate] = {}
-        self._strata: dict[Group, dict[str, Strata]] = {}
         self._new_values = 0
         self.has_more = False
 
-    @property
-    def total(self) -> MatchCounts:
-        """All messages, as they were counted together with the findings."""
-        return self._model.total
-
     def findings(self) -> list[Candidate]:
-        """The groups that chance does not explain, with their exact counts. The likeliest cause is the first."""
+        """The groups that chance does not explain. The likeliest cause is the first."""
         singles = [candidate for name in self._fields for candidate in self._screen(name)]
         self._singles = {candidate.group[0]: candidate for candidate in singles}
         new = [single for single in singles if single.kind is FindingKind.NEW]
@@ -129,7 +94,7 @@ class Ranking:
         for single in new:
             if self._size(single) <= FEW_VALUES:
                 single.trials = min(single.trials, NEW_TRIALS * len(new))
-        _favour_standing(singles, len(singles))
+        self._favour_outliers(singles)
         candidates = self._shortlist(singles)
         if self._model.against is not Against.BEFORE:
             candidates = self._broken_down(candidates)
@@ -137,8 +102,7 @@ class Ranking:
 
     def _screen(self, name: str) -> Iterator[Candidate]:
         """Test each value of a field that has enough matches."""
-        values, total = self._fields[name]
-        model = replace(self._model, total=total)
+        (values, size), model, total = self._fields[name], self._model, self._model.total
         weights = {text: statistics.rise_weights(counts) for text, counts in self._paced(values.items())}
         absent = statistics.rise_weights(total - sum(self._paced(values.values()), MatchCounts()))
         rises, falls = map(sum, zip(absent, *weights.values(), strict=True))
@@ -148,16 +112,17 @@ class Ranking:
                 continue
             siblings = rises - weights[text][0], falls - weights[text][1]
             expected = Expected(siblings[0] / siblings[1] if min(siblings) >= FEWEST_MATCHES else 0.0)
-            kind = model.kind_of(counts)
+            kind, rest = model.kind_of(counts), total - counts
             yield Candidate(
                 (Trait(name, text),),
                 kind,
                 counts,
                 expected,
                 model.score(kind, counts, expected),
-                trials=2 * len(self._fields) * len(values),  # pairs get the other half of the false alarms
+                trials=2 * len(self._fields) * size,  # pairs get the other half of the false alarms
                 dispersion=max(dispersion, turnover if model.is_new(counts) else 1),
-                standing=excess_score(counts.pooled, (total - counts).pooled) if kind is FindingKind.RISEN else 0.0,
+                contrast=excess_score(counts.recent, rest.recent),
+                standing=excess_score(counts.pooled, rest.pooled),
             )
 
     def _noise(self, model: Model, values: Mapping[str, MatchCounts]) -> tuple[float, float]:
@@ -211,43 +176,31 @@ class Ranking:
         causes.sort(key=lambda single: math.log(self._size(single)) - leads[single.group])
         suspects = _varied(causes, SUSPECTS_OF_FIELD)[:SUSPECTS]
         has_history = self._model.against is Against.BOTH
-        sizes = {name: len(field.values) for name, field in self._fields.items() if name != PATTERN}
+        sizes = {name: field.size for name, field in self._fields.items() if name != PATTERN}
         sizes = {name: size for name, size in sizes.items() if size <= FEW_VALUES}
-        shifted = [name for name in self._paced(sizes) if has_history and _has_shifted(self._fields[name])]
-        likely = [cause.group[0].field for cause in causes]
-        names = [name for name in dict.fromkeys([*likely[:3], *shifted, *likely, *sizes]) if name in sizes]
-        self._count_strata([candidate.group for candidate in suspects + candidates * has_history], names)
-
+        likely = dict.fromkeys([*(cause.group[0].field for cause in causes), *sizes])
+        names = [name for name in likely if name in sizes][:BREAKDOWNS]
         pairs = {
             pair.group: pair
             for suspect in suspects
-            for name, strata in self._strata[suspect.group].items()
-            for text, counts in self._paced(strata.items())
+            for name in self._paced(names)
+            for text, counts in self._sample.strata(suspect.group, name).items()
             if text is not None and (pair := self._pair(suspect, Trait(name, text), counts))
         }
-        possible = (sum(sizes.values()) ** 2 - sum(size**2 for size in sizes.values())) // 2
-        _favour_standing(list(pairs.values()), possible)
-        candidates = candidates + self._shortlist(list(pairs.values()), CANDIDATES if has_history else PAIRS)
+        self._favour_outliers(list(pairs.values()))
+        better = list(filter(self._is_better_than_its_values, pairs.values()))
+        candidates = candidates + self._shortlist(better, CANDIDATES if has_history else PAIRS)
         if has_history:
-            new = [
-                candidate.group
-                for candidate in candidates
-                if candidate.is_new_pair or candidate.kind is FindingKind.NEW
-            ]
-            self._count_strata([*new, *(group[:1] for group in new)], names)
-            self._count_strata([candidate.group for candidate in candidates], shifted)
+            shifted = sorted(sizes, key=lambda name: -_shift(self._fields[name], self._model.total))[:BREAKDOWNS]
+            names = list(dict.fromkeys(names + shifted))
             for candidate in candidates:
-                candidate.expected = candidate.expected._replace(mix=self._mix(candidate))
+                candidate.expected = candidate.expected._replace(mix=self._mix(candidate, names))
         return candidates
 
-    def _count_strata(self, groups: Sequence[Group], names: Sequence[str]) -> None:
-        if missing := [group for group in dict.fromkeys(groups) if group not in self._strata]:
-            self._strata.update(zip(missing, self._source.strata(missing, names), strict=True))
-
     def _pair(self, suspect: Candidate, value: Trait, counts: MatchCounts) -> Candidate | None:
-        """A suspect together with a value of another field, if that locates the difference better than either alone."""
+        """A suspect together with a value of another field, if both may be causes."""
         model, partner = self._model, self._singles.get(value)
-        if not partner or _describes(partner) or value.field == suspect.group[0].field:
+        if counts.matches < FEWEST_MATCHES or not partner or _describes(partner) or value.field == suspect.group[0].field:
             return None
         first, second = sorted((suspect, partner), key=self._specificity, reverse=True)
         pair = replace(
@@ -256,21 +209,29 @@ class Ranking:
             counts=counts,
             trials=math.prod(len(self._fields) * self._size(single) for single in (first, second)),
             dispersion=max(first.dispersion, second.dispersion),
-            standing=0.0,
         )
+        pair.contrast, pair.standing = _pair_scores(counts, first.counts, second.counts, model.total)
         if first.kind is FindingKind.RISEN and model.is_new(counts):
             return self._new_pair(pair, first, second)
         pair.score = model.score(pair.kind, counts, pair.expected)
-        if pair.score < NOTABLE:
-            return None
-        only_second = second.counts - counts
-        standing = rise_score(
-            MatchCounts(*counts.pooled, *(first.counts - counts).pooled),
-            MatchCounts(*only_second.pooled, *(model.total - first.counts - only_second).pooled),
-        )
-        pair.standing = standing if pair.kind is FindingKind.RISEN else 0.0
-        pair.support = max(min(standing - CLEAR, pair.score), 0.0) / 2
-        return pair if pair.evidence >= max(first.score, second.score) + NOTABLE else None
+        pair.support = max(min((pair.contrast - max(first.contrast, second.contrast)) / 2, pair.score), 0.0)
+        return pair
+
+    def _is_better_than_its_values(self, pair: Candidate) -> bool:
+        first, second = (self._singles[value] for value in pair.group)
+        if pair.kind is not first.kind:  # it tells where a new value has appeared
+            return True
+        return pair.evidence >= max(first.score, second.score) + NOTABLE
+
+    def _favour_outliers(self, candidates: Sequence[Candidate]) -> None:
+        """Lower the trials of groups that were ordinary and now stand out, to those that might always have done so."""
+        risen = [group for group in candidates if group.kind is FindingKind.RISEN and self._size(group) <= FEW_VALUES]
+        doubtful = sum(CLEAR < candidate.standing < OBVIOUS for candidate in risen)
+        for candidate in self._paced(risen):
+            rest = self._model.total - candidate.counts
+            is_outlier = p_value(candidate.contrast / candidate.dispersion) * candidate.trials <= 2 * FALSE_ALARMS
+            if is_outlier and excess_score(candidate.counts.earlier, rest.earlier) < NOTABLE:
+                candidate.trials = min(candidate.trials, max(doubtful, 1) * OUTLIER_TRIALS[len(candidate.group)])
 
     def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
         """As `_pair`, for values that have not occurred together before, such as a customer and a new version."""
@@ -291,17 +252,14 @@ class Ranking:
         if second.kind is FindingKind.NEW:
             pair.trials = min(pair.trials, 2 * len(self._fields) * self._size(first) * self._new_values)
         pair.support = second.score
-        return pair if pair.score >= first.score + NOTABLE else None
+        return pair if pair.score >= first.score else None
 
-    def _mix(self, candidate: Candidate) -> float:
+    def _mix(self, candidate: Candidate, names: Sequence[str]) -> float:
         """The highest factor by which the values of any one field make a candidate's odds higher."""
         factor = 1.0
-        for name, strata in self._paced(self._strata[candidate.group].items()):
-            values, total = self._fields[name]
-            if candidate.is_new_pair:
-                wholes = self._strata[candidate.group[:1]].get(name, {})
-            else:
-                wholes = dict([(None, total - sum(values.values(), MatchCounts())), *values.items()])
+        for name in self._paced(names):
+            strata = self._sample.strata(candidate.group, name)
+            wholes = self._sample.strata(candidate.group[:1] if candidate.is_new_pair else (), name)
             own = [(strata.get(text, MatchCounts()), whole) for text, whole in wholes.items()]
             if candidate.kind is FindingKind.SYMPTOM:
                 symptoms = [replace(whole, earlier_matches=part.earlier_matches) for part, whole in own]
@@ -317,18 +275,16 @@ class Ranking:
                 elsewhere = statistics.mix_factor([whole - part for part, whole in own])
                 factor = max(factor, mix * max(candidate.expected.trend / elsewhere, 1))
         if candidate.is_new_pair:
-            factor *= max(candidate.expected.trend, self._mix(self._singles[candidate.group[0]]))
+            factor *= max(candidate.expected.trend, self._mix(self._singles[candidate.group[0]], names))
         return factor
 
     def _verified(self, candidates: Sequence[Candidate]) -> list[Candidate]:
-        """Test the candidates again, with exact counts and with the bursts in which their matches come."""
-        whole, *all_series = self._source.series([(), *(candidate.group for candidate in candidates)])
-        model = self._model = replace(self._model, total=whole.counts)
+        """Test the candidates again, with the bursts in which their matches come."""
+        model, whole = self._model, self._sample.series(())
         usual_burst = statistics.largest_burst([matches for matches, _ in whole.earlier or whole.recent])
-        for candidate, series in self._paced(zip(candidates, all_series, strict=True)):
-            counts = series.counts
+        for candidate in self._paced(candidates):
+            kind, counts, series = candidate.kind, self._sample.counts(candidate.group), self._sample.series(candidate.group)
             tested = MatchCounts(*counts.recent, *candidate.counts.earlier) if candidate.is_new_pair else counts
-            kind = model.kind_of(counts) if len(candidate.group) == 1 else candidate.kind
             recent, earlier = (_exposed(kind, *steps) for steps in zip(series, whole, strict=True))
             levelled = statistics.without_bursts(recent)
             in_bursts = MatchCounts(counts.matches - sum(matches for matches, _ in levelled))
@@ -339,7 +295,7 @@ class Ranking:
             score = max(lasting / dispersion, model.score(kind, tested, candidate.expected) / burst)
             candidate.support *= min(score / candidate.score, 1)
             candidate.dispersion = max(candidate.dispersion / dispersion, 1)  # the score has the other part already
-            candidate.kind, candidate.counts, candidate.score = kind, counts, score
+            candidate.counts, candidate.score = counts, score
         return sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
 
     def _without_echoes(self, candidates: list[Candidate]) -> list[Candidate]:
@@ -355,12 +311,12 @@ class Ranking:
             findings += [best, *rivals]
             pending = [candidate for candidate in pending if candidate not in rivals]
             groups = [(), *(candidate.group for candidate in pending)]
-            whole, *remainders = self._source.series(groups, [finding.group for finding in findings])
-            model = replace(self._model, total=whole.counts)
+            whole, *remainders = self._sample.counts_without(groups, [finding.group for finding in findings])
+            model = replace(self._model, total=whole)
             pending = [
                 candidate
                 for candidate, rest in zip(pending, remainders, strict=True)
-                if model.score(model.kind_of(rest.counts), rest.counts, candidate.expected)
+                if model.score(model.kind_of(rest), rest, candidate.expected)
                 >= CLEAR * candidate.dispersion
             ]
         return [*findings, *pending, *filter(_describes, candidates)]
@@ -373,7 +329,7 @@ class Ranking:
         return single.kind is not FindingKind.NEW, self._size(single), single.group
 
     def _size(self, candidate: Candidate) -> int:
-        return len(self._fields[candidate.group[0].field].values)
+        return self._fields[candidate.group[0].field].size
 
 
 def _describes(candidate: Candidate) -> bool:
@@ -390,18 +346,24 @@ def _is_rival(candidate: Candidate, best: Candidate) -> bool:
     return is_alike and not is_wider and candidate.evidence >= RIVAL * best.evidence
 
 
-def _favour_standing(candidates: Sequence[Candidate], possible: int) -> None:
-    """Give half of the false alarms to the groups with the highest `standing`, of all `possible` ones."""
-    for rank, candidate in enumerate(sorted(candidates, key=lambda candidate: -candidate.standing), 1):
-        place = rank + possible * p_value(candidate.standing)  # groups that were not counted may stand higher
-        weight = 1 / (2 * place * (place + 1)) if candidate.standing else 0.0
-        candidate.trials = 2 / (1 / candidate.trials + weight)
+def _pair_scores(both: MatchCounts, first: MatchCounts, second: MatchCounts, total: MatchCounts) -> tuple[float, float]:
+    """The contrast and the standing of a pair: beyond what its values predict, unless both are ordinary elsewhere."""
+    only_first, only_second = first - both, second - both
+    neither = total - first - only_second
+    if min(sum(only_first.recent), sum(only_second.recent)) <= (1 - NESTED) * sum(both.recent):
+        return 0.0, 0.0
+    if all(excess_score(part.pooled, neither.pooled) < NOTABLE for part in (only_first, only_second)):
+        return excess_score(both.recent, neither.recent), excess_score(both.pooled, neither.pooled)
+    return (
+        rise_score(MatchCounts(*both.recent, *only_first.recent), MatchCounts(*only_second.recent, *neither.recent)),
+        rise_score(MatchCounts(*both.pooled, *only_first.pooled), MatchCounts(*only_second.pooled, *neither.pooled)),
+    )
 
 
-def _has_shifted(field: FieldCounts) -> bool:
-    recent, earlier = field.total.others or 1, field.total.earlier_others or 1
-    moved = sum(abs(counts.others / recent - counts.earlier_others / earlier) for counts in field.values.values())
-    return moved / 2 >= SHIFTED_SHARE
+def _shift(field: FieldCounts, total: MatchCounts) -> float:
+    """The largest change in a value's share of the other messages."""
+    recent, earlier = total.others or 1, total.earlier_others or 1
+    return max(abs(counts.others / recent - counts.earlier_others / earlier) for counts in field.values.values())
 
 
 def _varied(candidates: Sequence[Candidate], limit: int) -> list[Candidate]:
@@ -415,10 +377,9 @@ def _varied(candidates: Sequence[Candidate], limit: int) -> list[Candidate]:
 
 
 def _exposed(kind: FindingKind, steps: Sequence[Split], totals: Sequence[Split]) -> list[Split]:
-    """A group's matches in each step that has messages: beside its own others if it has a rate, or else beside all."""
+    """A group's matches in each step: beside its own others if it has a rate, or else beside all."""
     has_rate = kind not in (FindingKind.SYMPTOM, FindingKind.GROWN) and any(others for _, others in steps)
     return [
         (matches, others if has_rate else max(sum(total) - matches, 0))
         for (matches, others), total in zip(steps, totals, strict=True)
-        if any(total)
     ]

@@ -7,10 +7,11 @@ variance that independent messages would give it; scores are divided by it.
 
 import itertools
 import math
+import operator
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-BISECTIONS = 30
+ITERATIONS, PRECISION = 60, 1e-6  # of a fit
 BURST_DEVIATIONS = 4
 NOTABLE, CLEAR = 4.0, 9.0  # the scores of two and three standard deviations
 FEWEST_SAMPLES = 6  # from which a dispersion is estimated
@@ -45,11 +46,12 @@ class MatchCounts:
         return self.matches + self.earlier_matches, self.others + self.earlier_others
 
     def __add__(self, other: "MatchCounts") -> "MatchCounts":
-        return MatchCounts(*(first + second for first, second in zip(self.cells, other.cells, strict=True)))
+        return MatchCounts(*map(operator.add, self.cells, other.cells))
 
     def __sub__(self, other: "MatchCounts") -> "MatchCounts":
-        """No count becomes negative, although messages may arrive between two queries."""
-        return MatchCounts(*(max(first - second, 0) for first, second in zip(self.cells, other.cells, strict=True)))
+        """No count becomes negative, even if `other` is an estimate."""
+        cells = list(map(operator.sub, self.cells, other.cells))
+        return MatchCounts(*(cells if min(cells) >= 0 else [max(cell, 0) for cell in cells]))
 
     def mirrored(self) -> "MatchCounts":
         """The same counts with the two periods exchanged."""
@@ -175,13 +177,17 @@ def _score_of_ratio(numerator: Sequence[float], denominator: Sequence[float], ra
     if math.prod(numerator) <= ratio * math.prod(denominator):
         return 0.0
     low, high = 0.0, min(numerator)
-    for _ in range(BISECTIONS):
-        shift = (low + high) / 2
-        if math.prod([cell - shift for cell in numerator]) > ratio * math.prod([cell + shift for cell in denominator]):
-            low = shift
-        else:
-            high = shift
-    return _deviance(numerator, denominator, low)
+    shift = high / 2
+    for _ in range(ITERATIONS):  # Newton's method, with a bisection whenever it leaves the interval
+        above, below = [cell - shift for cell in numerator], [cell + shift for cell in denominator]
+        error = math.log(math.prod(above) / math.prod(below) / ratio)
+        if abs(error) < PRECISION or high - low < high * PRECISION**2:
+            break
+        low, high = (shift, high) if error > 0 else (low, shift)
+        shift += error / sum([1 / cell for cell in above + below])
+        if not low < shift < high:
+            shift = (low + high) / 2
+    return _deviance(numerator, denominator, shift)
 
 
 def _deviance(numerator: Sequence[float], denominator: Sequence[float], shift: float) -> float:

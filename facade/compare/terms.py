@@ -6,12 +6,13 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import cast
 
+from common.protocol.samples import SAMPLED_CHARACTERS
 from common.query import masking, parser
 from common.query.dimensions import PATTERN, shaped_field
 from common.query.tree import Condition
 from facade.compare.model import Group, Trait
 
-TERM_CHARACTERS = 200  # a longer value is selected by its beginning
+TERM_CHARACTERS = SAMPLED_CHARACTERS - 1  # a longer value is selected by its beginning
 
 _BARE_NAME = re.compile(r"@?\w+(?:[.-]\w+)*", re.ASCII)
 _BARE_VALUE = re.compile(r"[\w/][\w./:@-]*", re.ASCII)

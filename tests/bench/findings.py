@@ -18,7 +18,7 @@ def main(seeds, size, rate, *scenarios):
         right = narrowed = silent = 0
         for seed in range(int(seeds)):
             periods = traffic.requests(f"{scenario}{seed}", int(size), incident, traits.split(","), float(rate))
-            findings = traffic.MemorySource(*periods).findings()
+            findings = traffic.findings(*periods)
             silent += not findings
             if incident and findings and findings[0].group[0].text == traffic.VICTIM:
                 right += 1

@@ -1,13 +1,12 @@
 """Random requests of 24 customers before and during an incident, and a comparison that counts them in memory."""
 
-import functools
-import itertools
-import operator
 import random
-from collections import defaultdict
 
-from facade.compare.model import Against, Model
-from facade.compare.ranking import FieldCounts, GroupSeries, Ranking
+from common.query.table.plan import TIME
+from facade.compare.counting import SAMPLE_MESSAGES
+from facade.compare.model import Against, Model, Shares
+from facade.compare.ranking import Ranking
+from facade.compare.sample import MessageSample
 from facade.compare.statistics import MatchCounts
 
 CUSTOMERS = [f"c{number:02}" for number in range(24)]
@@ -60,50 +59,15 @@ def _outcome(rng, *, is_error):
     return {"level": "error" if is_error else "info", "status": status, "speed": speed}
 
 
-class MemorySource:
-    """A CountSource whose sets of records are the bits of integers. Errors match, or for Against.BEFORE all records."""
-
-    def __init__(self, earlier, recent, against=Against.BOTH):
-        earlier = [] if against is Against.OTHERS else earlier
-        records, self.against = earlier + recent, against
-        bitmaps = defaultdict(lambda: bytearray(len(records) // 8 + 1))
+def findings(earlier, recent, against=Against.BOTH, limit=SAMPLE_MESSAGES):
+    """Compare a sample of some records. Errors match, or for Against.BEFORE all records."""
+    rng, cells = random.Random(1), [[], [], [], []]
+    for at, records in ((0, recent), (2, [] if against is Against.OTHERS else earlier)):
         for index, record in enumerate(records):
-            byte, bit = index >> 3, 1 << (index & 7)
-            for item in record.items():
-                bitmaps[item][byte] |= bit
-        self._sets = defaultdict(dict)
-        for (name, text), bitmap in bitmaps.items():
-            self._sets[name][text] = int.from_bytes(bitmap, "little")
-        self._matches = -1 if against is Against.BEFORE else self._sets["level"]["error"]
-        self._steps = [_steps(len(earlier), len(recent)), _steps(0, len(earlier))]
-        self._cells = [sum(steps) & side for steps in self._steps for side in (self._matches, ~self._matches)]
-
-    def findings(self):
-        total = self._counts(-1)
-        fields = {name: FieldCounts(self._by(name, -1), total) for name in self._sets}
-        return Ranking(Model(self.against, total), fields, self).findings()
-
-    def strata(self, groups, fields):
-        return [{name: self._by(name, self._members(group)) for name in fields} for group in groups]
-
-    def series(self, groups, without=()):
-        kept = ~functools.reduce(operator.or_, map(self._members, without), 0)
-        sets = [self._members(group) & kept for group in groups]
-        return [GroupSeries(*([self._split(bits & step) for step in steps] for steps in self._steps)) for bits in sets]
-
-    def _members(self, group):
-        return functools.reduce(operator.and_, (self._sets[name][text] for name, text in group), -1)
-
-    def _by(self, name, members):
-        return {text: self._counts(bits & members) for text, bits in self._sets[name].items() if bits & members}
-
-    def _counts(self, members):
-        return MatchCounts(*((members & cell).bit_count() for cell in self._cells))
-
-    def _split(self, members):
-        return (members & self._matches).bit_count(), (members & ~self._matches).bit_count()
-
-
-def _steps(first, count):
-    bounds = [1 << (first + count * step // STEPS) for step in range(STEPS + 1)]
-    return [end - start for start, end in itertools.pairwise(bounds)]
+            is_other = against is not Against.BEFORE and record["level"] != "error"
+            cells[at + is_other].append(record | {TIME: str(index * STEPS // len(records))})
+    shares = Shares.fitting(MatchCounts(*map(len, cells)), limit)
+    cells = [[record for record in cell if rng.random() < shares[at % 2]] for at, cell in enumerate(cells)]
+    names = [name for name in cells[0][0] if name != "level"]
+    sample = MessageSample([{name: [record[name] for record in cell] for name in names} for cell in cells])
+    return Ranking(Model(against, sample.total, shares), sample).findings()

@@ -19,7 +19,7 @@ from facade.client.client import Client
 from facade.client.scans import DividedScan
 from facade.compare import terms
 from facade.compare.counting import ClusterSource, Period
-from facade.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model
+from facade.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model, Shares
 from facade.compare.ranking import Candidate, Ranking
 from facade.compare.statistics import CLEAR, MatchCounts, excess_score
 
@@ -106,8 +106,29 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQ
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:
     """Answer a question; raises UnavailableError or CostlyQueryError."""
     periods, notes = _periods(client, question, timing), list[str]()
-    source.survey(periods)
-    total = source.total
+    source.measure(periods)
+    if (against := _against(source.total, source.shares())) is Against.OTHERS:
+        source.forget_earlier()
+
+    total, findings, has_more, shares = source.total, list[Finding](), False, Shares()
+    if total.matches < FEWEST_MATCHES:
+        notes.append(f"A comparison needs at least {FEWEST_MATCHES} matches in the range, not {total.matches}.")
+    elif against is Against.OTHERS and not total.others:
+        notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
+    else:
+        sample, shares = source.sample(against)
+        ranking = Ranking(Model(against, sample.total, shares), sample, client.scheduler.paced)
+        candidates = ranking.findings()
+        has_more = ranking.has_more or len(candidates) > question.top
+        if candidates or source.periods != periods[: len(source.periods)]:
+            total, *counts = source.exact([(), *(candidate.group for candidate in candidates[: question.top])])
+            findings = [_finding(*pair, Model(against, total), source.terms) for pair in zip(candidates, counts, strict=False)]
+        if against is Against.OTHERS and question.uses_history:
+            reason = "There are too few matches before the range" if question.messages.after else "There is no start"
+            notes.append(f"{reason}, so the matches were compared only with the other messages.")
+        elif against is Against.BOTH and not findings and _has_risen(total):
+            notes.append("Matches have become more frequent, but with no value clearly more than with the rest.")
+
     examined = [
         ComparedPeriod(ids.text_of_ms(period.from_ms), ids.text_of_ms(period.to_ms), int(matches), int(others))
         for period, (matches, others) in zip(source.periods, (total.recent, total.earlier), strict=False)
@@ -116,30 +137,15 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         notes.append(f"Only the messages since {examined[0].since} were examined, because the range has too many.")
     if periods and not (question.messages.after or question.messages.search):
         notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
-    if (against := _against(total)) is Against.OTHERS:
-        source.forget_earlier()
-
-    findings, has_more = list[Finding](), False
-    if total.matches < FEWEST_MATCHES:
-        notes.append(f"A comparison needs at least {FEWEST_MATCHES} matches in the range, not {total.matches}.")
-    elif against is Against.OTHERS and not total.others:
-        notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
-    else:
-        ranking = Ranking(Model(against, source.total), source.fields(against), source, client.scheduler.paced)
-        findings = [_finding(candidate, ranking.total, source.terms) for candidate in ranking.findings()]
-        has_more = ranking.has_more or len(findings) > question.top
-        if against is Against.OTHERS and question.uses_history:
-            reason = "There are too few matches before the range" if question.messages.after else "There is no start"
-            notes.append(f"{reason}, so the matches were compared only with the other messages.")
-        elif against is Against.BOTH and not findings and _has_risen(total):
-            notes.append("Matches have become more frequent, but with no value clearly more than with the rest.")
+    if is_sampled := shares.matches < 1:
+        notes.append(f"The numbers are exact, but rare values may be missed: {shares.matches:.1%} of the matches were searched.")
     return Comparison(
-        findings=findings[: question.top],
+        findings=findings,
         against=against.value,
         range=examined[0] if examined else None,
         before=examined[1] if len(examined) > 1 else None,
         more_findings=has_more,
-        approximate=is_shortened or source.is_partial,
+        approximate=is_shortened or is_sampled or source.is_partial,
         notes=[*notes, *source.notes()],
     )
 
@@ -168,9 +174,10 @@ def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[
     return [recent, history._replace(from_ms=max(history.from_ms, history.to_ms - length_ms))]
 
 
-def _against(total: MatchCounts) -> Against:
-    """The references that have enough messages."""
-    if sum(total.earlier) < FEWEST_EARLIER or (total.earlier_matches < FEWEST_EARLIER and _has_risen(total)):
+def _against(total: MatchCounts, shares: Shares) -> Against:
+    """The references that have enough messages in a sample."""
+    matches, others = total.earlier_matches * shares.matches, total.earlier_others * shares.others
+    if matches + others < FEWEST_EARLIER or (matches < FEWEST_EARLIER and _has_risen(total)):
         return Against.OTHERS
     return Against.BOTH if total.others and total.earlier_others else Against.BEFORE
 
@@ -179,14 +186,14 @@ def _has_risen(total: MatchCounts) -> bool:
     return excess_score(total.recent, total.earlier, LEAST_RATIO) > CLEAR
 
 
-def _finding(candidate: Candidate, total: MatchCounts, speller: terms.Terms) -> Finding:
-    (first, *others), counts = candidate.group, candidate.counts
+def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: terms.Terms) -> Finding:
+    (first, *others), total = candidate.group, model.total
     return Finding(
         field=first.field,
         value=terms.shown(first),
         within={value.field: terms.shown(value) for value in others},
         query=speller.query(candidate.group),
-        kind=candidate.kind.value,
+        kind=(candidate.kind if others else model.kind_of(counts)).value,
         matches=int(counts.matches),
         share=_share(counts.matches, total.matches) or 0.0,
         share_others=_share(counts.others, total.others),

@@ -74,11 +74,11 @@ def test_each_reference_works_alone(get):
 @pytest.mark.usefixtures("incident")
 def test_extracted_fields_are_compared_and_limits_are_reported(get, monkeypatch):
     """The other messages get the fields of a stage too."""
-    monkeypatch.setattr(counting, "LARGE_FIELDS_S", 0)
+    monkeypatch.setattr(counting, "MOST_FORMS", 3)
     answer = get("compare", q='level>=error | extract " for <tenant>"', top=2, **SINCE)
     assert set(queries(answer)) == {"customer=acme version=2", "tenant=acme version=2"}
     assert (answer["more_findings"], answer["approximate"]) == (True, True)
-    assert "time ran out" in " ".join(answer["notes"])
+    assert "rarer patterns" in " ".join(answer["notes"])
 
 
 @pytest.mark.slow

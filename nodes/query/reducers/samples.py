@@ -1,0 +1,74 @@
+"""Draws random samples of the messages that meet a condition and of the others, for comparisons."""
+
+import math
+from collections.abc import Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.messages import PAGE_BYTES, Sample, Sampled
+from common.protocol.samples import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
+from common.protocol.search import condition_of, search_cost
+from common.query.dimensions import PATTERN
+from nodes.query import dimensions, filters
+from nodes.query.limits import ScanLimits
+from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
+from nodes.query.table.rows import MessageRows
+from nodes.storage.segments.arrow.batch import Batch
+
+MOST_BYTES = 3 * PAGE_BYTES  # of a reply
+OVERHEAD_BYTES = 8  # of a column in a reply
+COLUMNS_PER_COST = 8  # so many whole columns of the largest window usually fit into a reply
+
+_Chunks = list[tuple[SampleChunk, int]]  # each with its size in bytes
+
+
+class SampleReducer(ParallelReducer[Sample, _Chunks], answers=Sample):
+    """The step of time and some dimensions of each sampled message."""
+
+    def __init__(self, request: Sample, limits: ScanLimits) -> None:
+        super().__init__(request, limits)
+        self.cost = math.floor(len(request.names) * max(request.other_share, 1 / 4) / COLUMNS_PER_COST)
+        self.condition_cost = search_cost(request.selection) - 1
+        self._chunks, self._size_bytes = list[SampleChunk](), 0
+
+    def prepare(self, batch: Batch, limits: ScanLimits) -> _Chunks:
+        request, times = self.request, batch.times()
+        found = filters.matching(batch, request.search, limits)
+        rows = MessageRows(batch, filters.constant(len(batch), value=True), limits.budget)
+        is_match = rows.meeting(condition_of(request.selection))
+        lots = pc.random(len(batch), initializer=times[0].as_py() + len(batch))
+        mask = pc.and_(found, pc.less(lots, pc.if_else(is_match, request.match_share, request.other_share)))
+        if not mask.true_count:
+            return []
+        columns = [pc.divide(times.filter(mask), request.step_ms)]
+        columns += [dimensions.column(batch, name, mask) for name in request.names]
+        is_whole, chunks = [True, *(name == PATTERN for name in request.names)], _Chunks()
+        for matches in (True, False):
+            indices = pc.indices_nonzero(pc.equal(is_match.filter(mask), matches))
+            for start in range(0, len(indices), CHUNK_MESSAGES):
+                taken = (column.take(indices[start : start + CHUNK_MESSAGES]) for column in columns)
+                encoded, sizes = zip(*map(_encoded, taken, is_whole), strict=True)
+                chunks.append((SampleChunk(matches, encoded), sum(sizes)))
+        return chunks
+
+    def merge(self, prepared: Sequence[_Chunks]) -> None:
+        size_bytes = self._size_bytes + sum(size for chunks in prepared for _, size in chunks)
+        if size_bytes > MOST_BYTES:
+            raise WindowOverflowError
+        self._size_bytes = size_bytes
+        self._chunks += [chunk for chunks in prepared for chunk, _ in chunks]
+
+    def finish(self, cursor: str | None) -> Sampled:
+        return Sampled(chunks=tuple(self._chunks), next=cursor)
+
+
+def _encoded(column: pa.Array, is_whole: bool) -> tuple[SampleColumn, int]:
+    """A column for a reply, and its size in bytes."""
+    column = column.dictionary_encode()
+    used = column.indices.dictionary_encode(null_encoding="encode")
+    values = column.dictionary.take(used.dictionary).cast(pa.string())
+    if not is_whole:
+        values = pc.utf8_slice_codeunits(values, 0, SAMPLED_CHARACTERS)
+    codes = used.indices.cast(pa.uint16()).buffers()[1][: 2 * len(column)].to_pybytes()
+    return SampleColumn(tuple(values.to_pylist()), codes), values.nbytes + len(codes) + OVERHEAD_BYTES
