@@ -4,7 +4,7 @@ import math
 import re
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -18,12 +18,12 @@ from common.protocol.messages import Sample, Sampled, Survey, Surveyed
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import sources
-from common.query.dimensions import LEVEL, PATTERN, TOPIC
+from common.query.dimensions import LEVEL, PATTERN, TOPIC, shaped_field
 from common.query.reducers import templates
 from common.query.reducers.summaries import FIELD_NAMES, most_common
 from common.query.stages import StagedQuery
 from common.query.table import plan
-from common.query.text import SPELLINGS
+from common.query.text import SPELLINGS, folded
 from common.query.tree import EVERYTHING, Builtin, terms
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -34,17 +34,17 @@ from facade.compare.model import FEWEST_MATCHES, Against, Group, Shares
 from facade.compare.sample import Columns, MessageSample
 from facade.compare.statistics import MatchCounts
 from facade.compare.terms import Terms, is_clock, states_level
+from facade.scheduler import PACE_S
 
 SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
 INDEX_S = 1.0  # a field list that takes longer does not come from indexes
 DEADLINE_S = 60.0  # of a whole comparison
 MOST_MESSAGES = 10_000_000  # of a period, roughly
 SAMPLE_MESSAGES, SAMPLE_CELLS = 120_000, 4_000_000  # limits on a sample; a message has a cell for each dimension
-SAMPLE_BYTES, CELL_BYTES, TEXT_BYTES = 100_000_000, 8, 100  # limit on the memory for a period; what counts towards it
+SAMPLE_BYTES, CELL_BYTES, TEXT_BYTES = 100_000_000, 8, 300  # limit on the memory for a period; what counts towards it
 MOST_FORMS = 5_000
 STEPS, EARLIER_STEPS = 30, 120  # of time in the range, and at most before it
 LISTED_NAMES = 8  # in a note
-
 
 
 class Period(NamedTuple):
@@ -75,7 +75,7 @@ class ClusterSource:
         self, client: Client, search: Search, timing: Timing, must_end: Callable[[], bool], *, has_topics: bool
     ) -> None:
         self._client, self._timing, self._has_left = client, timing, must_end
-        self._ends_s = time.monotonic() + DEADLINE_S
+        self._ends_s, self._pause_s = time.monotonic() + DEADLINE_S, 0.0
         staged = staged_of(search)
         stages = tuple(replace(stage, condition=EVERYTHING) for stage in staged.stages)
         self._search, self._selection = search, staged.conditions
@@ -109,7 +109,8 @@ class ClusterSource:
         """Random messages of each period, with all dimensions that can be compared."""
         names = tuple(dict.fromkeys(self._dimensions(against)))
         shares = self.shares(len(names))
-        mergers = [_SampleMerger(names, self._client.scheduler.paced) for _ in range(2)]
+        spellings = {name: dict[str, str]() for name in (plan.TIME, *names)}
+        mergers = [_SampleMerger(spellings, self.paced) for _ in range(2)]
 
         def draw(period: Period, merger: _SampleMerger) -> Period:
             request = Sample(
@@ -125,14 +126,18 @@ class ClusterSource:
             cursor = scan.merge(merger, SAMPLE_S, self._must_end)
             return period._replace(from_ms=ids.time_ms(cursor)) if cursor else period
 
-        self.periods = self._client.scheduler.all(partial(draw, *pair) for pair in zip(self.periods, mergers, strict=False))
+        self.periods = self._client.scheduler.all(
+            partial(draw, *pair) for pair in zip(self.periods, mergers, strict=False)
+        )
         cells = [cell for merger in mergers for cell in (merger.matches, merger.others)]
         self._merge_forms(cells)
         for name, subject in sources.SUBJECTS.items():  # a derived dimension may only repeat a field
-            if name in names and any(cells[0][name] == cells[0].get(field) for field in {*sources.FIELDS[subject]} - {name}):
+            if name in names and any(
+                cells[0][name] == cells[0].get(field) for field in {*sources.FIELDS[subject]} - {name}
+            ):
                 for cell in cells:
                     del cell[name]
-        return MessageSample(cells, self._client.scheduler.paced), shares
+        return MessageSample(cells, self.paced), shares
 
     def exact(self, groups: Sequence[Group]) -> list[MatchCounts]:
         """Count the messages that the query of each group selects."""
@@ -140,6 +145,15 @@ class ClusterSource:
         calls = {table: partial(self._count, groups, *table) for table in tables}  # without a query, two are the same
         rows = dict(zip(calls, self._client.scheduler.all(calls.values()), strict=True))
         return [_counts([rows[table][at] for table in tables]) for at in range(len(groups))]
+
+    def paced(self, items: Iterable[Any]) -> Iterator[Any]:
+        """Yield items while letting other requests run. Nested loops share one pace, and end at the deadline."""
+        for item in items:
+            if time.monotonic() >= self._pause_s:
+                self._client.scheduler.sleep(0.0)
+                self._must_end()
+                self._pause_s = time.monotonic() + PACE_S
+            yield item
 
     def notes(self) -> Iterator[str]:
         """A sentence for each reason for which something was not compared."""
@@ -161,7 +175,7 @@ class ClusterSource:
         stats = plan.Stats(tuple(plan.Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
         request = Tabulate(search=search, plan=encoded_plan(plan.Plan((stats,))), **period.bounds)
         (page,) = tabulate(self._client, request, self._timing, self._must_end)
-        return msgspec.json.decode(page.rows, type=list[list[int]])[0]
+        return msgspec.json.decode(page.json_rows(), type=list[list[int]])[0]
 
     def _survey(self) -> FieldMerger:
         """The fields of the matches in the range; or those of all its messages, if indexes list them quickly."""
@@ -184,7 +198,9 @@ class ClusterSource:
         """What can be compared: patterns, the derived dimensions that no field stands for, and most fields."""
         subjects, survey = {term.subject for term, _ in terms(self._selection)}, self._survey()
         usual = {name for name, summary in survey.fields.items() if summary.messages == survey.messages}
-        derived = {name: subject for name, subject in sources.SUBJECTS.items() if not usual & {*sources.FIELDS[subject]}}
+        derived = {
+            name: subject for name, subject in sources.SUBJECTS.items() if not usual & {*sources.FIELDS[subject]}
+        }
         if not any(map(states_level, survey.fields)):
             derived[LEVEL] = Builtin.LEVEL
         if self.terms.has_topics:
@@ -192,7 +208,7 @@ class ClusterSource:
         yield PATTERN
         yield from (name for name, subject in derived.items() if subject not in subjects)
 
-        for name, summary in self._client.scheduler.paced(most_common(survey.fields).items()):
+        for name, summary in self.paced(most_common(survey.fields).items()):
             values = summary.values.counts
             is_restated = name in subjects and against is Against.OTHERS
             is_restated |= Builtin.LEVEL in subjects and states_level(name)
@@ -203,7 +219,9 @@ class ClusterSource:
             elif is_clock(name, values):
                 self._left_out["they are clocks"].append(name)
             else:
-                is_path = re.fullmatch(r"[\w.-]{1,200}", name) and all(text.startswith(("/", "http")) for text in values)
+                is_path = re.fullmatch(r"[\w.-]{1,200}", name) and all(
+                    text.startswith(("/", "http")) for text in values
+                )
                 if is_path and (summary.values.has_more or min(values.values()) < FEWEST_MATCHES):
                     yield f"@shape({name})"
                 if max(values.values()) >= FEWEST_MATCHES:
@@ -213,7 +231,7 @@ class ClusterSource:
 
     def _merge_forms(self, cells: Sequence[Columns]) -> None:
         """Replace each form by its template."""
-        paced, forms = self._client.scheduler.paced, Counter(filter(None, cells[0][PATTERN] + cells[2][PATTERN]))
+        paced, forms = self.paced, Counter(filter(None, cells[0][PATTERN] + cells[2][PATTERN]))
         if len(forms) > MOST_FORMS:
             self._omit("the texts vary too much", "the rarer patterns")
         others = Counter(filter(None, cells[1][PATTERN] + cells[3][PATTERN]))
@@ -228,21 +246,27 @@ class ClusterSource:
 
 
 class _SampleMerger(Merger[Sampled]):
-    """The sampled messages of one period."""
+    """The sampled messages of one period.
 
-    def __init__(self, names: Sequence[str], paced: templates.Paced) -> None:
-        self.matches: Columns = {name: [] for name in (plan.TIME, *names)}
-        self.others: Columns = {name: [] for name in self.matches}
-        self._texts: dict[str | None, str | None] = {}  # equal values share their memory
-        self._paced, self._size_bytes = paced, 0
+    Args:
+        spellings: for each dimension, the one spelling of the values that `=` does not tell apart. Periods share it.
+        paced: lets other requests run.
+    """
+
+    def __init__(self, spellings: dict[str, dict[str, str]], paced: templates.Paced) -> None:
+        self.matches: Columns = {name: [] for name in spellings}
+        self.others: Columns = {name: [] for name in spellings}
+        self._spellings, self._paced, self._size_bytes = spellings, paced, 0
 
     def add(self, reply: Sampled) -> None:
-        sides = ((self.matches if chunk.matches else self.others, chunk.columns) for chunk in reply.chunks)
-        for cells, column in self._paced(pair for side, sent in sides for pair in zip(side.values(), sent, strict=True)):
-            self._size_bytes += sum(TEXT_BYTES + len(text) for text in column.values if text and text not in self._texts)
-            values, indices = list(map(self._texts.setdefault, column.values, column.values)), column.indices()
-            cells.extend([values[index] for index in indices])
-            self._size_bytes += CELL_BYTES * len(indices)
+        for chunk in self._paced(reply.chunks):
+            side = self.matches if chunk.matches else self.others
+            for name, column in self._paced(zip(side, chunk.columns, strict=True)):
+                known, key_of = self._spellings[name], str if shaped_field(name) else folded
+                size, indices = len(known), column.indices()
+                values = [text and known.setdefault(key_of(text), text) for text in column.values]
+                side[name] += [values[index] for index in indices]
+                self._size_bytes += CELL_BYTES * len(indices) + TEXT_BYTES * (len(known) - size)
 
     def is_done(self) -> bool:
         return self._size_bytes > SAMPLE_BYTES

@@ -1,5 +1,6 @@
 """Ranks the values that stand out in a sample of messages. Pure; DESIGN.md has the reasons."""
 
+import itertools
 import math
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,11 +22,11 @@ from facade.compare.model import (
 )
 from facade.compare.sample import FEW_VALUES, FieldCounts, MessageSample
 from facade.compare.statistics import CLEAR, NOTABLE, MatchCounts, Split, excess_score, odds, p_value, rise_score
+from facade.compare.terms import is_measurement
 
 FALSE_ALARMS = 0.01  # the chance that a comparison of unchanged data names anything
 CANDIDATES = 24  # limit on the single values that are examined closely, and on the pairs
 CANDIDATES_OF_FIELD = 8
-PAIRS = 6  # limit on the pairs that are examined closely if there is no earlier period, where most differ
 SUSPECTS = 16  # values that are combined with those of other fields, even if chance explains them alone
 BREAKDOWNS = 16  # limit on the fields by which suspects are broken down, and on those that may explain a mix
 SUSPECTS_OF_FIELD = 6
@@ -35,8 +36,6 @@ NEW_TRIALS = 4  # for each new value. They are few, and likelier causes than oth
 NESTED = 0.9  # a value lies within another if this share of its messages has both
 NARROW = 0.3  # limit on the share of all messages that a value may have to locate a new one
 RIVAL = 0.8  # a value with this share of the evidence of a finding may as well be the cause
-ECHO_ROUNDS = 3  # findings whose messages are removed from the later ones
-
 
 
 @dataclass(slots=True)
@@ -48,6 +47,7 @@ class Candidate:
         trials: the number of groups that had as good a chance, by which its p-value is multiplied.
         contrast, standing: the scores of its odds against those of the rest: in the range, and in both periods.
         support: evidence beyond `score`, which only affects the order.
+        describes: it says what the matches look like, not where they come from.
     """
 
     group: Group
@@ -60,11 +60,12 @@ class Candidate:
     contrast: float = 0.0
     standing: float = 0.0
     support: float = 0.0
+    describes: bool = False
     is_new_pair: bool = False
 
     @property
     def chance(self) -> float:
-        """A bound on the probability that unchanged data has such a finding."""
+        """An estimate of the probability that unchanged data has such a finding."""
         return min(p_value(self.score / self.dispersion) * self.trials, 1.0)
 
     @property
@@ -75,6 +76,9 @@ class Candidate:
     def evidence(self) -> float:
         return self.score + self.support
 
+    def rescore(self, score: float) -> None:
+        self.score, self.support = score, self.support * min(score / self.score, 1)
+
 
 class Ranking:
     """One comparison. `has_more` becomes true if there are too many candidates to examine."""
@@ -82,6 +86,7 @@ class Ranking:
     def __init__(self, model: Model, sample: MessageSample, paced: Paced = iter) -> None:
         self._model, self._sample, self._fields, self._paced = model, sample, sample.fields, paced
         self._singles: dict[Trait, Candidate] = {}
+        self._small = [name for name, field in sample.fields.items() if field.size <= FEW_VALUES and name != PATTERN]
         self._new_values = 0
         self.has_more = False
 
@@ -95,6 +100,8 @@ class Ranking:
             if self._size(single) <= FEW_VALUES:
                 single.trials = min(single.trials, NEW_TRIALS * len(new))
         self._favour_outliers(singles)
+        if self._model.against is Against.BOTH:
+            self._favour_origins(singles)
         candidates = self._shortlist(singles)
         if self._model.against is not Against.BEFORE:
             candidates = self._broken_down(candidates)
@@ -106,6 +113,7 @@ class Ranking:
         weights = {text: statistics.rise_weights(counts) for text, counts in self._paced(values.items())}
         absent = statistics.rise_weights(total - sum(self._paced(values.values()), MatchCounts()))
         rises, falls = map(sum, zip(absent, *weights.values(), strict=True))
+        is_outcome = is_measurement(name, size) or (name == PATTERN and model.against is not Against.BEFORE)
         dispersion, turnover = self._noise(model, values)
         for text, counts in self._paced(values.items()):
             if counts.matches < FEWEST_MATCHES:
@@ -123,6 +131,7 @@ class Ranking:
                 dispersion=max(dispersion, turnover if model.is_new(counts) else 1),
                 contrast=excess_score(counts.recent, rest.recent),
                 standing=excess_score(counts.pooled, rest.pooled),
+                describes=kind is FindingKind.SYMPTOM or is_outcome,
             )
 
     def _noise(self, model: Model, values: Mapping[str, MatchCounts]) -> tuple[float, float]:
@@ -150,36 +159,22 @@ class Ranking:
         imbalance = max(sum(model.total.earlier) / max(sum(model.total.recent), 1), 1)
         return statistics.dispersion_among(scores), third * imbalance / 2
 
-    def _shortlist(self, candidates: Sequence[Candidate], limit: int = CANDIDATES) -> list[Candidate]:
+    def _shortlist(self, candidates: Sequence[Candidate]) -> list[Candidate]:
         """The best significant candidates. No field may crowd out the others, and causes leave room for symptoms."""
         significant = sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
         varied = _varied(significant, CANDIDATES_OF_FIELD)
-        causes = [candidate for candidate in varied if not _describes(candidate)][: CANDIDATES - CANDIDATES_OF_FIELD]
-        chosen = [*causes, *filter(_describes, varied)][:limit]
+        causes = [candidate for candidate in varied if not candidate.describes][: CANDIDATES - CANDIDATES_OF_FIELD]
+        chosen = [*causes, *(candidate for candidate in varied if candidate.describes)][:CANDIDATES]
         self.has_more |= len(chosen) < len(significant)
         return chosen
 
     def _broken_down(self, candidates: list[Candidate]) -> list[Candidate]:
         """The candidates and the pairs that are better than them, each with what the mix of traffic explains."""
-        leads = {  # a small rise of a value may be a large one of a pair
-            single.group: self._model.score(single.kind, single.counts, single.expected, 1) / single.dispersion
-            for single in self._paced(self._singles.values())
-            if not _describes(single) and (self._size(single) <= FEW_VALUES or single.score > CLEAR)
-        }
-        new = [
-            single.group
-            for single in self._singles.values()
-            if single.kind is FindingKind.NEW and single.group in leads
-        ]
-        leads |= {group: leads[group] + NOTABLE for group in new}
-        causes = [single for single in self._singles.values() if leads.get(single.group)]
-        causes.sort(key=lambda single: math.log(self._size(single)) - leads[single.group])
+        leads = {value: lead for value, single in self._paced(self._singles.items()) if (lead := self._lead(single))}
+        causes = [self._singles[value] for value in sorted(leads, key=leads.__getitem__, reverse=True)]
         suspects = _varied(causes, SUSPECTS_OF_FIELD)[:SUSPECTS]
-        has_history = self._model.against is Against.BOTH
-        sizes = {name: field.size for name, field in self._fields.items() if name != PATTERN}
-        sizes = {name: size for name, size in sizes.items() if size <= FEW_VALUES}
-        likely = dict.fromkeys([*(cause.group[0].field for cause in causes), *sizes])
-        names = [name for name in likely if name in sizes][:BREAKDOWNS]
+        likely = dict.fromkeys([*(cause.group[0].field for cause in causes), *self._small])
+        names = [name for name in likely if name in self._small][:BREAKDOWNS]
         pairs = {
             pair.group: pair
             for suspect in suspects
@@ -189,18 +184,28 @@ class Ranking:
         }
         self._favour_outliers(list(pairs.values()))
         better = list(filter(self._is_better_than_its_values, pairs.values()))
-        candidates = candidates + self._shortlist(better, CANDIDATES if has_history else PAIRS)
-        if has_history:
-            shifted = sorted(sizes, key=lambda name: -_shift(self._fields[name], self._model.total))[:BREAKDOWNS]
+        candidates = candidates + self._shortlist(better)
+        if self._model.against is Against.BOTH:
+            shifted = sorted(self._paced(self._small), key=lambda name: -_shift(self._fields[name], self._model.total))[
+                :BREAKDOWNS
+            ]
             names = list(dict.fromkeys(names + shifted))
             for candidate in candidates:
                 candidate.expected = candidate.expected._replace(mix=self._mix(candidate, names))
         return candidates
 
+    def _lead(self, single: Candidate) -> float | None:
+        """How promising the pairs of a value are, if at all. A small rise of a value may be a large one of a pair."""
+        if single.describes or (self._size(single) > FEW_VALUES and single.score <= CLEAR):
+            return None
+        score = self._model.score(single.kind, single.counts, single.expected, 1) / single.dispersion
+        score += NOTABLE if single.kind is FindingKind.NEW else min(single.contrast, NOTABLE) / 2
+        return score - math.log(self._size(single)) if score else None
+
     def _pair(self, suspect: Candidate, value: Trait, counts: MatchCounts) -> Candidate | None:
         """A suspect together with a value of another field, if both may be causes."""
         model, partner = self._model, self._singles.get(value)
-        if counts.matches < FEWEST_MATCHES or not partner or _describes(partner) or value.field == suspect.group[0].field:
+        if counts.matches < FEWEST_MATCHES or not partner or partner.describes or value.field == suspect.group[0].field:
             return None
         first, second = sorted((suspect, partner), key=self._specificity, reverse=True)
         pair = replace(
@@ -232,6 +237,18 @@ class Ranking:
             is_outlier = p_value(candidate.contrast / candidate.dispersion) * candidate.trials <= 2 * FALSE_ALARMS
             if is_outlier and excess_score(candidate.counts.earlier, rest.earlier) < NOTABLE:
                 candidate.trials = min(candidate.trials, max(doubtful, 1) * OUTLIER_TRIALS[len(candidate.group)])
+
+    def _favour_origins(self, singles: Sequence[Candidate]) -> None:
+        """A narrow value that has nearly all matches of a symptom, such as a new error, is no further trial."""
+        symptoms = self._shortlist([replace(single) for single in singles if single.describes])
+        for symptom, name in itertools.product(self._verified(symptoms[:SUSPECTS_OF_FIELD]), self._small):
+            for text, counts in self._sample.strata(symptom.group, name).items():
+                origin = self._singles.get(Trait(name, text)) if text else None
+                is_narrow = (
+                    origin and not origin.describes and origin.counts.others <= NARROW * self._model.total.others
+                )
+                if origin and is_narrow and counts.matches >= NESTED * symptom.counts.matches:
+                    origin.trials = min(origin.trials, 1)
 
     def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
         """As `_pair`, for values that have not occurred together before, such as a customer and a new version."""
@@ -283,7 +300,11 @@ class Ranking:
         model, whole = self._model, self._sample.series(())
         usual_burst = statistics.largest_burst([matches for matches, _ in whole.earlier or whole.recent])
         for candidate in self._paced(candidates):
-            kind, counts, series = candidate.kind, self._sample.counts(candidate.group), self._sample.series(candidate.group)
+            kind, counts, series = (
+                candidate.kind,
+                self._sample.counts(candidate.group),
+                self._sample.series(candidate.group),
+            )
             tested = MatchCounts(*counts.recent, *candidate.counts.earlier) if candidate.is_new_pair else counts
             recent, earlier = (_exposed(kind, *steps) for steps in zip(series, whole, strict=True))
             levelled = statistics.without_bursts(recent)
@@ -293,19 +314,17 @@ class Ranking:
             # Bursts count too, but all the messages of a usual one are a single observation.
             burst = max(usual_burst, statistics.dispersion_in_time(earlier), CLEAR)
             score = max(lasting / dispersion, model.score(kind, tested, candidate.expected) / burst)
-            candidate.support *= min(score / candidate.score, 1)
+            candidate.rescore(score)
             candidate.dispersion = max(candidate.dispersion / dispersion, 1)  # the score has the other part already
-            candidate.counts, candidate.score = counts, score
+            candidate.counts = counts
         return sorted((candidate for candidate in candidates if candidate.is_significant), key=self._order)
 
     def _without_echoes(self, candidates: list[Candidate]) -> list[Candidate]:
         """Drop the candidates that stand out only by the messages of a better one, such as the region of a customer."""
         if self._model.against is Against.BEFORE:
             return candidates
-        findings, pending = list[Candidate](), [candidate for candidate in candidates if not _describes(candidate)]
-        for _ in range(ECHO_ROUNDS):
-            if len(pending) <= 1:
-                break
+        findings, pending = list[Candidate](), [candidate for candidate in candidates if not candidate.describes]
+        while pending:
             best, *pending = pending
             rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
             findings += [best, *rivals]
@@ -313,16 +332,13 @@ class Ranking:
             groups = [(), *(candidate.group for candidate in pending)]
             whole, *remainders = self._sample.counts_without(groups, [finding.group for finding in findings])
             model = replace(self._model, total=whole)
-            pending = [
-                candidate
-                for candidate, rest in zip(pending, remainders, strict=True)
-                if model.score(model.kind_of(rest), rest, candidate.expected)
-                >= CLEAR * candidate.dispersion
-            ]
-        return [*findings, *pending, *filter(_describes, candidates)]
+            for candidate, rest in zip(pending, remainders, strict=True):
+                candidate.rescore(min(candidate.score, model.score(model.kind_of(rest), rest, candidate.expected)))
+            pending = sorted((rest for rest in pending if rest.score >= CLEAR * rest.dispersion), key=self._order)
+        return [*findings, *(candidate for candidate in candidates if candidate.describes)]
 
     def _order(self, candidate: Candidate) -> tuple[bool, float, int, Group]:
-        return _describes(candidate), -round(candidate.evidence, 3), -self._size(candidate), candidate.group
+        return candidate.describes, -round(candidate.evidence, 3), -self._size(candidate), candidate.group
 
     def _specificity(self, single: Candidate) -> tuple[bool, int, Group]:
         """A pair begins with the value that has a history, or else with that of the field with more values."""
@@ -332,17 +348,11 @@ class Ranking:
         return self._fields[candidate.group[0].field].size
 
 
-def _describes(candidate: Candidate) -> bool:
-    """True if a candidate says what the matches look like, not where they come from."""
-    return candidate.kind is FindingKind.SYMPTOM or (
-        candidate.group[0].field == PATTERN and candidate.kind is not FindingKind.GROWN
-    )
-
-
 def _is_rival(candidate: Candidate, best: Candidate) -> bool:
     """True for an equally good explanation, such as the name of a customer beside its id."""
-    is_alike = candidate.group[1:] == best.group[1:] and candidate.counts.matches <= best.counts.matches
+    is_alike = len(candidate.group) == len(best.group) == len({*candidate.group} & {*best.group}) + 1
     is_wider = candidate.kind is FindingKind.NEW and candidate.support < best.support
+    is_wider |= candidate.counts.matches > best.counts.matches
     return is_alike and not is_wider and candidate.evidence >= RIVAL * best.evidence
 
 

@@ -41,7 +41,9 @@ class MessageSample:
         self._cells, self._paced = cells, paced
         self._rows: dict[Group, Sequence[Sequence[int]]] = {(): [list(range(len(cell[TIME]))) for cell in cells]}
         self._strata: dict[tuple[Group, str], Strata] = {}
-        self._steps = [sorted({*cells[at][TIME], *cells[at + 1][TIME]}, key=lambda step: int(step or 0)) for at in (0, 2)]
+        self._steps = [
+            sorted({*cells[at][TIME], *cells[at + 1][TIME]}, key=lambda step: int(step or 0)) for at in (0, 2)
+        ]
         self.total = self.counts(())
         fields = ((name, self._field(name)) for name in cells[0] if name != TIME)
         self.fields = {name: field for name, field in fields if list(field.values.values()) not in ([], [self.total])}

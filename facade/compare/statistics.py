@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 ITERATIONS, PRECISION = 60, 1e-6  # of a fit
-BURST_DEVIATIONS = 4
+BURST_DEVIATIONS = 5
 NOTABLE, CLEAR = 4.0, 9.0  # the scores of two and three standard deviations
 FEWEST_SAMPLES = 6  # from which a dispersion is estimated
 LOWER_MEAN = 0.3685  # of the lowest three quarters of a chi-squared distribution with one degree of freedom

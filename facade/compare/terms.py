@@ -1,4 +1,4 @@
-"""Spells groups as queries, and recognises the fields that a comparison skips. Pure."""
+"""Spells groups as queries, and recognises the fields that a comparison treats specially. Pure."""
 
 import json
 import re
@@ -13,6 +13,7 @@ from common.query.tree import Condition
 from facade.compare.model import Group, Trait
 
 TERM_CHARACTERS = SAMPLED_CHARACTERS - 1  # a longer value is selected by its beginning
+SETTING_VALUES = 20  # a duration or a size with no more values may be configured, not measured
 
 _BARE_NAME = re.compile(r"@?\w+(?:[.-]\w+)*", re.ASCII)
 _BARE_VALUE = re.compile(r"[\w/][\w./:@-]*", re.ASCII)
@@ -20,6 +21,9 @@ _LEVEL_NAME = re.compile(r"(?i:(?:log\W?|log_|syslog.|@)?(?:level|lvl|severity)_
 _TIME = re.compile(r"\d{4}[-/]\d\d[-/]\d\d[T ]\d\d|(?<![\w:])\d\d:\d\d(?::\d\d)?(?![\w:])|/\d{4}:\d\d:\d\d")
 _CLOCK_NAME = re.compile(
     r"(?i)(?:^|[\W_])(?:ts|timestamp|epoch|uptime|date|day|hour|minute|second|at)(?:_m?s)?$|^time$"
+)
+_MEASUREMENT_NAME = re.compile(
+    r"(?i:took|elapsed|duration|latency|bytes|(?:dur|size|length|time|seconds|_[mun]?s)$)|Ms$"
 )
 
 
@@ -50,6 +54,11 @@ def states_level(name: str) -> bool:
 def is_clock(name: str, values: Collection[str]) -> bool:
     """True if a field tells the time, so that its values always differ from the earlier ones."""
     return bool(_CLOCK_NAME.search(name)) or all(map(_TIME.search, values))
+
+
+def is_measurement(name: str, values: int) -> bool:
+    """True if a field with some number of values is a duration or a size. Errors change these, so they are no cause."""
+    return values > SETTING_VALUES and bool(_MEASUREMENT_NAME.search(name))
 
 
 def _term(value: Trait) -> str:

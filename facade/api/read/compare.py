@@ -117,12 +117,14 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
     else:
         sample, shares = source.sample(against)
-        ranking = Ranking(Model(against, sample.total, shares), sample, client.scheduler.paced)
+        ranking = Ranking(Model(against, sample.total, shares), sample, source.paced)
         candidates = ranking.findings()
         has_more = ranking.has_more or len(candidates) > question.top
         if candidates or source.periods != periods[: len(source.periods)]:
             total, *counts = source.exact([(), *(candidate.group for candidate in candidates[: question.top])])
-            findings = [_finding(*pair, Model(against, total), source.terms) for pair in zip(candidates, counts, strict=False)]
+            findings = [
+                _finding(*pair, Model(against, total), source.terms) for pair in zip(candidates, counts, strict=False)
+            ]
         if against is Against.OTHERS and question.uses_history:
             reason = "There are too few matches before the range" if question.messages.after else "There is no start"
             notes.append(f"{reason}, so the matches were compared only with the other messages.")
@@ -138,7 +140,9 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
     if periods and not (question.messages.after or question.messages.search):
         notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
     if is_sampled := shares.matches < 1:
-        notes.append(f"The numbers are exact, but rare values may be missed: {shares.matches:.1%} of the matches were searched.")
+        notes.append(
+            f"The numbers are exact, but rare values may be missed: {shares.matches:.1%} of the matches were searched."
+        )
     return Comparison(
         findings=findings,
         against=against.value,

@@ -2,6 +2,7 @@
 
 import pytest
 
+from facade.compare.model import Against
 from tests.support.traffic import VERSION, VICTIM, findings, requests
 
 pytestmark = pytest.mark.slow
@@ -26,4 +27,21 @@ def test_the_customer_is_named_first_with_the_version(incident, traits, version)
 @pytest.mark.parametrize("traits", [["uneven", "mix", "restart"], ["bursts", "sessions"], ["outage"]])
 def test_nothing_is_named_if_no_rate_has_risen_more_than_the_others(traits):
     """Whatever happens to the traffic, the names of pods and sessions, or all rates together."""
-    assert findings(*requests(1, 10_000, traits=traits)) == []
+    periods = requests(1, 10_000, traits=traits)
+    assert findings(*periods) == findings(*periods, limit=4_000) == []
+
+
+def test_a_group_that_was_ordinary_needs_few_earlier_errors():
+    """It has about ten."""
+    results = [findings(*requests(seed, 5_000, "customer", rate=0.05)) for seed in range(5)]
+    assert sum(bool(result) and result[0].group[0].text == VICTIM for result in results) >= 4
+
+
+def test_durations_and_echoes_do_not_displace_a_cause_without_a_start():
+    """Errors are slow, so many single durations have high rates."""
+    _, records = requests(1, 10_000, "customer", rate=0.05)
+    for number, record in enumerate(records):
+        record["took_ms"] = str(number % 29 + 100 * (record.pop("speed") == "slow"))
+    causes = [finding.group[0] for finding in findings([], records, Against.OTHERS) if not finding.describes]
+    assert ("customer", VICTIM) in causes
+    assert not {cause.field for cause in causes} & {"took_ms", "region", "user"}

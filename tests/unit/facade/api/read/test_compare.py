@@ -11,6 +11,7 @@ from facade.api import query
 from facade.compare import counting
 from facade.compare.model import Trait
 from facade.compare.terms import Terms
+from nodes.query.reducers import samples
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 SIZE = 840
@@ -38,8 +39,11 @@ def queries(answer):
 
 
 @pytest.mark.usefixtures("incident")
-def test_the_cause_comes_first_and_then_the_new_pattern(get):
-    """The query of each finding selects the messages from which its shares were computed."""
+@pytest.mark.parametrize("limit", [10_000, pytest.param(1_000, marks=pytest.mark.slow)])
+def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit):
+    """The query of each finding selects the messages from which its shares were computed, also after a sample."""
+    monkeypatch.setattr(counting, "SAMPLE_MESSAGES", limit)
+    monkeypatch.setattr(samples, "MOST_BYTES", 8_000)
 
     def count(*terms, **bounds):
         return sum(step["messages"] for step in get("counts", q=list(terms), step="all", **bounds)["counts"])
@@ -54,6 +58,7 @@ def test_the_cause_comes_first_and_then_the_new_pattern(get):
         ("share_before", "level>=error", {"to": SINCE["from"]}),
     ]:
         assert first[share] == pytest.approx(count(search, first["query"], **bounds) / count(search, **bounds), 0.001)
+    assert answer["approximate"] == (limit < 3 * SIZE)
     assert "clocks: at" in " ".join(answer["notes"])
 
 
@@ -86,6 +91,21 @@ def test_unchanged_data_has_no_findings(store, get):
     """Although one customer, the status and a pattern have always gone with errors."""
     store((record(number, has_incident=False) for number in range(2 * SIZE)), every_ms=1_000)
     assert get("compare", q="level>=error", **SINCE)["findings"] == get("compare", **SINCE)["findings"] == []
+
+
+def test_values_that_a_query_cannot_tell_apart_are_one(store, get):
+    """Otherwise the numbers of a finding would include the messages that it was compared with."""
+    store([{"app": "Shop", "level": "error"}, {"app": "shop", "level": "info"}] * 40)
+    assert get("compare", q="level>=error")["findings"] == []
+
+
+def test_a_comparison_ends_at_its_deadline(store, http, monkeypatch):
+    """It is refused, because silence would look like an answer. Its slot is free afterwards."""
+    store([{"host": "a"}] * 9)
+    with monkeypatch.context() as patched:
+        patched.setattr(counting, "DEADLINE_S", 0)
+        assert {http.simulate_get("/v1/compare").status_code for _ in range(3)} == {503}
+    assert http.simulate_get("/v1/compare").status_code == 200
 
 
 def test_too_few_messages_get_a_reason(store, get):
