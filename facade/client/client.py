@@ -43,6 +43,7 @@ from facade.client.posts import BATCH_SHARE, Posts
 from facade.scheduler import Scheduler, Semaphore
 
 TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
+COMPARISONS, WAITING_COMPARISONS = 2, 16  # each running one holds a sample in memory
 FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
 ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1)  # for answers that a client can do without
 
@@ -123,6 +124,7 @@ class Client:
         self.listed_nodes, self.states = connection.listed_nodes, connection.states
         self._policy = policy
         self._feed_reads = Semaphore(scheduler, FEED_READS)
+        self.comparisons = Semaphore(scheduler, COMPARISONS, queue=WAITING_COMPARISONS)
         self.posts = Posts(scheduler, connection.ask, policy, clock, now_ms)
         self.append, self.append_all = self.posts.append, self.posts.append_all
 

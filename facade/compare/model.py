@@ -1,7 +1,7 @@
 """What a comparison tests for one group of messages, given the counts of all messages. Pure."""
 
 import enum
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from facade.compare.statistics import MatchCounts, Split, excess_score, odds, rise_score
@@ -71,7 +71,7 @@ class Model:
 
     against: Against
     total: MatchCounts
-    shares: Shares = Shares()
+    shares: Shares = field(default_factory=Shares)
 
     def kind_of(self, counts: MatchCounts) -> FindingKind:
         if self.against is Against.BEFORE:

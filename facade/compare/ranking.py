@@ -87,6 +87,7 @@ class Ranking:
         self._model, self._sample, self._fields, self._paced = model, sample, sample.fields, paced
         self._singles: dict[Trait, Candidate] = {}
         self._small = [name for name, field in sample.fields.items() if field.size <= FEW_VALUES and name != PATTERN]
+        self._origins: set[Group] = set()
         self._new_values = 0
         self.has_more = False
 
@@ -113,6 +114,13 @@ class Ranking:
         weights = {text: statistics.rise_weights(counts) for text, counts in self._paced(values.items())}
         absent = statistics.rise_weights(total - sum(self._paced(values.values()), MatchCounts()))
         rises, falls = map(sum, zip(absent, *weights.values(), strict=True))
+        # A large value that has always had high odds would make all others look ordinary.
+        extreme = {
+            text: counts
+            for text, counts in self._paced(values.items())
+            if excess_score(counts.earlier, (total - counts).earlier, 2) > CLEAR
+        }
+        ordinary = total - sum(extreme.values(), MatchCounts())
         is_outcome = is_measurement(name, size) or (name == PATTERN and model.against is not Against.BEFORE)
         dispersion, turnover = self._noise(model, values)
         for text, counts in self._paced(values.items()):
@@ -120,7 +128,7 @@ class Ranking:
                 continue
             siblings = rises - weights[text][0], falls - weights[text][1]
             expected = Expected(siblings[0] / siblings[1] if min(siblings) >= FEWEST_MATCHES else 0.0)
-            kind, rest = model.kind_of(counts), total - counts
+            kind, rest = model.kind_of(counts), ordinary if text in extreme else ordinary - counts
             yield Candidate(
                 (Trait(name, text),),
                 kind,
@@ -212,7 +220,11 @@ class Ranking:
             first,
             group=first.group + second.group,
             counts=counts,
-            trials=math.prod(len(self._fields) * self._size(single) for single in (first, second)),
+            trials=math.prod(
+                len(self._fields) * self._size(single)
+                for single in (first, second)
+                if single.group not in self._origins
+            ),
             dispersion=max(first.dispersion, second.dispersion),
         )
         pair.contrast, pair.standing = _pair_scores(counts, first.counts, second.counts, model.total)
@@ -230,7 +242,12 @@ class Ranking:
 
     def _favour_outliers(self, candidates: Sequence[Candidate]) -> None:
         """Lower the trials of groups that were ordinary and now stand out, to those that might always have done so."""
-        risen = [group for group in candidates if group.kind is FindingKind.RISEN and self._size(group) <= FEW_VALUES]
+        small = set(self._small)
+        risen = [
+            candidate
+            for candidate in candidates
+            if candidate.kind is FindingKind.RISEN and dict(candidate.group).keys() <= small
+        ]
         doubtful = sum(CLEAR < candidate.standing < OBVIOUS for candidate in risen)
         for candidate in self._paced(risen):
             rest = self._model.total - candidate.counts
@@ -249,6 +266,7 @@ class Ranking:
                 )
                 if origin and is_narrow and counts.matches >= NESTED * symptom.counts.matches:
                     origin.trials = min(origin.trials, 1)
+                    self._origins.add(origin.group)
 
     def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
         """As `_pair`, for values that have not occurred together before, such as a customer and a new version."""
@@ -362,7 +380,7 @@ def _pair_scores(both: MatchCounts, first: MatchCounts, second: MatchCounts, tot
     neither = total - first - only_second
     if min(sum(only_first.recent), sum(only_second.recent)) <= (1 - NESTED) * sum(both.recent):
         return 0.0, 0.0
-    if all(excess_score(part.pooled, neither.pooled) < NOTABLE for part in (only_first, only_second)):
+    if all(statistics.difference_score(part.pooled, neither.pooled) < NOTABLE for part in (only_first, only_second)):
         return excess_score(both.recent, neither.recent), excess_score(both.pooled, neither.pooled)
     return (
         rise_score(MatchCounts(*both.recent, *only_first.recent), MatchCounts(*only_second.recent, *neither.recent)),

@@ -78,6 +78,11 @@ def excess_score(observed: Split, reference: Split, expected_ratio: float = 1.0)
     return _deviance((observed[0], reference[1]), (observed[1], reference[0]), shift)
 
 
+def difference_score(first: Split, second: Split) -> float:
+    """The evidence that two odds differ, in either direction."""
+    return excess_score(first, second) + excess_score(second, first)
+
+
 def rise_score(counts: MatchCounts, rest: MatchCounts, expected_ratio: float = 1.0) -> float:
     """The evidence that the odds of `counts` rose by more than `expected_ratio` times the factor of the `rest`."""
     numerator = counts.matches, counts.earlier_others, rest.others, rest.earlier_matches
@@ -103,7 +108,7 @@ def mix_factor(strata: Sequence[MatchCounts]) -> float:
     for stratum in strata:
         rest = whole - stratum
         traffic = (stratum.others, rest.others), (stratum.earlier_others, rest.earlier_others)
-        if stratum.earlier_others and excess_score(*traffic) + excess_score(*traffic[::-1]) > CLEAR:
+        if stratum.earlier_others and difference_score(*traffic) > CLEAR:
             earlier_share = stratum.earlier_others / whole.earlier_others
             growth = stratum.others / whole.others / earlier_share - 1
             usual = whole.earlier_matches * earlier_share
@@ -117,7 +122,7 @@ def inherited_odds(others: Iterable[tuple[float, MatchCounts]], whole: MatchCoun
     expected = size = 0.0
     for weight, stratum in others:
         splits = stratum.earlier, (whole - stratum).earlier
-        differs = stratum.earlier_others and excess_score(*splits) + excess_score(*splits[::-1]) > CLEAR
+        differs = stratum.earlier_others and difference_score(*splits) > CLEAR
         expected += weight * odds((stratum if differs else whole).earlier)
         size += weight
     return expected / size if size else odds(whole.earlier)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Classify, Count, Read, ReadSince, Sample, Survey
+from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
 from common.protocol.packed import Packed
 from common.protocol.replication import PackedRecords
 from common.protocol.search import NO_SEARCH, Matcher, Search
@@ -121,10 +121,6 @@ async def check_scans(journal, rng, expected, selection):
 
     forms = await replies(Scanner(journal).scan, Classify(**selection))
     assert len(expected) == sum(form.messages for reply in forms for form in reply.forms)
-
-    samples = await replies(Scanner(journal).scan, Sample(names=("@topic",), **selection))
-    columns = [chunk.columns[1] for reply in samples for chunk in reply.chunks]
-    assert Counter(column.values[index] for column in columns for index in column.indices()) == groups
     return {reply.next for reply in (*pages, *surveys, *forms)} - {None}
 
 

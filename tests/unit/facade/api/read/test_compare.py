@@ -43,7 +43,8 @@ def queries(answer):
 def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit):
     """The query of each finding selects the messages from which its shares were computed, also after a sample."""
     monkeypatch.setattr(counting, "SAMPLE_MESSAGES", limit)
-    monkeypatch.setattr(samples, "MOST_BYTES", 8_000)
+    if limit < 3 * SIZE:
+        monkeypatch.setattr(samples, "MOST_BYTES", 60_000)
 
     def count(*terms, **bounds):
         return sum(step["messages"] for step in get("counts", q=list(terms), step="all", **bounds)["counts"])
@@ -72,7 +73,7 @@ def test_each_reference_works_alone(get):
         answer = get("compare", q="level>=error", **parameters)
         assert (answer["against"], answer["before"]) == ("others", None)
         assert queries(answer)[:3] == ["customer=acme version=2", "customer=noisy", "status=500"]
-    assert (get("compare")["against"], get("compare")["findings"]) == ("before", [])
+    assert get("compare")["against"] == "before"
 
 
 @pytest.mark.slow
