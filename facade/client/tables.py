@@ -21,7 +21,21 @@ def tabulate(client: Client, request: Tabulate, timing: Timing, must_end: Callab
         TableLimitError, CostlyQueryError: every node would refuse the table.
         UnavailableError: no node has finished it, or it `must_end`.
     """
-    request, node = replace(request, job=secrets.randbits(63)), ""
+    load = client.scan_load
+    node = next(iter(load.idle(client.listed_nodes())), "")
+    load.running[node] += 1
+    try:
+        pages = _poll(client, replace(request, job=secrets.randbits(63)), node, timing, must_end)
+    finally:
+        load.running[node] -= 1
+    if pages[0].node != node:
+        load.prefer_last(node)
+    return pages
+
+
+def _poll(
+    client: Client, request: Tabulate, node: str, timing: Timing, must_end: Callable[[], bool]
+) -> list[Tabulated]:
     pages, runs = list[Tabulated](), 0
     while True:
         reply = client.ask(LOGGING, request, Tabulated, timing=timing, first=node)

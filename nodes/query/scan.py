@@ -33,7 +33,6 @@ from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
-CACHED_WINDOWS = 3  # the texts of later windows of a count or a table would only flush the cache
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
@@ -59,6 +58,7 @@ class Scan:
 
     Attributes:
         cursor: up to which the reducer has the messages; None at the start and at the end.
+        fills_cluster: the threads of this node can occupy the processors of all nodes.
         is_done: the range has ended, or the reply is full.
         unmatched: the ids or times of the messages that did not fit a stage.
     """
@@ -66,7 +66,7 @@ class Scan:
     def __init__(self, reducer: Reducer[Any]) -> None:
         self.reducer, self.unmatched = reducer, list[pa.Array]()
         self.cursor: str | None = None
-        self.is_done = False
+        self.is_done = self.fills_cluster = False
         self._began_s, self._windows = time.perf_counter(), 0
 
     @classmethod
@@ -93,18 +93,26 @@ class Scan:
     def reply(self, log: Log) -> BaseScanReply:
         """The reply so far. One that ends at its deadline suggests cuts, if the client would divide the rest."""
         request, limits, suggested = self.reducer.request, self.reducer.limits, tuple[str, ...]()
-        if request.scanners and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
+        wants_cuts = request.scanners and self._gains_by_division(log)
+        if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
             suggested = cuts.suggest(log, request, self.cursor, limits.split_s / (time.perf_counter() - self._began_s))
         reply = self.reducer.finish(self.cursor)
         unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
         return replace(reply, cuts=suggested, unmatched=unmatched, is_readable=self.reducer.readability.is_readable)
 
+    def _gains_by_division(self, log: Log) -> bool:
+        """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
+        reducer = self.reducer
+        is_parallel = isinstance(reducer, ParallelReducer) and reducer.limits.allows_threads
+        return not (self.fills_cluster and is_parallel and reducer.request.search and not log.segments.remote)
+
     def _add_windows(self, log: Log, pool: Executor) -> None:
         reducer, limits = self.reducer, self.reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
         reads_texts = filters.reads_texts(reducer.request.search)
-        if is_parallel and not (reads_texts or reducer.reads_texts):
-            limits.end_as_usual()  # other nodes would decode the fields that this one has cached
+        reads_only_fields = is_parallel and not (reads_texts or reducer.reads_texts)  # which this node may have cached
+        if reads_only_fields or not self._gains_by_division(log):
+            limits.end_as_usual()
         planned, started = _windows(log, reducer, self.cursor), deque[_Window]()
         was_large = reducer.is_large()
         for added in itertools.count():
@@ -147,7 +155,7 @@ class Scan:
         results: list[Callable[[], object]] = []
         for batch in window.batches:
             if isinstance(batch, FileBatch):
-                batch.caches_texts = self._windows < CACHED_WINDOWS
+                batch.caches_texts = False  # no message is decoded afterwards
             work = partial(prepare, batch, reducer.limits.fork())
             results.append(pool.submit(work).result if self._is_worth_a_thread(batch) else work)
         return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched)

@@ -19,7 +19,7 @@ from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counte
 from common.protocol.search import TOO_COSTLY
 from common.protocol.summaries import SentSummary
 from common.protocol.tables import Tabulate, Tabulated
-from nodes.query import feed, views
+from nodes.query import feed, threads, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import totals
@@ -62,6 +62,7 @@ class Scanner:
             from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
 
             scan = Scan.of(request, limits, scan)
+            scan.fills_cluster = self._journal.shares_machine and threads.USES_ALL_PROCESSORS
             scan.advance(log, limits)
             scan.reducer.is_overdue = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
             return None if scan.reducer.is_overdue else scan.reply(log)

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 THREADS = min(4, os.cpu_count() or 1)  # more would mostly wait for the interpreter lock, and delay the event loop
+USES_ALL_PROCESSORS = (os.cpu_count() or 1) == THREADS
 
 T = TypeVar("T")
 R = TypeVar("R")

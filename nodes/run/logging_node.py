@@ -13,6 +13,7 @@ from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.roster import Roster, RosterFile
 from common.errors import Cause, FatalError, StoreError
+from common.hostport import is_loopback
 from common.protocol.messages import Failure, Ping
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
@@ -216,7 +217,7 @@ def _open_journal(
     settings: config.Config, options: Options, metrics: NodeMetrics, bucket: Remote | None
 ) -> SqliteJournal:
     storage = settings.storage
-    return SqliteJournal(
+    journal = SqliteJournal(
         options.journal,
         settings.hazelcast.cluster_name,
         options.address,
@@ -226,6 +227,8 @@ def _open_journal(
         remote=bucket,
         keeps_reserve=True,
     )
+    journal.shares_machine = is_loopback(options.address)
+    return journal
 
 
 @contextlib.contextmanager

@@ -108,6 +108,7 @@ class StorageEngine:
         why: the reason for `broken`, "" before.
         client_pages: counts the pages that clients have requested, so that background work can yield to them.
         scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
+        shares_machine: all replicas run on this machine.
         local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
         on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
@@ -145,7 +146,7 @@ class StorageEngine:
         self.changes, self._is_sealing = ChangeSignal(), False
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
-        self.scan_s = SCAN_S
+        self.scan_s, self.shares_machine = SCAN_S, False
         self.client_pages = 0
         self.local_bytes = math.inf
         self._flushed_ms = 0

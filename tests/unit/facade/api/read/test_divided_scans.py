@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import DisconnectedError, RefusedError
 from common.protocol.content import Message, canonical
-from common.protocol.messages import Code, Page, Read, ScanRequest
+from common.protocol.messages import Code, Count, Counted, Page, Read, ScanRequest
 from common.protocol.search import Search
 from common.telemetry.metrics import Timing
 from facade.api.read import counts, patterns
@@ -227,6 +227,27 @@ def test_readers_that_stall_hold_a_limited_number_of_replies(system, network, jo
         assert scans.MOST_AHEAD == load.ahead
         assert 400 == sum(len(page.entries) for page in DividedScan(system.client, request, Page))
     network.assert_idle()
+
+
+def test_counts_on_one_small_machine_stay_with_one_node_until_it_fails(system, network, journal_of, monkeypatch):
+    """That node has warm caches, and its threads use all processors."""
+    monkeypatch.setattr("nodes.query.threads.USES_ALL_PROCESSORS", True)
+    journal_of(ordered_batches(4, 20)).shares_machine = True
+
+    def nodes_of_a_count():
+        network.scans.clear()
+        replies = DividedScan(system.client, Count(step_ms=60_000, search=Search("text")), Counted)
+        assert 80 == sum(step.messages for reply in replies for step in reply.steps)
+        return {address for address, _ in network.scans}
+
+    def refuse(address, _request):
+        if address == first:
+            raise RefusedError(address, "the disk has failed", Code.UNAVAILABLE)
+
+    (first,) = set.union(*(nodes_of_a_count() for _ in range(4)))
+    network.fault = refuse
+    nodes_of_a_count()
+    assert first not in nodes_of_a_count()
 
 
 def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
