@@ -242,7 +242,7 @@ def test_counts_on_one_small_machine_stay_with_one_node_until_it_fails(system, n
 
     def refuse(address, _request):
         if address == first:
-            raise RefusedError(address, "the disk has failed", Code.UNAVAILABLE)
+            raise RefusedError(address, "the disk has failed", Code.FAILED)
 
     (first,) = set.union(*(nodes_of_a_count() for _ in range(4)))
     network.fault = refuse
