@@ -21,6 +21,7 @@ from nodes.query import pruning, sources
 from nodes.storage.segments.index.layout import Cube
 from nodes.storage.segments.index.parts import PartIndex
 
+KEPT_VALUES = 256  # limit on the values whose results a term keeps; most parts have the same ones
 KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number
 
 Group = tuple[str | None, ...]  # the value of each dimension; None if it is absent
@@ -40,6 +41,7 @@ class CubeCounter:
         self._dimensions = [(_subject_of(name), bool(shaped_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
+        self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.accepts) for term in terms}
         self._subjects = {*(term.subject for term in terms), *map(_subject_of, dimensions)}
         self._fields = [subject for subject in self._subjects if isinstance(subject, str)]
         self._sources = self._subjects.intersection(SUBJECTS.values())
@@ -84,7 +86,7 @@ class CubeCounter:
             axes.append(source)
             cube.values.append(derived[0])
             cube.codes.append(derived[1])
-        matches = _select(self._condition, axes, cube).to_bytes(len(cube.counts))
+        matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))
         codes, groups = self._groups(axes, cube)
         steps, start = CubeSteps(), 0
         for begin_ms, stop in stops.items():
@@ -93,6 +95,26 @@ class CubeCounter:
                 steps.append((begin_ms, _totals(itertools.compress(codes[start:stop], within), counts, groups)))
             start = stop
         return steps
+
+    def _select(self, condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
+        """The combinations that meet a condition. A subject that is not among the axes is absent."""
+        match condition:
+            case tree.And((operand,)):
+                return self._select(operand, axes, cube)
+            case tree.And(operands):
+                everything = int.from_bytes(b"\1" * len(cube.counts))
+                return functools.reduce(
+                    operator.and_, (self._select(operand, axes, cube) for operand in operands), everything
+                )
+            case tree.Or(operands):
+                return functools.reduce(operator.or_, (self._select(operand, axes, cube) for operand in operands), 0)
+            case tree.Not(operand):
+                return self._select(tree.EVERYTHING, axes, cube) ^ self._select(operand, axes, cube)
+        if condition.subject not in axes:
+            return 0
+        axis = axes.index(condition.subject)
+        accepted = bytes(map(self._tests[condition], cube.values[axis]))
+        return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
 
     def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
         """For each combination an index into a list of groups, and that list, in which a group may repeat."""
@@ -133,22 +155,3 @@ def _subject_of(dimension: str) -> tree.Subject:
     if dimension == TOPIC:
         return Builtin.TOPIC
     return name if (name := shaped_field(dimension)) not in ("", TEXT) else Builtin.TEXT
-
-
-def _select(condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
-    """The combinations that meet a condition. A subject that is not among the axes is absent."""
-    match condition:
-        case tree.And((operand,)):
-            return _select(operand, axes, cube)
-        case tree.And(operands):
-            everything = int.from_bytes(b"\1" * len(cube.counts))
-            return functools.reduce(operator.and_, (_select(operand, axes, cube) for operand in operands), everything)
-        case tree.Or(operands):
-            return functools.reduce(operator.or_, (_select(operand, axes, cube) for operand in operands), 0)
-        case tree.Not(operand):
-            return _select(tree.EVERYTHING, axes, cube) ^ _select(operand, axes, cube)
-    if condition.subject not in axes:
-        return 0
-    axis = axes.index(condition.subject)
-    accepted = bytes(map(condition.accepts, cube.values[axis]))
-    return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
