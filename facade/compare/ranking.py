@@ -87,6 +87,7 @@ class Ranking:
         self._model, self._sample, self._fields, self._paced = model, sample, sample.fields, paced
         self._singles: dict[Trait, Candidate] = {}
         self._small = [name for name, field in sample.fields.items() if field.size <= FEW_VALUES and name != PATTERN]
+        self._examined: list[Candidate] = []  # the suspects and their pairs, even if chance explains them
         self._origins: set[Group] = set()
         self._new_values = 0
         self.has_more = False
@@ -192,6 +193,7 @@ class Ranking:
         }
         self._favour_outliers(list(pairs.values()))
         better = list(filter(self._is_better_than_its_values, pairs.values()))
+        self._examined = suspects + better
         candidates = candidates + self._shortlist(better)
         if self._model.against is Against.BOTH:
             shifted = sorted(self._paced(self._small), key=lambda name: -_shift(self._fields[name], self._model.total))[
@@ -271,6 +273,8 @@ class Ranking:
     def _new_pair(self, pair: Candidate, first: Candidate, second: Candidate) -> Candidate | None:
         """As `_pair`, for values that have not occurred together before, such as a customer and a new version."""
         model, size = self._model, sum(pair.counts.recent)
+        if self._size(second) > FEW_VALUES:  # among so many values, some are always new
+            return None
         if second.kind is FindingKind.NEW and size >= NESTED * sum(second.counts.recent):
             # The narrowest value that contains a new one tells where it has appeared. That is no further trial.
             support = second.score * size / sum(first.counts.recent)
@@ -343,7 +347,8 @@ class Ranking:
             return candidates
         findings, pending = list[Candidate](), [candidate for candidate in candidates if not candidate.describes]
         while pending:
-            best, *pending = pending
+            best = self._narrowed(pending[0], findings)
+            pending = [candidate for candidate in pending[1:] if candidate is not best]
             rivals = [candidate for candidate in pending if _is_rival(candidate, best)]
             findings += [best, *rivals]
             pending = [candidate for candidate in pending if candidate not in rivals]
@@ -354,6 +359,23 @@ class Ranking:
                 candidate.rescore(min(candidate.score, model.score(model.kind_of(rest), rest, candidate.expected)))
             pending = sorted((rest for rest in pending if rest.score >= CLEAR * rest.dispersion), key=self._order)
         return [*findings, *(candidate for candidate in candidates if candidate.describes)]
+
+    def _narrowed(self, wide: Candidate, listed: Sequence[Candidate]) -> Candidate:
+        """The part of a group in which its rise lies, such as one customer of a region; or else the group."""
+        if wide.kind is not FindingKind.RISEN:
+            return wide
+        parts = [part for part in self._examined if part.counts.matches <= wide.counts.matches and part not in listed]
+        for part in sorted(parts, key=lambda part: -part.score - part.contrast)[:CANDIDATES]:
+            if part.kind is wide.kind and part.score >= wide.score / 2:
+                shared = self._sample.counts(wide.group + part.group)
+                rest, is_nested = wide.counts - shared, shared.matches >= NESTED * part.counts.matches
+                is_calm = self._model.score(wide.kind, rest, wide.expected) < min(CLEAR, part.score)
+                is_simpler = len(part.group) < len(wide.group) and shared.others >= NESTED * max(
+                    wide.counts.others, part.counts.others
+                )
+                if is_nested and is_calm and (is_simpler or excess_score(shared.recent, rest.recent) > CLEAR):
+                    return part
+        return wide
 
     def _order(self, candidate: Candidate) -> tuple[bool, float, int, Group]:
         return candidate.describes, -round(candidate.evidence, 3), -self._size(candidate), candidate.group

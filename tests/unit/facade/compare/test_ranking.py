@@ -37,6 +37,15 @@ def test_a_group_that_was_ordinary_needs_few_earlier_errors():
     assert sum(bool(result) and result[0].group[0].text == VICTIM for result in results) >= 4
 
 
+@pytest.mark.parametrize("versions", [3, 7])
+def test_two_wide_values_do_not_stand_for_the_customer_in_which_they_meet(versions):
+    """Each customer has one version, so a region and a version leave one or two customers."""
+    periods = requests(1, 6_000, "customer", rate=0.1)
+    for record in periods[0] + periods[1]:
+        record["version"] = str(int(record["customer"][1:]) % versions)
+    assert findings(*periods)[0].group == (("customer", VICTIM),)
+
+
 def test_durations_and_echoes_do_not_displace_a_cause_without_a_start():
     """Errors are slow, so many single durations have high rates."""
     _, records = requests(1, 10_000, "customer", rate=0.05)
