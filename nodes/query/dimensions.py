@@ -78,7 +78,9 @@ def first_of(columns: Sequence[pa.Array], mask: pa.Array) -> pa.Array:
 
 
 def _selected(values: pa.Array, mask: pa.Array) -> pa.Array:
-    return grouping.present(values) if values.null_count and mask == values.is_valid() else values.filter(mask)
+    if values.type == pa.string() and mask == values.is_valid():
+        return grouping.without_nulls(values, pc.indices_nonzero(mask))
+    return values.filter(mask)
 
 
 def _encoded(values: pa.Array) -> pa.Array:

@@ -146,14 +146,16 @@ def slices_of(table: pa.Table) -> list[pa.Table]:
     return [table.slice(start, PARTITIONED_ROWS) for start in range(0, len(table), PARTITIONED_ROWS)]
 
 
-def present(column: pa.Array) -> pa.Array:
-    """A column without its nulls. Texts that fill their buffer are not copied."""
-    if column.type != pa.string() or pc.sum(pc.binary_length(column)).as_py() != column.buffers()[2].size:
-        return column.drop_null()
-    _, offsets, data = column.buffers()
-    starts = pa.Array.from_buffers(pa.int32(), len(column), [None, offsets], offset=column.offset)
-    bounds = pa.concat_arrays([starts.filter(column.is_valid()), pa.array([data.size], pa.int32())])
-    return pa.Array.from_buffers(pa.string(), len(bounds) - 1, [None, bounds.buffers()[1], data])
+def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
+    """The valid cells of a column, given their `rows`. Texts that fill their buffer are not copied."""
+    if column.type == pa.string() and len(rows):
+        _, offsets, data = column.buffers()
+        bounds = pa.Array.from_buffers(pa.int32(), len(column) + 1, [None, offsets], offset=column.offset)
+        starts, ends = bounds.take(rows), bounds[1:].take(rows)
+        if starts[1:] == ends[:-1] and ends[-1].as_py() - starts[0].as_py() == data.size:
+            offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
+            return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
+    return column.take(rows)
 
 
 def plain(column: pa.Array) -> pa.Array:
@@ -166,7 +168,9 @@ def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
     is_before = pa.scalar(value=True)
     for name, direction in reversed(order):
         column, bound = table[name], bounds[name][0]
-        if bound.is_valid:
+        if bound.is_valid and name == order[-1][0]:
+            is_before = (pc.less_equal if direction == "ascending" else pc.greater_equal)(column, bound)
+        elif bound.is_valid:
             precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
             is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
         else:
@@ -190,7 +194,7 @@ def _codes(columns: Sequence[pa.Array]) -> pa.Array:
         return columns[0].indices
     codes = pa.scalar(0, pa.int64())
     for column in columns:
-        size, digits = len(column.dictionary), column.indices.cast(pa.int64())
+        size, digits = len(column.dictionary), column.indices.cast(pa.int64(), safe=False)
         digits = digits.fill_null(size) if digits.null_count else digits
         codes = pc.add(pc.multiply(codes, pa.scalar(size + 1, pa.int64())), digits)
     return codes

@@ -75,13 +75,13 @@ def _round(hashes: pa.Array) -> Iterator[pa.Array]:
     Each hash writes its index into a slot of a table, and the last one owns that slot. Equal hashes meet in one slot,
     so either they all equal its owner, or they all remain undecided.
     """
-    bits = len(hashes).bit_length()
+    bits = (3 * len(hashes) // 2).bit_length()
     slots = pc.shift_right(hashes, pa.scalar(64 - bits, pa.uint64())).view(pa.int64())
     written = pc.inverse_permutation(slots, max_index=2**bits - 1, output_type=pa.int32()).buffers()[1]
     owners_by_slot = pa.Array.from_buffers(pa.int32(), 2**bits, [None, written])  # nulls would slow down `take`
 
     def decide(start: int) -> tuple[pa.Array, pa.Array]:
-        owners = owners_by_slot.take(slots.slice(start, SLICE_ROWS)).cast(pa.int64())
+        owners = owners_by_slot.take(slots.slice(start, SLICE_ROWS)).cast(pa.int64(), safe=False)
         indices = pa.arange(start, start + len(owners))
         others = pc.indices_nonzero(pc.not_equal(owners, indices))
         owners, indices = owners.take(others), indices.take(others)

@@ -186,6 +186,7 @@ def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[Sc
         cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,
         usual_cost=reducer.limits.expect(search_cost(search) + reducer.condition_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or filters.reads_texts(search),
+        likely_end=reducer.likely_end,
         # An index knows nothing about extracted fields.
         shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),
     )

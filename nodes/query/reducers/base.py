@@ -30,12 +30,14 @@ class Reducer(ABC, Generic[RequestT]):
         condition_cost: that of conditions which it tests besides the search; it counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
         stops_at_ids: its `stops` may lie within a millisecond.
+        likely_end: an id at which the reply will probably be full; "" if that is unknown.
         is_overdue: the scan is in overtime, so the reply should end as soon as it is exact.
     """
 
     by_request: ClassVar[dict[type, type["Reducer[Any]"]]] = {}
     cost = condition_cost = 0
     reads_texts = True
+    likely_end = ""
     stops_at_ids = is_overdue = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:

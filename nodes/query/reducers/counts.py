@@ -22,6 +22,7 @@ from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
 from nodes.query.steps import Steps
 from nodes.storage.segments.arrow.batch import Batch, columns_named
+from nodes.storage.segments.index.cubes import GRAINS_MS
 from nodes.storage.segments.index.parts import PartIndex
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
@@ -70,6 +71,9 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
+        if request.after and request.step_ms < GRAINS_MS[0]:  # longer steps use cubes, which need whole parts
+            full_ms = ids.time_ms(request.after) + (PAGE_MESSAGES + 1) * request.step_ms
+            self.likely_end = ids.last_id(min(full_ms, ids.HIGHEST_MS))
         names = request.group or ((LEVEL,) if request.by_level else request.by)
         self._cubes = CubeCounter(request.search, self._steps.at, names)
         self._uses_cubes = all(map(is_field, request.by))  # in `by`, even `@level` names a stored field

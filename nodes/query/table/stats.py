@@ -141,7 +141,8 @@ class Aggregation:
 
     def _side_partial(self, keys: dict[str, pa.Array], cells: pa.Array, side: str) -> pa.Table:
         if cells.null_count:
-            keys, cells = {name: key.filter(cells.is_valid()) for name, key in keys.items()}, grouping.present(cells)
+            rows = pc.indices_nonzero(cells.is_valid())
+            keys, cells = {name: key.take(rows) for name, key in keys.items()}, grouping.without_nulls(cells, rows)
         keys = keys | {"value": cells}
         if not self.states[side].percent:
             return partial_of(keys, {}, {})

@@ -78,6 +78,7 @@ def windows(
     cost: int = 1,
     usual_cost: int | None = None,
     reads_texts: bool = True,
+    likely_end: str = "",
     shortcuts: Shortcuts = Shortcuts(),  # noqa: B008 (immutable)
 ) -> Iterator[ScanWindow]:
     """The windows between two exclusive ids.
@@ -90,12 +91,13 @@ def windows(
         cost: the worst-case work for a message, in searches for one word.
         usual_cost: a lower estimate, up to which the windows of segments grow while the caller asks for more.
         reads_texts: the scan reads most columns, so archived segments are fetched whole.
+        likely_end: up to this id an ascending scan needs all, so windows start large, and one ends soon after it.
         shortcuts: what indexes spare the scan.
     """
     shortcuts = Shortcuts(*map(cache, shortcuts))
     course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
     most_groups = MOST_GROUPS / cost
-    rows, groups = FIRST_ROWS, min(1, most_groups)
+    rows, groups = FIRST_ROWS, most_groups if likely_end else min(1, most_groups)
     log.course = course._replace(needs_rows=partial(_needs_rows, shortcuts, (after, before)))
     listing, has_rows = _Listing(log, after, before, newest_first=newest_first), True
     while True:
@@ -104,7 +106,7 @@ def windows(
             end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
             has_rows = rows > 0
         bounds = _bounds(after, before, end, newest_first)
-        end = _end_of_groups(log, listing, bounds, limit=groups, cost=cost, shortcuts=shortcuts) or end
+        end = _end_of_groups(log, listing, bounds, limit=groups, cost=cost, shortcuts=shortcuts, goal=likely_end) or end
         bounds = _bounds(after, before, end, newest_first)
         segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
         yield ScanWindow(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
@@ -195,12 +197,12 @@ def _group_ends(
 
 
 def _end_of_groups(
-    log: Log, listing: _Listing, bounds: tuple[str, str], *, limit: float, cost: int, shortcuts: Shortcuts
+    log: Log, listing: _Listing, bounds: tuple[str, str], *, limit: float, cost: int, shortcuts: Shortcuts, goal: str
 ) -> str | None:
     """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
 
     The end of a part is preferred, so that the next window need not open it again: from half of the limit on, and
-    always if the limit is about one part.
+    always if the limit is about one part. The row group that reaches the id `goal` is the last.
     """
     (after, before), newest_first = bounds, listing.newest_first
     unfinished = 0  # segments; each costs a row group that the next window reads again
@@ -231,6 +233,8 @@ def _end_of_groups(
     for end, (work, ends_part) in merge(iter(()), sources, descending_id if newest_first else str):
         if not after < end < before:
             break
+        if after < goal <= end:
+            return str(end)
         done += work
         if done >= max(limit, work * min(unfinished, MOST_OVERLAP / cost)) or (
             ends_part and unfinished == 1 and (2 * done > limit or limit == MOST_GROUPS / 2)

@@ -5,6 +5,7 @@ import random
 from collections import Counter
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 
 from common.errors import TableLimitError
@@ -78,7 +79,7 @@ def test_nulls_are_dropped_from_any_slice_even_if_they_hide_bytes():
     texts = pa.array([None, "", "ab", None, "é", None])
     hiding = pa.Array.from_buffers(pa.string(), 6, [pa.py_buffer(b"\x12"), *texts.buffers()[1:]])
     for column in (whole[start:stop] for whole in (texts, hiding) for stop in range(7) for start in range(stop)):
-        assert column.drop_null() == grouping.present(column)
+        assert column.drop_null() == grouping.without_nulls(column, pc.indices_nonzero(column.is_valid()))
 
 
 @pytest.mark.parametrize("limit", [0, 1, 10, 1_100])
