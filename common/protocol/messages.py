@@ -484,7 +484,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
             there are CUT_ROUNDS for each of the request's `scanners`, the last split may be much longer.
         unmatched: the messages up to `next` that did not fit a stage of the search.
         is_readable: the node has checked that the comparisons and statistics can read all values up to `next`.
-            None if there are none, and from a node of 0.3.0.
+            None if the request has neither, and from a node of 0.3.0.
     """
 
     next: Cursor | None

@@ -196,10 +196,8 @@ class Ranking:
         self._examined = suspects + better
         candidates = candidates + self._shortlist(better)
         if self._model.against is Against.BOTH:
-            shifted = sorted(self._paced(self._small), key=lambda name: -_shift(self._fields[name], self._model.total))[
-                :BREAKDOWNS
-            ]
-            names = list(dict.fromkeys(names + shifted))
+            shifted = sorted(self._paced(self._small), key=lambda name: -_shift(self._fields[name], self._model.total))
+            names = list(dict.fromkeys(names + shifted[:BREAKDOWNS]))
             for candidate in candidates:
                 candidate.expected = candidate.expected._replace(mix=self._mix(candidate, names))
         return candidates
@@ -322,11 +320,8 @@ class Ranking:
         model, whole = self._model, self._sample.series(())
         usual_burst = statistics.largest_burst([matches for matches, _ in whole.earlier or whole.recent])
         for candidate in self._paced(candidates):
-            kind, counts, series = (
-                candidate.kind,
-                self._sample.counts(candidate.group),
-                self._sample.series(candidate.group),
-            )
+            kind = candidate.kind
+            counts, series = self._sample.counts(candidate.group), self._sample.series(candidate.group)
             tested = MatchCounts(*counts.recent, *candidate.counts.earlier) if candidate.is_new_pair else counts
             recent, earlier = (_exposed(kind, *steps) for steps in zip(series, whole, strict=True))
             levelled = statistics.without_bursts(recent)

@@ -209,7 +209,7 @@ class Evaluator:
         if wanted.true_count < SPARSE * len(wanted):
             indices = shapes.indices.filter(wanted)
             passes, is_open = (_spread(by_row(verdict, indices), wanted) for verdict in verdicts)
-        elif _is_quick(term) and not verdicts[0].true_count and verdicts[1].true_count > len(shapes.dictionary) / 2:
+        elif _is_verbatim(term) and not verdicts[0].true_count and verdicts[1].true_count > len(shapes.dictionary) / 2:
             return self._read_and_test(term, wanted)  # a number, which most shapes may have
         else:
             passes, is_open = (by_row(verdict, shapes.indices) for verdict in verdicts)
@@ -218,8 +218,8 @@ class Evaluator:
 
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """The results for the wanted texts. Another text has its result, or false."""
-        is_dense = wanted.true_count > (OFTEN if _is_quick(term) else MOSTLY) * len(wanted)
-        if is_dense and not self._keeps_texts and _is_quick(term) and len(term.text) >= RARE_NUMBER:
+        is_dense = wanted.true_count > (OFTEN if _is_verbatim(term) else MOSTLY) * len(wanted)
+        if is_dense and not self._keeps_texts and _is_verbatim(term) and len(term.text) >= RARE_NUMBER:
             wanted = self._batch.narrowed(wanted, substrings.finder(term.text))
         if not wanted.true_count:
             return wanted
@@ -319,13 +319,13 @@ def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition
 
     def rank(term: tree.Term) -> int:
         if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-            return 1 if isinstance(term, tree.Contains) and not _is_quick(term) else 2
+            return 1 if isinstance(term, tree.Contains) and not _is_verbatim(term) else 2
         return 0 if pruning.is_cheap(term) and term.subject not in (Builtin.SERVICE, Builtin.HOST) else 2
 
     return sorted(operands, key=lambda operand: max((rank(term) for term, _ in tree.terms(operand)), default=0))
 
 
-def _is_quick(term: tree.Term) -> TypeGuard[tree.Contains]:
+def _is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:
     """True for a word that is found in the stored bytes as they are."""
     return isinstance(term, tree.Contains) and not substrings.needs_folding(term.text)
 

@@ -17,13 +17,13 @@ from nodes.query.shards import Shards
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
 STATE_BYTES = 600_000_000  # limit on the merged partials of one query; all its memory then stays below 1 GB
-WAITING_BYTES = 150_000_000  # of partials wait for the first merge of a table
+WAITING_BYTES = 150_000_000  # the size of the partials at which a table is first merged
 SHARDED_BYTES = 125_000_000  # more than this is merged in Shards, which is slower, but needs little more memory
 SMALL_BYTES = 32_000_000  # only one query at a time continues with more than this
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
-PARTITIONED_ROWS = 100_000  # from this number on
+PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
 
 Merges = Mapping[str, str]  # the function that merges each state: "sum", "min" or "max"
 Order = Sequence[tuple[str, str]]  # sort keys, as Arrow takes them

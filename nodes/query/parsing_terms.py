@@ -9,7 +9,8 @@ from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet.columns import FIELD
 
-_RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
+RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
+
 _READERS = {"number": quantities.numbers, "duration": quantities.seconds, "size": quantities.sizes}
 
 
@@ -19,7 +20,7 @@ def accepted(term: tree.ParsingTerm, values: pa.Array) -> pa.Array:
         case tree.Compare():
             return _compare(term, values)
         case tree.CompareQuantity():
-            return _RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
+            return RELATIONS[term.relation](_READERS[term.kind](values), term.bound)
         case tree.HasElement() if not (is_array := pc.starts_with(values, "[")).true_count:
             return is_array
         case tree.HasElement() | tree.InNetwork():
@@ -79,7 +80,7 @@ def _has_member(term: tree.HasElement | tree.InNetwork, values: pa.Array) -> pa.
 
 def _compare(term: tree.Compare, values: pa.Array) -> pa.Array:
     numbers, bound = quantities.numbers(values), float(term.number)
-    results = _RELATIONS[term.relation](numbers, bound)
+    results = RELATIONS[term.relation](numbers, bound)
     if abs(bound) < tree.EXACT_FLOATS:
         return results
     is_tie = pc.equal(numbers, bound)  # as floats, which cannot tell such large integers apart

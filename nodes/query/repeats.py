@@ -13,8 +13,8 @@ import pyarrow.compute as pc
 
 from nodes.query import threads
 
-SAMPLE_PAIRS = 32  # of equal keys are expected in a sample if each key occurs twice
-DISTINCT_SHARE = 0.9  # of the rows of a sample differ if there are many groups
+SAMPLE_PAIRS = 32  # the pairs of equal keys that a sample is expected to have if each key occurs twice
+DISTINCT_SHARE = 0.9  # a table has many groups if this share of its sample is distinct
 SLICE_ROWS = 65_536  # that a thread takes at once
 ROUNDS = 16  # each decides about three quarters of the remaining rows
 

@@ -40,7 +40,7 @@ for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
 
 
 class _Window(NamedTuple):
-    """A window whose batches may be being read.
+    """A window whose batches other threads may still be reading.
 
     Attributes:
         add: passes it to the reducer, and returns what that does.
@@ -67,7 +67,7 @@ class Scan:
         self.reducer, self.unmatched = reducer, list[pa.Array]()
         self.cursor: str | None = None
         self.is_done = self.fills_cluster = False
-        self._began_s, self._windows = time.perf_counter(), 0
+        self._began_s, self._added_windows = time.perf_counter(), 0
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -117,7 +117,11 @@ class Scan:
         was_large = reducer.is_large()
         for added in itertools.count():
             # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
-            ahead = min(2 * self._windows if reads_texts else self._windows // 2, threads.THREADS) if is_parallel else 0
+            ahead = (
+                min(2 * self._added_windows if reads_texts else self._added_windows // 2, threads.THREADS)
+                if is_parallel
+                else 0
+            )
             if not (added and (limits.is_late() or reducer.is_large() > was_large)):
                 for window in itertools.islice(planned, 1 + ahead - len(started)):
                     started.append(self._start(window, pool if is_parallel else None))
@@ -126,7 +130,7 @@ class Scan:
             add, end, unmatched = started.popleft()
             stop = add()
             self.unmatched += unmatched
-            self._windows += 1
+            self._added_windows += 1
             self.cursor = stop or end
             self.is_done = bool(stop) or end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:
@@ -164,8 +168,9 @@ class Scan:
         """Only files can be read without the connection, which belongs to the thread of the scan."""
         if not isinstance(batch, FileBatch) or len(batch) < THREAD_ROWS:
             return False
-        has_only_index = batch.index and batch.is_whole_part and not stages_of(self.reducer.request.search)
-        return not (has_only_index and batch.index and self.reducer.is_summarised(batch.index))
+        if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
+            return True
+        return not self.reducer.is_summarised(batch.index)
 
 
 def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:

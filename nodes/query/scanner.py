@@ -31,8 +31,9 @@ if TYPE_CHECKING:
     from nodes.query.table.reducer import TableReducer
 
 TABLES = 8  # limit on the tables that are computed at once; others wait
-TRIALS, TRIAL_TURNS = 2, 8  # so many of these others try to finish beside them, within so many times `scan_s`
-OVERTIME = 16  # times `scan_s` may a reply take in order to be exact: 4 s, well within a facade's deadline
+TRIALS = 2  # limit on the waiting tables that try to finish beside those
+TRIAL_TURNS = 8  # a trial gives up after this multiple of `scan_s`
+OVERTIME = 16  # a reply may take this multiple of `scan_s` to be exact: 4 s, well within a facade's deadline
 
 T = TypeVar("T")
 

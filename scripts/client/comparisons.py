@@ -57,7 +57,7 @@ class Comparison:
         more_findings: weaker findings or candidates were left out.
         approximate: a limit has left something out.
         notes: what was left out or assumed.
-        hint: why nothing matched, if the facade can tell.
+        hint: as in `Results`.
     """
 
     findings: Sequence[Finding]

@@ -296,6 +296,7 @@ def _as_one_query(given: query.Parameters) -> str | None:
                 if isinstance(parsed := parser.parse(text), StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
+                    # A single `name=value` is an Or too, but needs no parentheses.
                     has_choice = isinstance(parsed, Or) and not isinstance(parsed.operands[-1], HasElement)
                     conditions.append(f"({text} ) " if has_choice else f"{text} ")
         elif name == "contains":

@@ -15,12 +15,12 @@ from common.query.table.plan import TIME, Constant, Formula, Math, Value, Where
 from nodes.query import dimensions, filters, quantities
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.grouping import plain
+from nodes.query.parsing_terms import RELATIONS
 from nodes.storage.segments.arrow.batch import Batch, MessageBatch
 
 POSITION_CHARACTERS = 36  # those of an id
 
 _READERS = {"": quantities.numbers, "seconds": quantities.seconds, "bytes": quantities.sizes}
-_RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 _OPERATORS: dict[str, Callable[..., pa.Array]] = {
     "+": pc.add,
     "-": pc.subtract,
@@ -95,7 +95,7 @@ class Rows:
                 return functools.reduce(pc.or_, map(self.meeting, operands), filters.constant(len(self), value=False))
         cells = self._cells(condition.subject)
         if isinstance(condition, tree.Compare) and cells.type == pa.float64():
-            return _RELATIONS[condition.relation](cells, float(condition.number)).fill_null(fill_value=False)
+            return RELATIONS[condition.relation](cells, float(condition.number)).fill_null(fill_value=False)
         if isinstance(condition, tree.IsNumber):
             return pc.is_in(texts_of(cells), pa.array(condition.spellings, pa.string()))
         column = _Column(str(condition.subject), texts_of(cells))

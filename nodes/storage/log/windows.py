@@ -212,9 +212,8 @@ def _end_of_groups(
         nonlocal unfinished
         unfinished += 1
         reader = log.reader(segment)
-        index_work = min(limit * cost, MOST_GROUPS) / (
-            MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
-        )
+        most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
+        index_work = min(limit * cost, MOST_GROUPS) / most_indexes
         if not reader.indexes:
             yield from ends_within(reader, after, before)
         for part in reader.indexes[:: -1 if newest_first else 1]:
