@@ -44,11 +44,12 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
     """The endpoint that is always slow is not named."""
     ended = run(log, "count", "--by", "@shape(path)", "--of", "rt", "--step", "10m", *RANGE)
     header, *rows = (line.split("\t") for line in ended.stdout.splitlines())
-    [note] = ended.stderr.splitlines()
+    notes = ended.stderr.splitlines()
 
     assert (["time", "@shape(path)", "messages"], 30_000) == (header[:3], sum(int(row[2]) for row in rows))
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
-    assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", note), note
+    assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", notes[0]), notes
+    assert [False, True] == ["may be up to 1 % off" in note for note in notes]
 
 
 def test_the_moment_does_not_depend_on_the_step(log):
