@@ -38,6 +38,7 @@ NAME_CHARACTERS = 128  # limit on the name of a field
 FIELDS = 16  # limit on the fields of one search
 TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
 # The reason with which a node refuses a search as INVALID; 0.3.0 relies on these words.
+TOO_LONG = "the conditions are too long together; a wildcard can replace many, such as q=host=web-*"
 TOO_COSTLY = "the search takes too long for one message"
 
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
@@ -97,12 +98,12 @@ def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
     """
     if not (derived := [Contains(SUBJECTS[name], "") for name in dimensions if name in SUBJECTS]):
         return search
-    return _naming(search, derived)
+    return _with_unused_terms(search, derived)
 
 
 def for_upgraded_nodes(search: Search) -> Search:
     """An equivalent search that a node of 0.3.0 refuses; raises RequestError if it is too long."""
-    return _naming(search, [Contains(Builtin.HOST, "")])
+    return _with_unused_terms(search, [Contains(Builtin.HOST, "")])
 
 
 @functools.lru_cache(maxsize=256)
@@ -110,16 +111,16 @@ def compares_numbers(search: Search) -> bool:
     return any(isinstance(term, Compare) for term, _ in terms(staged_of(search).conditions))
 
 
-def _naming(search: Search, unused: Iterable[Condition]) -> Search:
+def _with_unused_terms(search: Search, unused: Iterable[Condition]) -> Search:
     staged = staged_of(Search(tree=search.tree))
     tree = Search.of(StagedQuery(And((staged.condition, Or((EVERYTHING, *unused)))), staged.stages)).tree
     if len(tree) > TREE_CHARACTERS:
-        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+        raise RequestError(TOO_LONG)
     return search._replace(tree=tree)
 
 
 @functools.lru_cache(maxsize=1_024)
-def with_numbers(search: Search) -> Search:
+def upgraded_search(search: Search) -> Search:
     """The search of an alert rule as this release would have stored it.
 
     Up to 0.3.0, a word found no numbers, and `=` no elements or addresses. Raises InvalidMessageError like `staged_of`.

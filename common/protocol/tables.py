@@ -14,7 +14,7 @@ from common.query.table.plan import COLUMNS, Name, Plan
 from common.query.tree import ValueKind
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
-POLL_S = 0.4  # for which a node holds a request while it computes; below PENDING_S
+POLL_S = 0.4  # how long a node holds a request while it computes; below PENDING_S
 SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
 EXAMPLE_CHARACTERS = 100  # the example of a skipped value is truncated to this length
 PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade each hold a whole answer
@@ -64,12 +64,12 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
         run: a random number that names this computation. Pages of different runs do not fit together.
         refusal: the limit that the table exceeds, or "".
-        pages: their number; 0 while the node is computing. Only the first page has the next six attributes.
+        pages: the page count; 0 while the node is computing. Only the first page has the next six attributes.
         messages: the number of messages that the search has selected.
         skipped: for each name with skipped values, also if a later stage has dropped its column.
         approximate: the columns that are, or are computed from, an approximate percentile or a number from 2**53 on.
         unmatched: the number of messages that did not fit a stage of the search.
-        unreadable: the first such cell.
+        unreadable: the first cell that a comparison could not read.
         is_readable, node, vector: as in BaseScanReply.
     """
 

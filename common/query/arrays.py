@@ -9,7 +9,7 @@ import re2
 from common.query.text import as_text, folded
 
 WILDCARDS = 8  # limit on the stars of an element in a pattern; many would make RE2 slow
-MOST_WORDS = 8  # that are required of an array; further ones would rule out little more
+MOST_WORDS = 8  # limit on the words that an index looks up for an element; further ones would rule out little more
 
 _CHARACTER = r'(?:[^"\\]|\\.)'
 _FLAT = rf'[^][{{}}"]|"{_CHARACTER}*"'  # a string, or a character outside strings that is no bracket

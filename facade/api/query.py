@@ -10,7 +10,15 @@ from common import ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
-from common.protocol.search import CONTAINS_CHARACTERS, FIELDS, NAME_CHARACTERS, NO_SEARCH, TREE_CHARACTERS, Search
+from common.protocol.search import (
+    CONTAINS_CHARACTERS,
+    FIELDS,
+    NAME_CHARACTERS,
+    NO_SEARCH,
+    TOO_LONG,
+    TREE_CHARACTERS,
+    Search,
+)
 from common.query import numbers, parser, stages
 from common.query.cost import TimeBudget
 from common.query.text import composed, folded
@@ -121,7 +129,7 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
         raise RequestError(f"the queries have at most {stages.STAGES} stages together")
     combined = Search.of(whole)
     if len(combined.tree) > TREE_CHARACTERS:
-        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+        raise RequestError(TOO_LONG)
     return combined
 
 

@@ -99,7 +99,7 @@ class DividedScan(Generic[ReplyT]):
 
     Attributes:
         has_probed: a request had an early deadline.
-        is_readable: all replies so far have said so.
+        is_readable: every reply so far has confirmed that the compared values are readable.
     """
 
     def __init__(

@@ -10,7 +10,7 @@ from common.errors import QueryError
 from common.protocol.alert_rules import Rule
 from common.protocol.messages import PAGE_MESSAGES, Count, Counted, Page, Read
 from common.protocol.notifications import LINES, Group
-from common.protocol.search import Search, with_numbers
+from common.protocol.search import Search, upgraded_search
 from common.query.dimensions import PATTERN, values_of
 from common.query.parser import parse
 from nodes.alerts.destinations.links import group_query
@@ -25,7 +25,7 @@ async def count_windows(client: LogClient, rule: Rule, span: Span) -> list[Windo
         step_ms=rule.window_ms,
         after=ids.previous(ids.first_id(span[0])),
         before=ids.first_id(min(span[1], ids.HIGHEST_MS)),
-        search=with_numbers(rule.search),
+        search=upgraded_search(rule.search),
         topics=rule.topics,
         group=rule.by,
         top=PAGE_MESSAGES,
@@ -78,7 +78,7 @@ async def with_lines(client: LogClient, rule: Rule, counts: list[WindowCount], k
 def _search_of(rule: Rule, group: Group) -> Search | None:
     """The search for the matches of one group; None if there is none. A pattern may also select other groups."""
     if not rule.by:
-        return with_numbers(rule.search)
+        return upgraded_search(rule.search)
     query = group_query(rule.query, dict(zip(rule.by, group, strict=True)))
     if PATTERN in rule.by or query == rule.query.strip():
         return None

@@ -18,7 +18,7 @@ from common.protocol.alert_rules import MOST_RULES, Rule, RuleEntry
 from common.protocol.alerts import AlertReport, Delivery, Notified, RuleReport
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
-from common.protocol.search import NO_SEARCH, with_numbers
+from common.protocol.search import NO_SEARCH, upgraded_search
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name
 from facade.api import query, topics
@@ -87,7 +87,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     old, now_ms = entries.get(name), ids.now_ms()
     version = new_version(old)
     change: Change
-    if old and old.rule and old.rule.query == rule.query and with_numbers(old.rule.search) == rule.search:
+    if old and old.rule and old.rule.query == rule.query and upgraded_search(old.rule.search) == rule.search:
         rule = replace(rule, search=old.rule.search)  # an upgrade is no change, which would restart the rule
     if old is None or old.rule is None:
         if sum(entry.rule is not None for entry in entries.values()) >= MOST_RULES:

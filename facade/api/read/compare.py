@@ -26,7 +26,7 @@ from facade.compare.statistics import CLEAR, MatchCounts, excess_score
 OWN_PARAMETERS = ("against", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
 TOP = 10  # findings by default
-EARLIER_LENGTHS = 3  # of the range; a longer time before it adds little certainty
+EARLIER_LENGTHS = 3  # the baseline is this many times as long as the range; a longer one adds little certainty
 SHORTEST_EARLIER_MS = 600_000
 DEFAULT_RANGE_MS = 3_600_000  # without a query and a start, the range is the newest quarter of the log, up to this
 FEWEST_EARLIER = 20  # messages, or matches after a steep rise, that make the time before a reference

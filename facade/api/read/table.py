@@ -11,7 +11,7 @@ import msgspec
 from msgspec import UNSET
 
 from common.errors import RequestError, TooLargeError
-from common.protocol.search import NO_SEARCH, TREE_CHARACTERS, Search, staged_of, stages_of
+from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Tabulate, Tabulated, encoded_plan
 from common.query import stages
 from common.query.table.parser import TableQuery, parse_table
@@ -85,7 +85,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
         raise RequestError(f"the queries have at most {stages.STAGES} stages extract and regexp together")
     search, plan = NO_SEARCH if whole == EVERYTHING else Search.of(whole), encoded_plan(table.plan)
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
-        raise RequestError("the conditions are too long together; a wildcard can replace many, such as q=host=web-*")
+        raise RequestError(TOO_LONG)
     wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
     return TableQuestion(wanted, table, Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan))
 

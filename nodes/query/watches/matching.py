@@ -19,7 +19,7 @@ from common.errors import InvalidMessageError, OverrunError
 from common.protocol.alerts import Match, Watch, Watched
 from common.protocol.messages import REASON_CHARACTERS
 from common.protocol.position import BEGINNING, GAPS, NOW, Position, birth
-from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost, with_numbers
+from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost, upgraded_search
 from common.topics import Topics
 from nodes.query import dimensions, feed, views
 from nodes.query.limits import BATCH_S, UNLIMITED_COST, ScanLimits
@@ -99,7 +99,7 @@ class _Scan:
         """Put a watch on the cursor of its position, or return its error."""
         asked = watch.position, watch.also, watch.until
         try:
-            watcher = _Watcher(structs.replace(watch, search=with_numbers(watch.search)), self._view_of)
+            watcher = _Watcher(structs.replace(watch, search=upgraded_search(watch.search)), self._view_of)
             cursor, told, lacking, watcher.missing = self._open(asked)
         except InvalidMessageError as error:
             return Watched(next=watch.position, error=str(error)[:REASON_CHARACTERS])

@@ -11,7 +11,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message, canonical
-from common.protocol.search import Matcher, Search, condition_of, search_cost, with_numbers
+from common.protocol.search import Matcher, Search, condition_of, search_cost, upgraded_search
 from common.query import tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
@@ -89,7 +89,7 @@ def test_an_equality_travels_in_terms_that_the_previous_release_knows(query):
     assert {value for value in VALUES if DecodedMessage("", canonical({"v": value})).satisfies(sent)} == {*FINDS[query]}
     assert condition_of(search) == tree.And((parse(query),))
     assert search_cost(search) <= search_cost(Search.of(sent.operands[0])) + 1
-    assert with_numbers(Search.of(sent.operands[0])) == with_numbers(search) == search
+    assert upgraded_search(Search.of(sent.operands[0])) == upgraded_search(search) == search
 
 
 @pytest.mark.parametrize(("kind", "bits"), [(ipaddress.IPv4Address, 32), (ipaddress.IPv6Address, 128)])

@@ -2,7 +2,7 @@
 
 import pytest
 
-from common.protocol.search import NO_SEARCH, staged_of, with_numbers
+from common.protocol.search import NO_SEARCH, staged_of, upgraded_search
 from common.query import numbers, tree
 from facade.api import query
 from facade.api.read import counts, fields
@@ -61,7 +61,7 @@ def test_a_rule_of_the_previous_release_finds_numbers(q, monkeypatch):
         patch.setattr("common.query.membership.widened", lambda equality: equality)
         stored = query.search({"q": q})
 
-    assert with_numbers(stored) == with_numbers(current) == current
+    assert upgraded_search(stored) == upgraded_search(current) == current
 
 
 def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
