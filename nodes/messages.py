@@ -72,8 +72,8 @@ class MessagesNode:
                 return await self._describe(request)
             case Count():  # this node does not wait for a slow count: the facade then asks a logging node itself
                 return await self._client.ask(structs.replace(request, ticket=0), Counted)
-            case InspectAlerts(name=name, extended=extended) if self._alerts:
-                return self._alerts.report(name, extended=extended)
+            case InspectAlerts(name=name) if self._alerts:
+                return self._alerts.report(name)
             case SendTest(name=name) if self._alerts:
                 return await self._alerts.send_test(name)
             case _:

@@ -129,10 +129,7 @@ class Directory:
                 raise InvalidMessageError(f"a registry does not answer {type(request).__name__}")
 
     def _wire(self) -> int:
-        """The highest version of the protocol that this registry and every process with a lease speaks.
-
-        Logging nodes up to 0.3.0 switch their features by it.
-        """
+        """The highest version of the protocol that this registry and every process with a lease speaks."""
         now = self._clock()
         nodes = [lease.renew.wire or OLDEST_WIRE for lease in self.replicas.leases.values() if lease.ends_s > now]
         others = [lease.wire for leases in self._leases.values() for lease in leases.values() if lease.ends_s > now]

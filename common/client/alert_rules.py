@@ -1,4 +1,4 @@
-"""The alert rules in their topic, to which servers of release 0.3.0 may also write."""
+"""The alert rules in their topic, which may still have entries that release 0.3.0 has written."""
 
 from collections.abc import Iterable
 
@@ -10,7 +10,7 @@ from common.protocol.alert_rules import RuleEntry
 
 
 class RuleTable(ObjectTable[RuleEntry]):
-    """To mute a rule, 0.3.0 copies its entry without the members that it does not know. This table puts them back."""
+    """To mute a rule, 0.3.0 copied its entry without the members that it did not know. This table puts them back."""
 
     def __init__(self, texts: Iterable[str] = ()) -> None:
         self._complete: dict[str, RuleEntry] = {}  # the last entry of each name that 0.3.0 has not written
@@ -30,4 +30,5 @@ class RuleTable(ObjectTable[RuleEntry]):
 
 def _known_part(entry: RuleEntry) -> object:
     """What a mute by 0.3.0 leaves as it is."""
-    return entry.origin, entry.revision, entry.rule and entry.rule.basic
+    rule = entry.rule and replace(entry.rule, every_ms=0, plan="", remind_ms=0, severity=None, labels=(), runbook="")
+    return entry.origin, entry.revision, rule

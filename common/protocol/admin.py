@@ -154,7 +154,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         reason: why it is not ready or cannot write; empty if it is ready and can write.
         map: set by the node that feeds the Hazelcast map.
         key_bytes, retention_bytes: the space that idempotency keys take in its journal, and its size limit (0: none).
-        erasure_bytes: the space that erasures take in its journal; None from a version that cannot pack them.
+        erasure_bytes: the space that erasures take in its journal; None from other processes than logging nodes.
         segments, sealed_messages, sealed_bytes: its segments, and their share of `messages` and `journal_bytes`.
         damaged_segments: how many of them are damaged or missing.
         sealing, sealing_reason: whether it seals, and why it does not or why that fails.

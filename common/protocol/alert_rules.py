@@ -4,7 +4,6 @@ import enum
 from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
-from msgspec.structs import replace
 
 from common.protocol.search import Search
 from common.topics import Topics
@@ -78,16 +77,6 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def reach_ms(self) -> int:
         """The window, rounded up to whole steps. A record affects the steps within this time from its own on."""
         return self.window_ms and self.window_ms + -self.window_ms % self.step_ms
-
-    @property
-    def is_extended(self) -> bool:
-        """True if it has attributes that 0.3.0 would ignore, and drop when it copies the rule."""
-        return self != self.basic
-
-    @property
-    def basic(self) -> "Rule":
-        """The rule as 0.3.0 reads it."""
-        return replace(self, every_ms=0, plan="", remind_ms=0, severity=None, labels=(), runbook="")
 
     @property
     def watched(self) -> tuple[object, ...]:

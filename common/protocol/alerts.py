@@ -114,7 +114,7 @@ class InspectAlerts(WireMessage, frozen=True, kw_only=True):
     """Asks a messages node for the state of the rules; only a `name` gets its history. Answered by AlertReport.
 
     Attributes:
-        extended: the history may have kinds and occasions that 0.3.0 cannot decode. A node of 0.3.0 refuses it.
+        extended: ignored. Without it, a node of 0.4.0 leaves some kinds and occasions out of the history.
     """
 
     ADDED = ("extended",)
@@ -139,11 +139,11 @@ class Delivery(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Notified(Struct, frozen=True, kw_only=True):
-    """An entry in the history of a rule. `by` has the dimensions of its group; 0.3.0 leaves it out."""
+    """An entry in the history of a rule. `by` has the dimensions of its group."""
 
     notification: Notification
     deliveries: tuple[Delivery, ...]
-    by: tuple[str, ...] | None = None
+    by: tuple[str, ...] = ()
 
 
 class FiringGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -192,7 +192,7 @@ class AlertReport(WireReply, frozen=True, kw_only=True):
     Attributes:
         heartbeat_error: why the evaluator's last heartbeat failed. Unlike a problem, it causes no failover.
         store_error: why its commits fail. It sends notifications all the same, and a successor may repeat them.
-        clock_ms, median_ms: the clock of its host, and the time by which it evaluates; 0 from release 0.3.0.
+        clock_ms, median_ms: the clock of its host, and the time by which it evaluates.
     """
 
     node: Name

@@ -77,7 +77,6 @@ from common.protocol.replication import (
     ListedErasures,
     ListEntries,
     ListErasures,
-    Record,
     Renew,
     Renewed,
     ReplicaState,
@@ -175,12 +174,8 @@ _LISTS_WITH_TOPICS = {
     for kind in ADDED_DEFAULTS
 }
 _REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
-# Releases up to 0.3.0 send no cause. These are their words, which are read nowhere else.
-_CAUSES_BY_REASON = {
-    "the search takes too long for one message": Cause.COSTLY_SEARCH,
-    "erasure is not allowed": Cause.NOT_ERASABLE,
-    r"\w+: Object contains unknown field `cluster_id`": Cause.OUTDATED_PEER,
-}
+# Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
+_UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
 _OUTDATED = failure(Code.INVALID, f"it runs a release before 0.3.0: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
 
 _REQUEST_TYPES, _REPLY_TYPES = (
@@ -215,28 +210,19 @@ def encode(message: Request | Reply, context: RequestContext | None = None) -> b
 
 def decode_request(frame: bytes) -> tuple[Request, RequestContext | None]:
     """The request in a frame and its request context; raises InvalidMessageError for any other bytes."""
-    request, context = _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
-    if isinstance(request, Replicate) and request.arrivals:  # as 0.3.0 sends them
-        if len(request.arrivals) != len(request.records):
-            raise InvalidMessageError(f"Replicate: {len(request.arrivals)} arrivals for {len(request.records)} records")
-        pairs = zip(request.records, request.arrivals, strict=True)
-        records = tuple([Record._make((*record[:-2], arrived_ms, record.topic)) for record, arrived_ms in pairs])
-        request = replace(request, records=records, arrivals=())
-    return request, context
+    return _decode(_request_decoder, frame, REQUEST_BYTES, _REQUEST_TYPES)
 
 
 def decode_reply(frame: bytes) -> Reply:
-    """The reply in a frame; raises InvalidMessageError for any other bytes. A Failure of any release has its cause."""
+    """The reply in a frame; raises InvalidMessageError for any other bytes."""
     try:
         reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
     except InvalidMessageError as error:
         if error.cause is Cause.OUTDATED_PEER:  # such a server refuses every frame of ours
             return _OUTDATED
         raise
-    if isinstance(reply, Failure) and reply.code is Code.INVALID and not reply.cause:
-        for pattern, cause in _CAUSES_BY_REASON.items():
-            if re.match(pattern, reply.reason):
-                return _OUTDATED if cause is Cause.OUTDATED_PEER else replace(reply, cause=cause)
+    if isinstance(reply, Failure) and reply.code is Code.INVALID and _UNKNOWN_CLUSTER_ID.match(reply.reason):
+        return _OUTDATED
     return reply
 
 

@@ -68,7 +68,7 @@ Cuts = Annotated[tuple[MessageId, ...], Meta(max_length=CUT_ROUNDS * SCANNERS)]
 Unmatched = Annotated[tuple[tuple[Cursor, Annotated[int, Meta(ge=0)]], ...], Meta(max_length=PAGE_MESSAGES + 2)]
 ClusterIdText = Annotated[str, Meta(pattern=r"^[0-9a-z.]{0,64}\Z")]  # empty: the process has none yet
 PackedKeys = Annotated[tuple[str, ...], Meta(max_length=PAGE_MESSAGES)]  # see `check_packed_keys`
-NOT_ERASABLE = "erasure is not allowed"  # begins the reason of a refused Erase; 0.3.0 relies on these words
+NOT_ERASABLE = "erasure is not allowed"  # begins the reason of a refused Erase
 REASON_CHARACTERS = 1_000  # two sentences with a path and an address; `failure` cuts longer ones
 Reason = Annotated[str, Meta(max_length=REASON_CHARACTERS)]
 
@@ -484,7 +484,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
             there are CUT_ROUNDS for each of the request's `scanners`, the last split may be much longer.
         unmatched: the messages up to `next` that did not fit a stage of the search.
         is_readable: the node has checked that the comparisons and statistics can read all values up to `next`.
-            None if the request has neither, and from a node of 0.3.0.
+            None if the request has neither.
     """
 
     next: Cursor | None

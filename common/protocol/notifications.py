@@ -74,11 +74,6 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     text_sources: TextSources = ()
     is_over: bool = False
 
-    @property
-    def is_extended(self) -> bool:
-        """True if release 0.3.0 cannot decode it."""
-        return self.kind is RuleKind.COMPUTED or self.occasion in (Occasion.REMINDER, Occasion.UNWATCHED)
-
     def without_texts(self, erased: Container[str]) -> "Notification":
         values, text_sources = drop_texts(self.values, self.text_sources, erased)
         return replace(self, values=values, text_sources=text_sources)

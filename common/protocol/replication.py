@@ -246,13 +246,12 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
         origin, after, upto: the range of origin sequences.
         records: the records of the range, in ascending order.
         watermark: as in Heartbeat.
-        arrivals: the `arrived_ms` of each record, in a frame of 0.3.0; empty outside of a frame.
         packed: instead of `records`, a message for each number of the range.
         keys, key_term, arrived_ms: the key of each packed message if they have keys; see PackedRecords.
         topic, runs: of the packed messages; see Packed.
     """
 
-    ADDED = ("arrivals", "packed", "keys", "key_term", "arrived_ms", "topic", "runs")
+    ADDED = ("packed", "keys", "key_term", "arrived_ms", "topic", "runs")
 
     node: Name
     incarnation: Incarnation
@@ -262,7 +261,6 @@ class Replicate(WireMessage, frozen=True, kw_only=True):
     upto: Sequence
     records: Annotated[tuple[Record, ...], Meta(max_length=PAGE_MESSAGES)]
     watermark: Sequence
-    arrivals: Annotated[tuple[Timestamp, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     packed: Packed | None = None
     keys: PackedKeys = ()
     key_term: Term = 0

@@ -1,27 +1,23 @@
 """A search as it travels from a facade to a node."""
 
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Annotated, NamedTuple
 
 import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from common.errors import InvalidMessageError, RequestError
+from common.errors import InvalidMessageError
 from common.protocol.content import Content
 from common.query import membership, numbers
 from common.query.cost import cost_of, stage_cost
-from common.query.labels import label_of
 from common.query.message import DecodedMessage
-from common.query.sources import SUBJECTS
 from common.query.stages import Stage, StagedQuery
 from common.query.text import composed, folded
 from common.query.tree import (
-    EVERYTHING,
     And,
     Builtin,
-    Compare,
     Condition,
     Contains,
     Equals,
@@ -29,7 +25,6 @@ from common.query.tree import (
     InNetwork,
     IsNumber,
     Not,
-    OneOf,
     Or,
     Wildcard,
     terms,
@@ -39,15 +34,13 @@ CONTAINS_CHARACTERS = 1_000  # limit on a text that is searched for
 NAME_CHARACTERS = 128  # limit on the name of a field
 FIELDS = 16  # limit on the fields of one search
 TREE_CHARACTERS = 65_536  # limit on an expression tree as JSON
-# The reason with which a node refuses a search as INVALID; 0.3.0 relies on these words.
 TOO_LONG = "the conditions are too long together; a wildcard can replace many, such as q=host=web-*"
-TOO_COSTLY = "the search takes too long for one message"
+TOO_COSTLY = "the search takes too long for one message"  # the reason with which a node refuses a search as INVALID
 
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 
-_ALWAYS_IF_UPGRADED = Or((EVERYTHING, OneOf(Builtin.TOPIC, ())))  # 0.3.0 lacks this term
-_decode_tree = msgspec.json.Decoder(Condition | StagedQuery).decode
+decoded_tree = msgspec.json.Decoder(Condition | StagedQuery).decode
 
 
 class Search(NamedTuple):
@@ -65,15 +58,7 @@ class Search(NamedTuple):
 
     @classmethod
     def of(cls, condition: Condition | StagedQuery) -> "Search":
-        """The search for a condition, in the terms of 0.3.0 where it has equivalent ones, and if they fit.
-
-        A node of 0.3.0 would take a label for a stored field, so it is made to refuse a search with one.
-        """
-        staged = condition if isinstance(condition, StagedQuery) else StagedQuery(condition, ())
-        if any(map(label_of, staged.subjects)):
-            condition = replace(staged, condition=And((staged.condition, _ALWAYS_IF_UPGRADED)))
-        tree = msgspec.json.encode(_rewritten(condition, membership.to_wire)).decode()
-        return cls(tree=tree if len(tree) <= TREE_CHARACTERS else msgspec.json.encode(condition).decode())
+        return cls(tree=msgspec.json.encode(condition).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""
@@ -91,41 +76,13 @@ def staged_of(search: Search) -> StagedQuery:
         operands.append(Contains(Builtin.TEXT, folded(search.contains)))
     if search.tree:
         try:
-            decoded = _rewritten(_decode_tree(search.tree), membership.from_wire)
+            decoded = rewritten(decoded_tree(search.tree), membership.from_regexes)
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
         if isinstance(decoded, StagedQuery):
             return StagedQuery(And((*operands, decoded.condition)), decoded.stages)
         operands.append(decoded)
     return StagedQuery(And(tuple(operands)), ())
-
-
-def for_dimensions(search: Search, dimensions: Iterable[str]) -> Search:
-    """An equivalent search that names the derived ones among some dimensions; raises RequestError if it is too long.
-
-    A node of 0.3.0 would take `@service` and `@host` for stored fields. It refuses this search instead.
-    """
-    if not (derived := [Contains(SUBJECTS[name], "") for name in dimensions if name in SUBJECTS]):
-        return search
-    return _with_unused_terms(search, derived)
-
-
-def for_upgraded_nodes(search: Search) -> Search:
-    """An equivalent search that a node of 0.3.0 refuses; raises RequestError if it is too long."""
-    return _with_unused_terms(search, [Contains(Builtin.HOST, "")])
-
-
-@functools.lru_cache(maxsize=256)
-def compares_numbers(search: Search) -> bool:
-    return any(isinstance(term, Compare) for term, _ in terms(staged_of(search).conditions))
-
-
-def _with_unused_terms(search: Search, unused: Iterable[Condition]) -> Search:
-    staged = staged_of(Search(tree=search.tree))
-    tree = Search.of(StagedQuery(And((staged.condition, Or((EVERYTHING, *unused)))), staged.stages)).tree
-    if len(tree) > TREE_CHARACTERS:
-        raise RequestError(TOO_LONG)
-    return search._replace(tree=tree)
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -137,12 +94,13 @@ def upgraded_search(search: Search) -> Search:
     used = terms(staged_of(search).conditions)
     if not search.tree or any(isinstance(term, IsNumber | HasElement | InNetwork) for term, _ in used):
         return search
-    stored = _decode_tree(search.tree)
-    current = _rewritten(stored, _with_numbers)
+    stored = decoded_tree(search.tree)
+    current = rewritten(stored, _with_numbers)
     return search if current == stored else search._replace(tree=Search.of(current).tree)
 
 
-def _rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Condition]) -> Condition | StagedQuery:
+def rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Condition]) -> Condition | StagedQuery:
+    """A query in which `rewrite` has replaced the conditions before and after each stage."""
     if not isinstance(query, StagedQuery):
         return rewrite(query)
     stages = (replace(stage, condition=rewrite(stage.condition)) for stage in query.stages)

@@ -16,7 +16,7 @@ class TakeSnapshot(WireMessage, frozen=True, kw_only=True):
     """Asks a logging node to keep a consistent copy of its journal while it is read. Answered by SnapshotTaken.
 
     Attributes:
-        packed_erasures: the sender can open a journal with packed erasures. Without it, such a journal is refused.
+        packed_erasures: ignored. Without it, a node of 0.4.0 refuses to copy a journal with packed erasures.
     """
 
     ADDED = ("packed_erasures",)

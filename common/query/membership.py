@@ -1,8 +1,7 @@
 """Lets `name=value` also find an element of an array, and an address in a network.
 
-A node of 0.3.0 does not know these terms, but must answer the commonest filter correctly. So they travel as the
-regular expressions that they stand for, and later nodes restore them, because the terms are faster,
-and also decode the rare arrays that need it.
+Stored alert rules, and the searches of 0.4.0, spell these terms as the regular expressions that they stand for. Nodes
+restore them, because the terms are faster, and also decode the rare arrays that need it.
 """
 
 import contextlib
@@ -20,19 +19,19 @@ def widened(equality: Condition) -> Condition:
     return Or((*operands, *members)) if (members := _members(operands[0])) else equality
 
 
-def to_wire(condition: Condition) -> Condition:
+def to_regexes(condition: Condition) -> Condition:
     """The same condition with regular expressions for the terms that `widened` has added."""
 
     def as_regex(operand: Condition, member: Member) -> Condition:
-        with contextlib.suppress(ValueError):  # it is too large, so 0.3.0 has to refuse the search
+        with contextlib.suppress(ValueError):  # the expression is too large, so the term stays
             return Regex(member.subject, member.expression) if operand == member else operand
         return operand
 
     return _converted(condition, as_regex)
 
 
-def from_wire(condition: Condition) -> Condition:
-    """The inverse of `to_wire`."""
+def from_regexes(condition: Condition) -> Condition:
+    """The inverse of `to_regexes`."""
 
     def as_member(operand: Condition, member: Member) -> Condition:
         match operand:

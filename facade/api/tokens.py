@@ -17,7 +17,6 @@ from facade.api import json_body, query
 from facade.api.route import Named, Operation, Route
 from facade.api.services import Services
 from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
-from facade.client import alerts
 from facade.client.client import Client
 from facade.coding import JSON
 from facade.status.agreement import missed_revocations
@@ -130,8 +129,6 @@ def _confirm(services: Services, cluster: ClusterTokens, response: falcon.Respon
 
 def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str]:
     """What the change of the token `name` leaves to the operator."""
-    if outdated := ", ".join(alerts.outdated_nodes(client)):
-        yield f"{outdated} runs 0.3.0, whose servers know only their token files: edit those too"
     if absent := ", ".join(_absent_nodes(client)):
         yield f"the change has not reached {absent}: until such a host is in sync again, it uses its earlier tokens"
     valid = cluster.tokens.current()

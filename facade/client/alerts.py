@@ -1,13 +1,12 @@
 """Asks the messages nodes about alert rules. Only one of them evaluates the rules, and any of them may be that one."""
 
 import contextlib
-from functools import partial
 
 from common.client.discovery import MESSAGES
-from common.errors import PeerError, RefusedError, UnavailableError
+from common.errors import PeerError, UnavailableError
 from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
-from common.protocol.messages import Code
 from common.rpc.client import ask
+from facade import previous_release
 from facade.client.client import Client
 
 REPORT_S = 2.0  # timeout of a report, which a node makes from memory
@@ -24,13 +23,13 @@ def report(client: Client, name: str = "") -> AlertReport | None:
 def evaluator(client: Client, name: str = "") -> tuple[str, AlertReport] | None:
     """The address of the evaluating node, and its `report`. All nodes are asked at once, because some may hang."""
     addresses = client.connection.addresses(MESSAGES)
+    request = previous_release.with_whole_history(InspectAlerts(name=name))
     answers: list[tuple[str, AlertReport]] = []
     waiting, is_decided = set(addresses), client.scheduler.event()
 
     def inspect(address: str) -> None:
         with contextlib.suppress(PeerError):
-            reply = _extended_report(client, address, name)
-            reply = reply or ask(client.transport, address, InspectAlerts(name=name), AlertReport, timeout_s=REPORT_S)
+            reply = ask(client.transport, address, request, AlertReport, timeout_s=REPORT_S)
             if reply.is_evaluating:
                 answers.append((address, reply))
         waiting.discard(address)
@@ -44,19 +43,6 @@ def evaluator(client: Client, name: str = "") -> tuple[str, AlertReport] | None:
     return answers[0] if answers else None
 
 
-def outdated_nodes(client: Client) -> list[str]:
-    """The addresses of the messages nodes that run 0.3.0."""
-
-    def is_outdated(address: str) -> bool:
-        with contextlib.suppress(PeerError):
-            return _extended_report(client, address, "") is None
-        return False
-
-    addresses = client.connection.addresses(MESSAGES)
-    probes = {address: client.scheduler.started(partial(is_outdated, address)) for address in addresses}
-    return [address for address, probe in probes.items() if client.scheduler.wait(probe)]
-
-
 def send_test(client: Client, name: str) -> tuple[Delivery, ...]:
     """Have the evaluating node send a test notification of a rule, at most once; raises UnavailableError."""
     for _ in range(TEST_ROUNDS):
@@ -68,13 +54,3 @@ def send_test(client: Client, name: str) -> tuple[Delivery, ...]:
                 raise UnavailableError(MESSAGES, str(error)) from error
         client.scheduler.sleep(TEST_PAUSE_S)
     raise UnavailableError(MESSAGES, f"it has not read the rule {name} yet" if answer else NO_EVALUATOR)
-
-
-def _extended_report(client: Client, address: str, name: str) -> AlertReport | None:
-    """None if the node runs 0.3.0; raises PeerError."""
-    try:
-        return ask(client.transport, address, InspectAlerts(name=name, extended=True), AlertReport, timeout_s=REPORT_S)
-    except RefusedError as error:
-        if error.code != Code.INVALID:
-            raise
-        return None

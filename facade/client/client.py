@@ -14,14 +14,13 @@ from common import ids
 from common.client.discovery import LOGGING, MESSAGES, ReplyType
 from common.client.log import RetryPolicy, in_random_order
 from common.client.session import RESET_AFTER_S, Session
-from common.errors import OverloadError, RequestError, UnavailableError
+from common.errors import OverloadError, UnavailableError
 from common.protocol.codec import Request
 from common.protocol.content import Message
 from common.protocol.messages import (
     PAGE_MESSAGES,
     TAIL_S,
     Arrived,
-    BaseScanReply,
     Count,
     Describe,
     Description,
@@ -34,7 +33,7 @@ from common.protocol.messages import (
     Tail,
     Tailed,
 )
-from common.protocol.search import Search, compares_numbers, for_upgraded_nodes
+from common.protocol.search import Search
 from common.rpc.client import Transport
 from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
@@ -209,15 +208,7 @@ class Client:
         if isinstance(request, Count) and not request.needs_scan and not first:
             with contextlib.suppress(UnavailableError):
                 return self.ask(MESSAGES, request, expect, policy=ONE_ROUND, timing=timing)
-        reply = self.ask(LOGGING, request, expect, timing=timing, first=first)
-        reads_numbers = compares_numbers(request.search) or (isinstance(request, Count) and request.of)
-        if reads_numbers and isinstance(reply, BaseScanReply) and reply.is_readable is None:
-            # A node of 0.3.0 skips numbers with blanks around them, so its reply counts only if no other node answers.
-            with contextlib.suppress(UnavailableError, RequestError):
-                repeated = structs.replace(request, search=for_upgraded_nodes(request.search))
-                policy = structs.replace(self._policy, rounds=1)
-                return self.ask(LOGGING, repeated, expect, policy=policy, timing=timing)
-        return reply
+        return self.ask(LOGGING, request, expect, timing=timing, first=first)
 
     def description(self) -> str:
         """What the messages service says about the log. Tries each node once; raises UnavailableError."""

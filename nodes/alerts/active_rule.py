@@ -210,5 +210,4 @@ class ActiveRule:
             state=msgspec.Raw(state),
             missed_ms=self.missed_ms,
             last_fired_ms=self.last_fired_ms,
-            is_extended=self.condition.state.is_extended,
         )

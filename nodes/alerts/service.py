@@ -6,7 +6,6 @@ import secrets
 from collections.abc import Callable
 
 import structlog
-from msgspec.structs import replace
 
 from common import ids
 from common.client.discovery import Discovery
@@ -14,7 +13,7 @@ from common.client.log import LogClient, RetryPolicy, loop_time
 from common.client.session import Session
 from common.errors import CostlyQueryError, UnavailableError
 from common.protocol.alert_rules import TOPIC
-from common.protocol.alerts import AlertReport, Delivery, RuleReport, SentTest
+from common.protocol.alerts import AlertReport, Delivery, SentTest
 from common.protocol.messages import REASON_CHARACTERS, Code, Failure, Tail, Tailed, failure
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts.clock import MedianClock
@@ -92,13 +91,13 @@ class AlertService:
                 task.cancel()
             await asyncio.wait(tasks)
 
-    def report(self, name: str, *, extended: bool = True) -> AlertReport:
+    def report(self, name: str) -> AlertReport:
         """The answer to InspectAlerts."""
         rules = self._evaluator.reports(name) if self._evaluator else ()
         return AlertReport(
             node=self._address,
             is_evaluating=self._evaluator is not None,
-            rules=rules if extended else tuple(map(_with_basic_history, rules)),
+            rules=rules,
             problem=self._problem()[:REASON_CHARACTERS],
             heartbeat_error=self._heartbeat_error if self._evaluator else "",
             store_error=self._evaluator.outbox.problem[:REASON_CHARACTERS] if self._evaluator else "",
@@ -206,7 +205,3 @@ class AlertService:
     def _problem(self) -> str:
         is_lasting = self._failure and asyncio.get_running_loop().time() - self._failure[0] >= PROBLEM_S
         return self._failure[1] if self._failure and is_lasting else ""
-
-
-def _with_basic_history(report: RuleReport) -> RuleReport:
-    return replace(report, history=tuple(entry for entry in report.history if not entry.notification.is_extended))

@@ -37,7 +37,6 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
         entry: the version of the RuleEntry that applies at the position.
         version: from `AlertStore.next_version`.
         missed_ms, last_fired_ms: as in RuleReport.
-        is_extended: release 0.3.0 cannot decode the state.
     """
 
     name: str
@@ -48,7 +47,6 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
     state: Raw
     missed_ms: int = 0
     last_fired_ms: int = 0
-    is_extended: bool = False
 
     @property
     def rank(self) -> tuple[str, str]:
@@ -57,21 +55,12 @@ class RuleProgress(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class _AlertCommit(Struct, frozen=True, omit_defaults=True):
-    """Release 0.3.0 ignores the `extended` members, which have what it could not decode."""
+    """Release 0.4.0 stores some of the progress and the deliveries in the `extended` members. They are only read."""
 
     basic_progress: Sequence[RuleProgress] = msgspec.field(name="progress")
     basic: Sequence[StoredDelivery] = msgspec.field(name="parcels")
     extended: list[StoredDelivery] = []
     extended_progress: list[RuleProgress] = []
-
-    @classmethod
-    def of(cls, progress: Sequence[RuleProgress], deliveries: Sequence[StoredDelivery]) -> "_AlertCommit":
-        return cls(
-            basic_progress=[stored for stored in progress if not stored.is_extended],
-            basic=[delivery for delivery in deliveries if not delivery.notification.is_extended],
-            extended=[delivery for delivery in deliveries if delivery.notification.is_extended],
-            extended_progress=[stored for stored in progress if stored.is_extended],
-        )
 
     @property
     def progress(self) -> list[RuleProgress]:
@@ -246,7 +235,7 @@ class AlertStore:
                 self._progress[key] = progress
 
     def _chunks(self, progress: Sequence[RuleProgress], deliveries: Sequence[StoredDelivery]) -> list[str]:
-        commit, text = self.topic.new_id(), msgspec.json.encode(_AlertCommit.of(progress, deliveries)).decode()
+        commit, text = self.topic.new_id(), msgspec.json.encode(_AlertCommit(progress, deliveries)).decode()
         self._own.add(commit)
         starts = range(0, len(text), CHUNK_CHARACTERS)
         return [

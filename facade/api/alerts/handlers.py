@@ -19,7 +19,7 @@ from common.errors import ForbiddenError, MissingError, RequestError
 from common.protocol.alert_rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
-from common.protocol.search import NO_SEARCH, upgraded_search
+from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
 from common.protocol.tables import Tabulated
 from common.telemetry.metrics import Timing
 from common.topics import is_within
@@ -88,7 +88,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     stored = _read(client, timing)
     old = stored.entries.get(name)
     change: Change
-    if old and old.rule and old.rule.query == rule.query and upgraded_search(old.rule.search) == rule.search:
+    if old and old.rule and old.rule.query == rule.query and _mean_the_same(old.rule.search, rule.search):
         rule = replace(rule, search=old.rule.search)  # an upgrade is no change, which would restart the rule
     if old is None or old.rule is None:
         if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
@@ -102,8 +102,6 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     entry = entries.with_rule(old, rule, new_version(old), position, ids.now_ms())
     if change != "unchanged":
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
-    if rule.is_extended:
-        _refuse_during_upgrade(client)
     if change != "unchanged" and dry_run == "false":
         objects.write(client, RULES, entry, timing)
         log.info("alert rule stored", rule=name, change=change, client=request.context.client)
@@ -191,6 +189,11 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     return rule
 
 
+def _mean_the_same(stored: Search, new: Search) -> bool:
+    """True if a stored search has the conditions of a new one. An earlier release may have spelled it differently."""
+    return staged_of(upgraded_search(stored)) == staged_of(new)
+
+
 def _read(client: Client, timing: Timing) -> _StoredRules:
     texts, paced = objects.read_texts(client, RULES.topic, timing), client.scheduler.paced
     rules = RuleTable(paced(texts))
@@ -214,8 +217,6 @@ def _amend(
 ) -> Alert:
     """Store a mute or a retirement. Returns the rule as it is then, with a hint if the group did not fire."""
     client, name = services.client, amendment.name
-    if not isinstance(amendment, RuleEntry):
-        _refuse_during_upgrade(client)
     report = alerts.report(client, name)
     objects.append(client, RULES.topic, amendment, request.context.timing)
     entry, rule, stored = _find(services, request, name)
@@ -224,11 +225,3 @@ def _amend(
     if group and state and state.firing == len(state.groups) and all(firing.group != group for firing in state.groups):
         return replace(alert, hint="No group with these values fires now. Values must match exactly, also in case.")
     return alert
-
-
-def _refuse_during_upgrade(client: Client) -> None:
-    if outdated := alerts.outdated_nodes(client):
-        raise RequestError(
-            f"the messages node {outdated[0]} runs 0.3.0; upgrade it before you use stats, every, remind, severity, "
-            "labels, runbook or group"
-        )

@@ -9,11 +9,12 @@ import msgspec
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity
 from common.protocol.content import MESSAGE_BYTES
-from common.protocol.search import NAME_CHARACTERS, for_dimensions, for_upgraded_nodes, search_cost
+from common.protocol.search import NAME_CHARACTERS, search_cost
 from common.query import dimensions
 from common.query.cost import STEP_WORK
 from common.query.table.plan import Math, Plan, Stats
 from common.topics import Topics
+from facade import previous_release
 from facade.api import query
 from facade.api.alerts.schema import AlertRequest, Scalar
 from facade.api.read import table
@@ -51,8 +52,7 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     return Rule(
         name=rule_name(name),
         query=body.query,
-        # After a rollback, 0.3.0 must show an error for a computed rule instead of reporting every match.
-        search=for_upgraded_nodes(search) if is_computed else for_dimensions(search, by),
+        search=previous_release.rule_search(search, by, is_computed=is_computed),
         notify=names(body.notify),
         topics=None if topics is None else tuple(sorted(topics)),
         by=by,

@@ -81,7 +81,7 @@ def alert_in_detail(
     """A rule with its history and its firing groups."""
     state = state_of(report, rule.name)
     history = [
-        _notification(entry, rule, notified)
+        _notification(notified)
         for notified in (state.history if state else ())
         if is_within(notified.notification.topics, request.context.topics)
     ]
@@ -124,10 +124,8 @@ def _for_limited_token(state: RuleReport) -> RuleReport:
     )
 
 
-def _notification(entry: RuleEntry, rule: Rule, notified: Notified) -> AlertNotification:
+def _notification(notified: Notified) -> AlertNotification:
     notification, by = notified.notification, notified.by
-    if by is None:  # the evaluator runs 0.3.0
-        by = rule.by if notification.made_ms >= entry.by_changed_ms else ()
     return AlertNotification(
         id=notification.id,
         time=ids.text_of_ms(notification.made_ms),

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from common import ids
 from common.errors import RequestError
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
-from common.protocol.search import NAME_CHARACTERS, for_dimensions
+from common.protocol.search import NAME_CHARACTERS
 from common.query import dimensions
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
@@ -98,7 +98,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
         step_ms=int(step[1]) * _UNITS_MS[step[2]] if step[1] else ALL_MS,
         after=wanted.after,
         before=wanted.before,
-        search=for_dimensions(wanted.search, by + group),
+        search=wanted.search,
         by=() if by == (dimensions.LEVEL,) else by,
         by_level=by == (dimensions.LEVEL,),
         top=PAGE_MESSAGES if listing.merges else min(listing.top + unlisted, PAGE_MESSAGES),

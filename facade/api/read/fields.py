@@ -6,7 +6,6 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common.protocol.messages import Survey, Surveyed
-from common.protocol.search import for_dimensions
 from common.query.reducers.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
 from common.query.text import SPELLINGS
 from common.telemetry.metrics import Timing
@@ -29,7 +28,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> tuple[qu
     others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     wanted = query.parse(others, has_topics=has_topics)
     name = query.field_name(given, "name")
-    request = Survey(after=wanted.after, before=wanted.before, search=for_dimensions(wanted.search, [name]), name=name)
+    request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
     return wanted, request, query.number(given, "top", TOP)
 
 

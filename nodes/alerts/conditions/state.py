@@ -1,4 +1,4 @@
-"""What is stored of a condition. It extends the format of release 0.3.0, so either evaluator can follow the other."""
+"""What is stored of a condition. It extends the format of release 0.3.0, whose stored states stay valid."""
 
 import hashlib
 from collections.abc import Iterable, Iterator
@@ -91,11 +91,9 @@ class StoredWindows(Struct, omit_defaults=True):
     """The windows that a successor must query.
 
     Attributes:
-        known_from_ms: only for release 0.3.0, which recounts the windows before this time from the log.
         stale: the steps whose windows have new matches.
     """
 
-    known_from_ms: int = 0
     stale: list[Span] = []
 
 
@@ -137,11 +135,6 @@ class ConditionState(Struct, omit_defaults=True):
     def holders(self) -> list[GroupState | Notification]:
         """Everything in it that may have values from messages."""
         return [*self.groups, *self.closing]
-
-    @property
-    def is_extended(self) -> bool:
-        """True if release 0.3.0 cannot decode it."""
-        return self.kind is RuleKind.COMPUTED or any(notification.is_extended for notification in self.closing)
 
     @property
     def has_reported_all(self) -> bool:

@@ -174,7 +174,7 @@ def normalised(rule: Rule, group: Group) -> Group:
 
 
 def _plan(rule: Rule) -> Plan:
-    """The table of a computed rule. Release 0.3.0 drops the stored plan when it copies a rule."""
+    """The table of a computed rule. A rule that release 0.3.0 has copied lacks its stored plan."""
     return decoded_plan(rule.plan) if rule.plan else parse_table(rule.query, has_topics=True).plan
 
 

@@ -113,8 +113,7 @@ class Windows(Condition):
         return group.is_firing or bool(group.unfinished) or is_recent
 
     def stored(self) -> ConditionState:
-        known_from_ms = max(self._read_ms, self.state.checked_ms, self._newest_ms) + 1
-        windows = StoredWindows(known_from_ms, spans.joined([*self._stale, *self._touched]))
+        windows = StoredWindows(spans.joined([*self._stale, *self._touched]))
         return replace(super().stored(), windows=windows)
 
     async def _rows(self, tables: Tables, window: Span) -> dict[Group, Row]:

@@ -21,7 +21,7 @@ from tests.support.versions import checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-PREVIOUS, OUTDATED = "7f07e3c2", "4a33425"  # 0.3.0 and 0.2.0
+PREVIOUS, OUTDATED = "02387516", "4a33425"  # 0.4.0 and 0.2.0
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1", "logging-2"),

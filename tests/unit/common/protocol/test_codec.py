@@ -295,18 +295,6 @@ def test_an_unknown_field_is_ignored_in_a_reply_and_refused_in_a_request(value):
         codec.decode_request(msgpack.packb(frame_of(READ) | {"later": value}))
 
 
-@pytest.mark.parametrize("arrived_ms", [0, 5])
-def test_the_time_of_arrival_may_travel_beside_its_record(arrived_ms):
-    """0.3.0 sends it so."""
-    records = (Record(1, ID, "x", "key", arrived_ms=arrived_ms),)
-    request = Replicate(node="a:1", incarnation=1, term=1, origin=1, after=0, upto=1, records=records, watermark=0)
-    frame = frame_of(request) | {"records": [records[0][:6]], "arrivals": [arrived_ms]}
-
-    assert request == codec.decode_request(msgpack.packb(frame))[0]
-    with pytest.raises(InvalidMessageError, match="2 arrivals for 1 records"):
-        codec.decode_request(msgpack.packb(frame_of(request) | {"arrivals": [1, 2]}))
-
-
 @pytest.mark.parametrize("sign", [{}, {"wire": 6}, {"cluster_id": "abc"}], ids=str)
 def test_only_a_sender_that_tolerates_added_fields_gets_them(sign):
     """A program that was written for version 5 may reject any other reply."""
@@ -326,11 +314,9 @@ def test_a_joining_host_learns_the_invited_hosts_before_it_has_a_cluster_id():
 @pytest.mark.parametrize(
     ("sent", "cause"),
     [
-        ({"reason": "the search takes too long for one message"}, Cause.COSTLY_SEARCH),
-        ({"reason": "erasure is not allowed in the topic audit, because it has erasable = false"}, Cause.NOT_ERASABLE),
         ({"reason": "Join: Object contains unknown field `cluster_id`"}, Cause.OUTDATED_PEER),
         ({"reason": "protocol version 4 is not 3", "v": 3}, Cause.OUTDATED_PEER),
-        ({"reason": "unknown time zone 'erasure is not allowed'"}, None),
+        ({"reason": "unknown time zone 'Join: Object contains unknown field `cluster_id`'"}, None),
         ({"reason": "erasure is not allowed", "cause": "of-a-later-release"}, "of-a-later-release"),
     ],
 )

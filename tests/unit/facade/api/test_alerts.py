@@ -203,7 +203,11 @@ def test_a_rule_shows_what_the_evaluator_reports(api):
     api("PUT", "/a", RULE | {"by": "host", "topic": "audit"})
     made_ms = ids.now_ms()  # after the change, from matches that were gathered before it
     sent = Notification(id="n", rule="a", kind=RuleKind.ANY, occasion=Occasion.FIRING, made_ms=made_ms, group=("h",))
-    history = (Notified(notification=sent, deliveries=(Delivery(destination="ops", state="pending", error="503"),)),)
+    history = (
+        Notified(
+            notification=sent, by=("host",), deliveries=(Delivery(destination="ops", state="pending", error="503"),)
+        ),
+    )
     assert 503 == api("POST", "/a/test").status_code
     api.evaluator.rules = [RuleReport(name="a", firing=1, behind=7, history=history)]
 
@@ -363,15 +367,6 @@ def test_simultaneous_mutes_of_groups_all_count(api, monkeypatch):
         api("PUT", "/a", RULE | {"by": "host", "cooldown": "1m"})
 
     assert 3 == len(api("GET", "/a").json["muted_groups"])
-
-
-def test_what_the_previous_release_would_misread_is_refused_while_it_runs(api):
-    api.evaluator.is_outdated, api.evaluator.rules = True, [RuleReport(name="a")]
-
-    assert 201 == api("PUT", "/a", RULE | {"by": "host"}).status_code
-    refused = api("PUT", "/b", RULE | COMPUTED), api("POST", "/a/mute", {"for": "1h", "group": {"host": "a"}})
-    assert all("upgrade it" in response.json["detail"] for response in refused)
-    assert [("a", "ok")] == [(rule["name"], rule["state"]) for rule in api("GET").json["alerts"]]
 
 
 def test_a_retirement_is_listed_for_a_week(api, monkeypatch):

@@ -49,7 +49,8 @@ async def test_every_rule_continues_where_the_release_has_stopped(is_taken_over)
 
 
 def written_by_release(entry, **changes):
-    return replace(entry, version=next_version(entry), **{"rule": entry.rule.basic, "edited_ms": 0} | changes)
+    known = replace(entry.rule, severity=None, labels=())
+    return replace(entry, version=next_version(entry), **{"rule": known, "edited_ms": 0} | changes)
 
 
 @in_virtual_time
@@ -75,8 +76,8 @@ async def test_a_mute_by_the_release_keeps_the_options_that_it_does_not_know():
 
 
 @in_virtual_time
-async def test_a_computed_rule_survives_a_rollback():
-    """0.3.0 drops its plan, and evaluates no rule at all if it reads an unknown kind in a commit."""
+async def test_a_computed_rule_works_without_its_stored_plan():
+    """0.3.0 dropped the plan when it copied a rule."""
     async with AlertWorld() as world:
         world.define("r", "boom | stats count() by host", window="2s")
         world.put_rule("r", replace(world.rules()["r"].rule, plan=""))
@@ -85,7 +86,3 @@ async def test_a_computed_rule_survives_a_rollback():
         await sleep(8)
 
         assert {"db": ["firing", "resolved"]} == world.told("r")
-        records = [json.loads(message.msg) for message in world.logs["c"].between(internal=True)]
-        commits = [json.loads(record["text"]) for record in records if record["type"] == "part"]
-        assert "computed" in str(commits)
-        assert "computed" not in str([(commit["progress"], commit["parcels"]) for commit in commits])

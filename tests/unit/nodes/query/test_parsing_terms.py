@@ -1,4 +1,4 @@
-"""Units, arrays and networks select the same messages in every evaluator, and in the terms of 0.3.0."""
+"""Units, arrays and networks select the same messages in every evaluator, and as stored rules spell them."""
 
 import ipaddress
 import json
@@ -12,7 +12,7 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search, condition_of, search_cost, upgraded_search
-from common.query import tree
+from common.query import membership, tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
 from common.query.parser import parse
@@ -81,15 +81,16 @@ async def test_an_index_skips_no_match(tmp_path, others):
 
 
 @pytest.mark.parametrize("query", [query for query in FINDS if query.startswith("v=")])
-def test_an_equality_travels_in_terms_that_the_previous_release_knows(query):
-    search = Search.of(parse(query))
+def test_an_equality_means_the_same_as_a_stored_rule_spells_it(query):
+    search = Search.of(membership.to_regexes(parse(query)))
     sent = msgspec.json.decode(search.tree, type=tree.Condition)
 
     assert {type(term) for term, _ in tree.terms(sent)} <= {tree.Equals, tree.Wildcard, tree.Regex}
     assert {value for value in VALUES if DecodedMessage("", canonical({"v": value})).satisfies(sent)} == {*FINDS[query]}
     assert condition_of(search) == tree.And((parse(query),))
     assert search_cost(search) <= search_cost(Search.of(sent.operands[0])) + 1
-    assert upgraded_search(Search.of(sent.operands[0])) == upgraded_search(search) == search
+    assert condition_of(upgraded_search(Search.of(sent.operands[0]))) == condition_of(search)
+    assert upgraded_search(search) == search
 
 
 @pytest.mark.parametrize(("kind", "bits"), [(ipaddress.IPv4Address, 32), (ipaddress.IPv6Address, 128)])

@@ -2,10 +2,9 @@
 
 import pytest
 
-from common.protocol.search import NO_SEARCH, staged_of, upgraded_search
+from common.protocol.search import upgraded_search
 from common.query import numbers, tree
 from facade.api import query
-from facade.api.read import counts, fields
 from nodes.alerts.destinations.links import group_query
 
 SHIPPED = [
@@ -52,7 +51,7 @@ def test_the_level_is_also_a_filter_by_the_name_of_its_dimension(store, get, fou
 
 
 @pytest.mark.parametrize("q", ["", "disk n=7", "a OR -502", 'n!=19.90 | extract "<a>" | 7'])
-def test_a_rule_of_the_previous_release_finds_numbers(q, monkeypatch):
+def test_a_rule_of_0_3_0_finds_numbers(q, monkeypatch):
     """It need not be saved again."""
     current = query.search({"q": q})
     with monkeypatch.context() as patch:
@@ -95,17 +94,3 @@ def test_a_word_finds_the_numbers_that_equal_it(store, get, found):
     assert {q: found(q) for q in expected} == expected
     assert found("", **{"field.n": "19.90"}) == "ef"
     assert get("messages", q="19.90", **{"with": "matches"})["messages"][0]["matches"]["fields"] == {"n": [[0, 4]]}
-
-
-def test_only_new_questions_have_a_term_that_the_previous_release_refuses():
-    """Its nodes would otherwise answer them wrongly."""
-
-    def is_new(search):
-        terms = [term for term, _ in tree.terms(staged_of(search).conditions)]
-        return any(isinstance(term, tree.IsNumber) or term.subject in (4, 5) for term in terms)
-
-    assert is_new(counts.parse({"by": "@service"}).request.search)
-    assert is_new(counts.parse({"group": "a,@host", "contains": "x"}).request.search)
-    assert is_new(fields.parse({"name": "@host"})[1].search)
-    assert not is_new(query.search({"q": "status=500 took=1.5 10.0.0.7 level=error"}))
-    assert counts.parse({"by": "service"}).request.search == NO_SEARCH

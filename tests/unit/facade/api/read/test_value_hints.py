@@ -2,18 +2,11 @@
 
 import asyncio
 import random
-from functools import partial
 
 import pytest
-from msgspec.structs import replace
 
-from common.errors import InvalidMessageError
-from common.protocol.search import Search, condition_of
 from common.query import dialects
-from common.query.tree import Compare, terms
 from nodes.storage.values import SegmentLimits
-from tests.support.facade import NODES
-from tests.support.memory_node import MemoryNode
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 
@@ -125,17 +118,3 @@ def test_one_unreadable_value_is_named_in_any_tier_and_readable_ones_need_no_sec
             attempts = len(system.attempts())
             assert ("n/a" in get(route, **parameters).get("hint", "")) == (seed < 9), parameters
         assert seed < 9 or route == "table" or len(system.attempts()) == attempts + 1
-
-
-@pytest.mark.parametrize(("earlier", "found"), [(NODES[:-1], 1), (NODES, 0)])
-def test_an_upgraded_node_compares_numbers_with_blanks_if_there_is_one(system, store, get, earlier, found):
-    async def scan_as_0_3_0(node, request):
-        if any(not isinstance(term, Compare) for term, _ in terms(condition_of(request.search))):
-            raise InvalidMessageError("the tree of a search is not valid")
-        return await MemoryNode.scan(node, replace(request, search=Search("nothing")))
-
-    store([{"v": " 2 "}])
-    for node in map(system.nodes.get, earlier):
-        node.scan = partial(scan_as_0_3_0, node)
-
-    assert [found] * 4 == [len(get("counts", q="v>1")["counts"]) for _ in range(4)]

@@ -1,0 +1,47 @@
+"""What a facade does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from common.errors import RequestError
+from common.protocol.alerts import InspectAlerts
+from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
+from common.query import membership
+from common.query.sources import SUBJECTS
+from common.query.stages import StagedQuery
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Or
+
+
+def with_whole_history(request: InspectAlerts) -> InspectAlerts:
+    """Without `extended`, 0.4.0 leaves computed rules, reminders and unwatched groups out of a history."""
+    return replace(request, extended=True)
+
+
+def rule_search(search: Search, by: Iterable[str], *, is_computed: bool) -> Search:
+    """The search of an alert rule, spelled exactly as 0.4.0 stores it.
+
+    0.4.0 compares that text. With another spelling, it would restart a rule that is saved again without a change.
+    The added terms change no result. Stored rules keep them, so without this function the comparison of rules must
+    ignore them.
+
+    Raises:
+        RequestError: the search is too long.
+    """
+    subjects = [Builtin.HOST] if is_computed else [SUBJECTS[name] for name in by if name in SUBJECTS]
+    if subjects:
+        staged = staged_of(Search(tree=search.tree))
+        always = Or((EVERYTHING, *(Contains(subject, "") for subject in subjects)))
+        tree = _spelled(StagedQuery(And((staged.condition, always)), staged.stages))
+    elif search.tree:
+        tree = _spelled(decoded_tree(search.tree))
+    else:
+        return search
+    if len(tree) > TREE_CHARACTERS:
+        raise RequestError(TOO_LONG)
+    return search._replace(tree=tree)
+
+
+def _spelled(query: Condition | StagedQuery) -> str:
+    tree = Search.of(rewritten(query, membership.to_regexes)).tree
+    return tree if len(tree) <= TREE_CHARACTERS else Search.of(query).tree
