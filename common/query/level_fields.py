@@ -1,10 +1,11 @@
 """The level that the fields of a message state.
 
 - A name beats a number.
-- A number counts only where its scale is known: by the name of its field, by its size, or by the fields beside it.
+- The scale of a number follows from the name of its field, its size, and the fields beside it. In `level` and
+  `severity`, 0 to 7 are syslog's numbers unless something says otherwise. A job's `priority` is no level.
 - The application beats what has carried its line, such as syslog. The default of a carrier also yields to the text.
 
-Segments store levels, so a change of these rules needs a new `common.query.levels.RULES`.
+Segments store levels, so a change of these rules needs a new version in `common.query.level_versions`.
 """
 
 import functools
@@ -41,7 +42,9 @@ _MONOLOG = _scale({100: DEBUG, 200: INFO, 250: INFO, 300: WARN, 400: ERROR, 500:
 _GOOGLE = _scale({100: DEBUG, 200: INFO, 300: INFO, 400: WARN, 500: ERROR, 600: FATAL, 700: FATAL, 800: FATAL})
 _PYTHON = _scale({number: LEVELS[number // 10] for number in range(1, 51)})
 _OTLP = _scale({number: LEVELS[(number - 1) // 4] for number in range(1, 25)})
-USUAL_NUMBERS = _PINO | _MONOLOG  # below 10, every logger has a scale of its own
+USUAL_NUMBERS = _PINO | _MONOLOG  # the standard levels, which are unmistakable even in a text
+_ANY_NUMBER = SYSLOG | _scale({number: LEVELS[number // 10 - 1] for number in range(10, 61)}) | _MONOLOG
+_NO_DEFAULTS = {number: level for number, level in SYSLOG.items() if level != INFO}  # a carrier's default is INFO
 
 
 class _Rule(NamedTuple):
@@ -49,12 +52,14 @@ class _Rule(NamedTuple):
 
     Attributes:
         beside: the rule needs one of these fields, too.
+        unless: the rule does not apply beside any of these fields.
         is_carried: the level is not the application's own.
     """
 
     kinds: tuple[str, ...]
     scale: Scale
     beside: tuple[str, ...] = ()
+    unless: tuple[str, ...] = ()
     is_carried: bool = False
 
 
@@ -73,6 +78,7 @@ _RULES = (
     _Rule(_USUAL, NAMES),
     _Rule(_OF_WINDOWS, _WINDOWS_NAMES),
     _Rule(_USUAL, USUAL_NUMBERS, _BESIDE_SYSLOG),
+    _Rule(_USUAL, _NO_DEFAULTS, _BESIDE_SYSLOG, unless=_BESIDE_WINDOWS),
     _Rule(_SEVERITY, NAMES, _BESIDE_SYSLOG, is_carried=True),
     _Rule((*_SEVERITY, "severitynumber", "levelno"), NAMES),
     _Rule(("levelno",), _PYTHON),
@@ -80,10 +86,13 @@ _RULES = (
     _Rule(("severitynumber",), _OTLP),
     _Rule(_SEVERITY, _PINO | _GOOGLE),
     _Rule(("level",), _WINDOWS, _BESIDE_WINDOWS),
+    _Rule(("level",), SYSLOG, (*_BESIDE_SYSLOG, _GELF, "shortmessage"), is_carried=True),
+    _Rule(_USUAL, _ANY_NUMBER),
+    _Rule(_SEVERITY, SYSLOG, _BESIDE_SYSLOG, is_carried=True),
+    _Rule(_SEVERITY, _ANY_NUMBER),
     _Rule(("syslogseveritytext", "syslogseverity", "PRIORITY"), NAMES | SYSLOG, is_carried=True),
     _Rule(("priority",), NAMES, is_carried=True),
-    _Rule((*_SEVERITY, "priority"), SYSLOG, _BESIDE_SYSLOG, is_carried=True),
-    _Rule(("level",), SYSLOG, (*_BESIDE_SYSLOG, _GELF, "shortmessage"), is_carried=True),
+    _Rule(("priority",), SYSLOG, _BESIDE_SYSLOG, is_carried=True),
 )
 _STATING = frozenset(kind for rule in _RULES for kind in rule.kinds)
 _READ = _STATING.union(
@@ -128,6 +137,11 @@ def is_usual(name: str) -> bool:
     return may_state(name) and _kind(name) not in _OF_WINDOWS
 
 
+def is_level_or_severity(name: str) -> bool:
+    """True for `level`, `severity` and their other spellings."""
+    return _kind(name) in (*_USUAL, *_SEVERITY)
+
+
 def spelling(value: str) -> str:
     """Normalise a value to the form of a scale's keys."""
     value = COLOUR.sub("", value).strip().lower().removesuffix(".0")
@@ -148,6 +162,8 @@ def _stated(fields: tuple[tuple[str, str], ...]) -> Stated:
 def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
     for rule in _RULES:
         if rule.beside and values.keys().isdisjoint(rule.beside):
+            continue
+        if not values.keys().isdisjoint(rule.unless):
             continue
         for kind in rule.kinds:
             for level in filter(None, map(rule.scale.get, values.get(kind, ()))):

@@ -1,6 +1,8 @@
 """Derives one normalised level from the fields or the text of a message, however its logger spells it."""
 
+import contextlib
 import functools
+import json
 import re
 from collections.abc import Mapping
 
@@ -19,6 +21,7 @@ from common.query.level_fields import (
     TRACE,
     USUAL_NUMBERS,
     WARN,
+    Stated,
     is_read,
     is_usual,
     spelling,
@@ -28,7 +31,6 @@ from common.regex import lazy_regex
 
 __all__ = ["DEBUG", "ERROR", "FATAL", "INFO", "LEVELS", "NAMES", "TRACE", "WARN", "level_fields", "level_of"]
 
-RULES = 1  # the version of the rules, which segments note beside their levels; 0 up to release 0.3.0
 START_CHARACTERS = 120  # of a text are searched for a level: enough for a time, a host and a thread before it
 
 _WINDOWS = "Critical|Error|Warning|Information|Verbose"
@@ -98,17 +100,8 @@ MAY_NAME_LEVEL = (
     rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
-_GAP = r"(?:\x1b\[[\d;]*m)*"
-_HINT = rf"{_WORDS}|err|crit|alert|emerg|level|lvl|severity|\b(?:dbg|inf|wrn|ftl)\b|log: |php (?:parse|depr)|[\x1b\n]"
-# An RE2 pattern for the texts that version 0 of the rules may give another level. It also matches their shapes.
-MAY_HAVE_CHANGED = (
-    r'(?i)\{\s*"|(?:msg|message)=|std(?:out|err) [fp] |<\d+>'  # wrappers
-    rf'|\] "(?s:.*)(?:{_HINT})|(?:{_HINT}).*\] "'  # access lines
-    rf'|(?:level|lvl|severity){_GAP}(?:=|": ?){_GAP}"?{_GAP}\d|^{_GAP} {_GAP}(?:{_WORDS})'
-    rf"|emergency|verbose|vrb|\.{_GAP}alert|(?:{_WINDOWS}){_GAP}(?:\t|: \d+ :)"
-    rf"|(?:{_DOTNET}){_GAP}:|(?s:.)(?:info|warn){_GAP}: \S+[.\[]"
-)
 _NUMBER_IN_PAIR = lazy_regex(r"(?:level|lvl|severity)=\d", re.IGNORECASE)
+_NUMBER_IN_JSON = lazy_regex(r'(?:level|lvl|severity)": ?"?\d', re.IGNORECASE)
 _PRIORITY = lazy_regex("<([0-9]{1,3})>")  # the facility and severity of syslog
 
 
@@ -127,16 +120,14 @@ def _level_of_line(line: str) -> str:
     text, members = unwrapped(line)  # a line has the same level whether or not it was split
     level, is_final = "", False
     if members:
-        if isinstance(log := members.get("log"), dict):
-            members["log.level"] = log.get("level")
-        level, is_final = stated_by({name: members[name] for name in members if is_read(name)})
+        level, is_final = _stated_by_members(members)
     if not is_final and text[:1] == "<" and (priority := _PRIORITY.match(text)):
         text, prefix = split_prefix(text)
         level, is_final = stated_by({"syslog.severity": int(priority[1]) % len(SYSLOG), **prefix})
         text = text.removeprefix(priority[0])
     if is_final or ('] "' in text and access_line(split_prefix(text)[0])):  # a visitor writes most of such a line
         return level
-    return _level_of_text(text) or _level_of_pairs(text) or level
+    return _level_of_text(text) or _level_of_pairs(text) or _level_of_object(text) or level
 
 
 def _level_of_pairs(text: str) -> str:
@@ -144,6 +135,23 @@ def _level_of_pairs(text: str) -> str:
     if "=" in text and _NUMBER_IN_PAIR.search(text, 0, START_CHARACTERS):
         return stated_by(logfmt_line(split_prefix(text)[0]) or {}).level
     return ""
+
+
+def _level_of_object(text: str) -> str:
+    """The numeric level of a JSON line without a message. Its other members tell the scale, so it is decoded."""
+    if "{" in text and _NUMBER_IN_JSON.search(text, 0, START_CHARACTERS):
+        with contextlib.suppress(ValueError, RecursionError):
+            members = json.loads(split_prefix(text)[0])
+            if isinstance(members, dict):
+                return _stated_by_members(members).level
+    return ""
+
+
+def _stated_by_members(members: dict[str, object]) -> Stated:
+    read = {name: value for name, value in members.items() if is_read(name)}
+    if isinstance(log := members.get("log"), dict):
+        read["log.level"] = log.get("level")
+    return stated_by(read)
 
 
 def _level_of_text(text: str) -> str:

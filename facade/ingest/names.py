@@ -8,6 +8,7 @@ from typing import Any
 from common import times
 from common.formats.values import unique
 from common.formats.wrappers import TIME_NAMES
+from common.query.level_fields import SYSLOG, spelling
 from common.query.levels import level_fields, level_of
 from facade.ingest.turns import checkpoint
 
@@ -35,7 +36,10 @@ def object_of(pairs: Sequence[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _rank(name: str, value: object) -> int:
-    """2 for the name of a level, 1 for its number or for a time, -1 for null, and 0 for any other value."""
+    """The claim of a value to its name: 3 for the name of a level, 2 or 1 for its number, 1 for a time, -1 for null.
+
+    A number of syslog ranks below the others, because an attribute such as a game's `level` is often as small.
+    """
     if value is None:
         return -1
     if not isinstance(value, str | int | float):
@@ -44,5 +48,8 @@ def _rank(name: str, value: object) -> int:
         with suppress(ValueError, OverflowError):
             return int(times.ns_of_text(str(value), UTC) >= times.SINCE_S * 10**9)
     if level_fields((name,)) and level_of("", {name: value}):
-        return 2 if isinstance(value, str) and not value.isdigit() else 1
+        spelled = spelling(str(value))
+        if not spelled.isdecimal():
+            return 3
+        return 1 if spelled in SYSLOG else 2
     return 0

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.protocol.content import Message
-from common.query.levels import RULES
+from common.query.level_versions import RULES
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import fields
 from nodes.storage.segments.arrow.batch import Batch, shown_names

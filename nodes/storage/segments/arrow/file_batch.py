@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.content import Message
 from common.query.level_fields import is_read
-from common.query.levels import RULES
+from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.batch import Batch
@@ -177,7 +177,10 @@ class FileBatch(Batch):
             whole = FileBatch(reader, reader.rows_of(range(group, group + 1)), self._message, self.index)
             whole._mask = None
             stored = reader.column("level", [group]).cast(pa.string())
-            earlier = stored if self.index and not reader.footer.level_rules else None  # only 0.3.0 wrote such files
+            changes = CHANGES_SINCE.get(reader.footer.level_rules)
+            if reader.footer.level_rules == 0 and not self.index:
+                changes = None  # the file may be older than 0.3.0, and those releases had yet other rules
+            earlier = levels.EarlierLevels(stored, changes) if changes else None
             present = levels.derived(len(whole), whole.level_columns(), whole.texts, earlier)
             is_same = present.cast(pa.string()).equals(stored)
             corrected = pa.nulls(0) if is_same else present.cast(pa.dictionary(pa.int8(), pa.string()))

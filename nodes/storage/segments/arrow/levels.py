@@ -1,21 +1,30 @@
 """`common.query.levels.level_of` for whole columns. A level is its index in LEVELS here, and null stands for none."""
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.wrappers import MAY_WRAP
-from common.query.level_fields import LEVELS, may_state, stated_by
-from common.query.levels import MAY_HAVE_CHANGED, MAY_NAME_LEVEL, level_of
+from common.query.level_fields import LEVELS, stated_by
+from common.query.level_versions import LevelChanges
+from common.query.levels import MAY_NAME_LEVEL, level_of
 
 _LEVELS = pa.array(LEVELS)
 _TIME = r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,9})?(?:Z|[+-]\d\d:?\d\d)? {1,2}"
 _USUAL_WORDS = ("INFO", "DEBUG", "WARN", "WARNING", "ERROR")
 
 
+class EarlierLevels(NamedTuple):
+    """The levels that an earlier release has stored, and how the rules have changed since."""
+
+    stored: pa.Array
+    changes: LevelChanges
+
+
 def derived(
-    length: int, fields: Mapping[str, pa.Array], texts: Callable[[], pa.Array], earlier: pa.Array | None = None
+    length: int, fields: Mapping[str, pa.Array], texts: Callable[[], pa.Array], earlier: EarlierLevels | None = None
 ) -> pa.Array:
     """The levels of some messages, as a dictionary array.
 
@@ -23,14 +32,14 @@ def derived(
         length: the number of messages, at least one.
         fields: the columns of their `names_read`.
         texts: reads their texts.
-        earlier: their levels by the rules of 0.3.0. Texts on which the rules agree are then not parsed again.
+        earlier: their levels by earlier rules. Texts on which the rules agree are then not parsed again.
     """
     found, is_open = _of_fields(length, fields)
     if earlier is not None and is_open.true_count:
-        may_differ = pc.match_substring_regex(texts(), MAY_HAVE_CHANGED)
-        for name in filter(may_state, fields):
+        may_differ = pc.match_substring_regex(texts(), earlier.changes.texts)
+        for name in filter(earlier.changes.affects_field, fields):
             may_differ = pc.or_(may_differ, fields[name].is_valid())
-        found = pc.if_else(may_differ, found, pc.index_in(earlier, _LEVELS))
+        found = pc.if_else(may_differ, found, pc.index_in(earlier.stored, _LEVELS))
         is_open = pc.and_(is_open, may_differ)
     if is_open.true_count:
         lines = _shortened(texts().filter(is_open))

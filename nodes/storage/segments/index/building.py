@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 
 from common.batches import batched
 from common.protocol.summaries import SENT_VALUES
-from common.query.levels import RULES
+from common.query.level_versions import RULES
 from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index import address_filter, cubes, excerpts, id_filter, layout, number_filter, shapes

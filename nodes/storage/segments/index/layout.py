@@ -45,7 +45,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
         text_columns: the columns with strings. Those with ids have the section IDS.
         hashed_columns: the columns whose IDS also has their whole values.
         cubes: the fields of each cube, the smallest cube first.
-        level_rules: the `common.query.levels.RULES` of `levels` and of the cubes.
+        level_rules: the `common.query.level_versions.RULES` of `levels` and of the cubes.
         array_columns: the columns of fields in which a value starts with `[`; None up to 0.3.0.
     """
 

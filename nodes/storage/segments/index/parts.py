@@ -8,8 +8,8 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.level_fields import LEVELS, may_state, names_read, stated_by
-from common.query.levels import MAY_HAVE_CHANGED, RULES
+from common.query.level_fields import LEVELS, names_read, stated_by
+from common.query.level_versions import CHANGES_SINCE, RULES
 from common.query.text import folded
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index import layout, shapes
@@ -183,21 +183,25 @@ class PartIndex:
         return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
 
     def _proves_levels(self) -> bool:
-        """True if a cube and the shapes show that version 0 of the rules gave each message its present level."""
-        if self.entry.level_rules or (others := self.entry.overflow_names) is None:
+        """True if a cube and the shapes show that the rules of its writer gave each message its present level."""
+        changes = CHANGES_SINCE.get(self.entry.level_rules)
+        if changes is None or self.entry.overflow_names is None:
             return False
-        if not (found := self.cube(names_read((*self.entry.fields, *others)))):
+        all_names = (*self.entry.fields, *self.entry.overflow_names)
+        if not any(map(changes.affects_field, all_names)):
+            return not self.may_have_shape(changes.texts)
+        if not (found := self.cube(names_read(all_names))):
             return False
         (names, cube), needs_texts = found, False
         axes = [[*values, None] for values in cube.values]
         for codes in set(zip(*cube.codes, strict=True)):
             level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
             fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
-            if not any(map(may_state, fields)):
+            if not any(map(changes.affects_field, fields)):
                 needs_texts = True
             elif stated_by(fields) != (level, True):
                 return False
-        return not (needs_texts and self.may_have_shape(MAY_HAVE_CHANGED))
+        return not (needs_texts and self.may_have_shape(changes.texts))
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
         """A decoded section. A bulky one is cached like `derived`."""

@@ -54,7 +54,7 @@ class Footer(msgspec.Struct, omit_defaults=True):
         parts, offsets: only in a large file. The second is the result of `footers.row_group_offsets`.
         checksums, has_index: the result of `chunks.checksums_of`, and whether an index precedes the footer. Files of
             0.3.0 and earlier have neither entry.
-        level_rules: the `common.query.levels.RULES` of the column `level`.
+        level_rules: the `common.query.level_versions.RULES` of the column `level`.
     """
 
     fields: list[str]

@@ -22,7 +22,7 @@ from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import commit_own, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
-# A text, its fields, its level in 0.3.0, and its present one.
+# A text, its fields, its stored level, and its present one.
 SAME = [("a", {"level": 40}, "warn", "warn"), ("DEBUG b", {}, "debug", "debug"), ("c", {}, None, None)]
 CHANGED = [
     ("started", {"Level": 0, "LevelDisplayName": "Information"}, "fatal", "info"),
@@ -33,10 +33,17 @@ CHANGED = [
     (' ::1 - WRN [04/Nov/2025:08:00:01 +0000] "GET /" 200 5', {}, "warn", None),
     ("fail: no route", {}, None, "error"),
 ]
+CHANGED_SINCE_0_4 = [
+    ("down", {"level": 3}, None, "error"),
+    ("INFO down", {"severity": "2"}, "info", "fatal"),
+    ("by journal", {"level": 3, "PRIORITY": "6"}, "info", "error"),
+    ('{"severity":3,"msg":"unsplit"}', {}, None, "error"),
+    ("level=3 order=7", {}, None, "error"),
+]
 
 
-async def sealed_earlier(rows, indexed_rows=0):
-    """A journal whose segment has the levels of 0.3.0."""
+async def sealed_earlier(rows, indexed_rows=0, rules=0):
+    """A journal whose segment has the levels of another version of the rules; 0 is that of 0.3.0."""
     sizes = SegmentLimits(group_rows=3, indexed_rows=indexed_rows)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
     journal.sealing, journal.scan_s = True, math.inf
@@ -48,8 +55,8 @@ async def sealed_earlier(rows, indexed_rows=0):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Batch, "levels", levels)
-        patch.setattr(writer, "RULES", 0)
-        patch.setattr(building, "RULES", 0)
+        patch.setattr(writer, "RULES", rules)
+        patch.setattr(building, "RULES", rules)
         await journal.commit([range_of(messages)], None)
         await journal.sealer.seal_all()
     return journal, messages
@@ -60,11 +67,20 @@ async def by_level(journal):
     return dict((await Scanner(journal).scan(Count(step_ms=ALL_MS, by_level=True))).steps[0].values)
 
 
-@pytest.mark.parametrize(("changed", "indexed_rows"), [*(([row], 0) for row in CHANGED), (CHANGED, 1_000)])
-async def test_stored_levels_are_corrected(changed, indexed_rows):
+@pytest.mark.parametrize(
+    ("changed", "indexed_rows", "rules"),
+    [
+        *(([row], 0, 0) for row in CHANGED),
+        *(([row], 0, 1) for row in CHANGED_SINCE_0_4),
+        (CHANGED, 1_000, 0),
+        (CHANGED_SINCE_0_4, 1_000, 1),
+        ([("ERROR after a rollback", {}, "info", "error")], 0, 99),
+    ],
+)
+async def test_stored_levels_are_corrected(changed, indexed_rows, rules):
     """Neither the column, nor the list of levels, nor a cube gives an outdated answer."""
     rows = [*SAME, *changed]
-    journal, messages = await sealed_earlier(rows, indexed_rows)
+    journal, messages = await sealed_earlier(rows, indexed_rows, rules)
 
     assert await by_level(journal) == Counter(row[3] for row in rows if row[3])
     await commit_own(journal, await journal.plan_erasure(messages[0].id))
@@ -73,10 +89,11 @@ async def test_stored_levels_are_corrected(changed, indexed_rows):
         assert [message.msg for message in page.entries] == [row[0] for row in rows if row[3] == level]
 
 
-@pytest.mark.parametrize("doubtful", [[], [("verbose mode", {}, None, None)]])
-async def test_unchanged_levels_are_still_counted_without_rows(doubtful, monkeypatch):
+@pytest.mark.parametrize("rules", [0, 1])
+@pytest.mark.parametrize("doubtful", [[], [("battery level=3", {}, None, None)]])
+async def test_unchanged_levels_are_still_counted_without_rows(doubtful, rules, monkeypatch):
     """At once if the index shows that they are unchanged, and otherwise from the second time on."""
-    journal, _ = await sealed_earlier(SAME + doubtful)
+    journal, _ = await sealed_earlier(SAME + doubtful, rules=rules)
     if doubtful:
         await by_level(journal)
     monkeypatch.delattr(FileReader, "column")
