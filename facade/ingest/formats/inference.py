@@ -12,7 +12,6 @@ from common.formats import wrappers
 from common.formats.decoding import LINE_BYTES
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
-from common.query.levels import level_fields
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
@@ -143,12 +142,12 @@ class Inference:
     def batch_path(self, members: Mapping[str, object], depth: int = 1, *, is_strict: bool = False) -> tuple[str, ...]:
         """The names that lead to the array of records that an object wraps; none if the object is itself a record.
 
-        The signs of a batch are a usual name, and a text or a time in its first item. An object with a time needs two
-        of them. If it `is_strict` or has a level, it needs the name and the text. Any other needs one of these.
+        An array is a batch if it has a usual name, or a text in its first item. It needs both if the object may itself
+        be a record: if that `is_strict` or has a level. A time decides nothing, because envelopes have one, too.
         """
         if self.text_name(members):
             return ()
-        if name := self._batch_name(members, is_strict=is_strict):
+        if name := self._batch_name(members, is_strict=is_strict or "level" in members):
             return (name,)
         if depth < ENVELOPES and members.keys().isdisjoint(("level", *wrappers.TIME_NAMES)):
             for name, inner in members.items():
@@ -159,26 +158,19 @@ class Inference:
         return ()
 
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
-        is_dated = None  # not known until an array needs it
-        for name, value in members.items():
-            if type(value) is not list or name in DETAIL_NAMES:
+        for name, items in members.items():
+            if type(items) is not list or name in DETAIL_NAMES:
                 continue
-            is_usual, first = name in BATCH_NAMES, value[0] if value else ""
+            first = items[0] if items else ""
+            is_usual = name in BATCH_NAMES
             has_text = isinstance(first, dict) and bool(self.text_name(first))
             if is_usual and has_text:
                 return name
-            if (is_usual or has_text) and is_dated is None:
-                is_dated = any(map(members.get, (self.time_field, *wrappers.TIME_NAMES)))
-                is_strict = is_strict or bool(level_fields(tuple(members)))
             if is_strict or not (is_usual or has_text):
                 continue
-            if isinstance(first, dict) and (not is_dated or self._time(first)[1]):
+            if isinstance(first, dict):
                 return name
-            if (
-                isinstance(first, str)
-                and not is_dated
-                and (len(members) == 1 or any(str(item).strip() for item in value))
-            ):
+            if isinstance(first, str) and (len(members) == 1 or any(str(item).strip() for item in items)):
                 return name
         return ""
 

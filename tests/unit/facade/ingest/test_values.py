@@ -107,9 +107,8 @@ def test_a_repeated_list_of_a_protocol_is_refused():
     "members",
     [
         '"path":"/pay","errors":[{"message":"a","path":["cart"]},{"message":"b"}]',
-        '"comments":[{"text":"a"},{"text":"b"}]',
-        '"order":7,"lines":[{"sku":"a"},{"sku":"b"}]',
-        '"messages":["a","b"]',
+        '"level":"info","comments":[{"text":"a"},{"text":"b"}]',
+        '"order":7,"items":[{"sku":"a"},{"sku":"b"}]',
         '"msg":"\\n","user":"ada"',
         '"msg":"","input":"two tickets"',
         '"msg":"","version":"2.1"',
@@ -129,6 +128,23 @@ def test_the_records_of_a_batch_get_the_time_and_the_values_of_its_envelope():
     body = f'{{"time":"{TIME}","host":"relay","logs":[{{"msg":"a","host":"db"}}]}}'
 
     assert [("a", {"host": "db", "host_2": "relay", "time": TIME}, TIME)] == read(body)
+
+
+@pytest.mark.parametrize("outer", [{"host": "relay"}, {"priority": 1}])
+@pytest.mark.parametrize(
+    ("batch", "texts"),
+    [
+        ({"items": [{"message": "a"}, {"message": "b"}]}, ["a", "b"]),
+        ({"events": [{"type": "click"}, {"type": "view"}]}, ['{"type":"click"}', '{"type":"view"}']),
+        ({"lines": ["a", "b"]}, ["a", "b"]),
+    ],
+)
+def test_a_dated_batch_gives_a_record_for_each_item(outer, batch, texts):
+    """Each has the time and the other properties of the envelope."""
+    records = read(json.dumps({"timestamp": TIME, **outer, **batch}))
+
+    assert [(text, time) for text, _, time in records] == [(text, TIME) for text in texts]
+    assert all(outer.items() <= fields.items() for _, fields, _ in records)
 
 
 def test_an_envelope_with_only_blank_lines_keeps_its_data():
