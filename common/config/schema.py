@@ -238,6 +238,9 @@ class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     to: Annotated[tuple[Mailbox, ...], Meta(max_length=50, description="email: the addresses of the recipients")] = ()
     chat_id: Annotated[int | str, Meta(description="telegram: the number of the chat, or `@channel`")] = ""
     starttls: Annotated[bool, Meta(description="email: false lets `smtp://` send without encryption")] = True
+    summaries: Annotated[
+        bool, Meta(description="webhook: true sends a flood as summaries, instead of one request for each group")
+    ] = False
 
 
 class AlertSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -217,6 +217,7 @@ def _refuse_wrong_destination(table: str, destination: NotifySettings) -> None:
         token if kind in ("email", "slack", "discord") else "",
         password if kind in ("slack", "teams", "discord", *DEFAULT_URLS) else "",
         "chat_id" if destination.chat_id and kind != "telegram" else "",
+        "summaries" if destination.summaries and kind != "webhook" else "",
     ]
     if any(unused):
         raise ConfigError(f"[{table}] has {next(filter(None, unused))}, which the kind {kind} does not use: remove it")

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import math
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import structlog
 
@@ -26,8 +26,6 @@ BACKOFF_S = 30.0  # longest pause between two attempts at one delivery
 OVERTAKE_ATTEMPTS = 4  # after so many failures of unknown cause, the next state of the group is tried too
 COMMIT_S = 2.0  # a new delivery waits this long for its commit, and is then sent unstored
 POLL_S = 1.0  # interval at which mutes and the configuration are checked
-SLOW_S = 10.0  # a destination that has been busy for this long gets a summary ...
-SLOW_FLOOD = 20  # ... when more deliveries of a rule wait than this
 
 
 class DeliveryQueue:
@@ -48,7 +46,6 @@ class DeliveryQueue:
         self._resent_s = -math.inf
         self._paused_s = 0.0  # no request begins before this time
         self._refilled_s = 0.0  # when the token bucket of the rate limit is full again
-        self._busy_s = 0.0  # spent on accepted requests since the queue was last idle
         self._is_closed = False
         self._wake = Notifier()
 
@@ -103,13 +100,11 @@ class DeliveryQueue:
             if (wait_s := self._wait_s(limits)) > 0:
                 await self._sleep(min(wait_s, POLL_S))
                 continue
-            began_s = loop_time()  # before choosing, which takes time in a long queue
-            if due := self._next_turn():
-                await self._attempt(self._summarised(due, limits), limits, began_s)
+            if due := self._next_turn(limits):
+                await self._attempt(self._summarised(due, limits), limits)
             if self._wait_s(limits) <= 0 and (firing := self._next_resend(limits)):
                 await self._resend(firing, limits)
             elif not due:
-                self._busy_s = 0.0
                 await self._sleep(POLL_S)
 
     def _resume(self) -> None:
@@ -127,35 +122,41 @@ class DeliveryQueue:
             async with asyncio.timeout(seconds):
                 await self._wake.wait()
 
-    def _next_turn(self) -> list[QueuedDelivery]:
+    def _next_turn(self, limits: DeliveryLimits) -> list[QueuedDelivery]:
         """The due deliveries of the first rule that has any, in their order. That rule then goes last."""
         now_s = loop_time() + 0.001  # a timer may end slightly early
         for rule, backlog in list(self._backlogs.items()):
-            due = []
-            for waiting in backlog.heads():
-                if waiting.due_s > now_s:
-                    continue
-                if self._courier.is_muted(waiting.delivery):
-                    waiting.failed_s = None
-                else:
-                    due.append(waiting)
+            due = self._due(backlog.next_in_line(), now_s)
+            if not due:
+                due = sorted(self._due(backlog.heads(), now_s), key=backlog.rank)
+                backlog.line_up(due if limits.batch == 1 else [])
             if due:
                 self._backlogs[rule] = self._backlogs.pop(rule)
-                return sorted(due, key=backlog.rank)
+                return due
             if not backlog.waiting:
                 del self._backlogs[rule]
         return []
 
+    def _due(self, candidates: Iterable[QueuedDelivery], now_s: float) -> list[QueuedDelivery]:
+        due = []
+        for waiting in candidates:
+            if waiting.due_s > now_s:
+                continue
+            if self._courier.is_muted(waiting.delivery):
+                waiting.failed_s = None
+            else:
+                due.append(waiting)
+        return due
+
     def _summarised(self, due: Sequence[QueuedDelivery], limits: DeliveryLimits) -> Sequence[QueuedDelivery]:
         """The deliveries for the next request: the first one, and in a flood those that can go with it."""
-        flood = min(limits.flood, SLOW_FLOOD) if self._busy_s >= SLOW_S else limits.flood
         first = due[0]
-        if len(due) <= flood:
+        if len(due) <= limits.flood:
             return [first]
         alike = [waiting for waiting in due if waiting.summary_key == first.summary_key]
         return alike[: min(first.max_batch, limits.batch)]
 
-    async def _attempt(self, batch: Sequence[QueuedDelivery], limits: DeliveryLimits, began_s: float) -> None:
+    async def _attempt(self, batch: Sequence[QueuedDelivery], limits: DeliveryLimits) -> None:
         backlog = self._backlogs[batch[0].delivery.notification.rule]
         backlog.has_retried_refused = batch[0].is_refused
         try:
@@ -172,7 +173,6 @@ class DeliveryQueue:
         else:
             if batch[0].failed_s is not None:  # the cause of the failures is gone
                 backlog.reset_backoff(loop_time())
-            self._busy_s += loop_time() - began_s
             for waiting in batch:
                 self._confirm(waiting.delivery, warning[:REASON_CHARACTERS])
         await asyncio.sleep(0)  # an attempt may fail without any I/O

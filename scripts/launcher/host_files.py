@@ -56,8 +56,10 @@ def write_config(
     lines += [started_with_line(source)] if source else []
     lines += [IGNORED_EDIT] if has_invalid_edit else []
     defaults = msgspec.to_builtins(config.Config())
+    destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
+    defaults |= {f"notify.{name}": destination for name in settings.notify}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
-        unset = defaults.get(heading) or dict.fromkeys(keys, "")  # a table such as [notify.ops] has no default
+        unset = defaults.get(heading) or dict.fromkeys(keys, "")  # a table such as [topics.web] has no default
         if changed := {key: value for key, value in keys.items() if value != unset[key]}:
             lines += ["", f"[{heading}]"]
             lines += (f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in changed.items())

@@ -18,7 +18,7 @@ from nodes.alerts.destinations import mail, web
 from nodes.alerts.destinations.access import Secrets
 from nodes.alerts.destinations.attempts import DeliveryAttempt, DeliveryLane
 from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined
-from nodes.alerts.destinations.services import SERVICES, DeliveryLimits, Service
+from nodes.alerts.destinations.services import SERVICES, DeliveryLimits, Service, limits_of
 
 __all__ = [
     "DeliveryError",
@@ -76,12 +76,11 @@ class Destinations:
         return self._config.current.notify.get(name)
 
     def limits(self, name: str) -> DeliveryLimits:
-        return self._service(name).limits
+        return limits_of(self.settings(name) or _DEFAULTS)
 
     def fitting(self, name: str, contents: Contents) -> int:
         """How many of the first contents fit into one request; at least 1. Their lines are not needed."""
-        service = self._service(name)
-        return service.fitting(contents[: service.limits.batch])
+        return self._service(name).fitting(contents[: self.limits(name).batch])
 
     async def send(self, name: str, *contents: NotificationContent) -> str:
         """Make one attempt, within the destination's `timeout_s`. Several contents of one rule go as a summary.

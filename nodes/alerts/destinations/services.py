@@ -5,6 +5,7 @@ from collections.abc import Callable
 from http import HTTPStatus
 from typing import NamedTuple
 
+from common.config import NotifySettings
 from common.errors import FailureScope
 from nodes.alerts.destinations import chats, mail, pagers, webhook
 from nodes.alerts.destinations.content import Contents, Envelope, Post
@@ -65,8 +66,8 @@ class Service(NamedTuple):
 
 
 SERVICES = {
-    # A program copes with many requests, and may read only one group from each.
-    "webhook": Service(webhook.post, webhook.fitting, DeliveryLimits(flood=1_000)),
+    # A program may read only `group` from each request, so a summary would hide groups from it.
+    "webhook": Service(webhook.post, webhook.fitting, DeliveryLimits(batch=1)),
     "slack": Service(
         chats.slack,
         chats.SLACK.fitting,
@@ -112,3 +113,10 @@ SERVICES = {
         pagers.alertmanager, len, DeliveryLimits(batch=500, flood=1, resend_s=60.0), has_clock=True
     ),
 }
+
+
+def limits_of(destination: NotifySettings) -> DeliveryLimits:
+    """The limits of its kind. A webhook gets summaries only if it asks for them."""
+    if destination.summaries:
+        return DeliveryLimits()
+    return SERVICES[destination.kind].limits

@@ -28,6 +28,7 @@ EMAIL = '[notify.ops]\nkind = "email"\nurl = "smtp://127.0.0.1:9"\n'
         (SLACK.replace("slack", "pagerduty"), "needs token_file or token_env"),
         (SLACK.replace("slack", "telegram") + 'token_env = "T"', "needs chat_id"),
         (SLACK.replace("slack", "telegram") + "chat_id = true", "chat_id is"),
+        (SLACK + "summaries = true", "summaries, which the kind slack does not use"),
         (SLACK + "chat_id = -100", "chat_id, which the kind slack does not use"),
         (f'[notify]\nurl = "{URL}"', "[notify.NAME]"),
         ('[notify.ops]\nkind = "ntfy"', "needs url, url_file or url_env"),
@@ -85,6 +86,7 @@ def test_serve_writes_settings_only_if_they_are_used(tmp_path):
 
     assert settings == config.load(host_files.write_config(tmp_path, settings))
     chosen = {"facade": {"address": "127.0.0.1:6000"}, "storage": {"retention_days": 7}}
+    chosen["notify"] = {"ops": {"kind": "webhook", "url": "http://127.0.0.1:9000/"}}  # 0.4.0 refuses `summaries`
     assert chosen == config.tables_in(host_files.write_config(tmp_path, config.check(chosen)))
 
 

@@ -78,7 +78,11 @@ def largest(text):
 
 def service_at(receiver, kind):
     """A destination of any HTTP kind that sends to the receiver."""
-    keys = {"telegram": {"token_env": "T", "chat_id": -100}, "pagerduty": {"token_env": "T"}}.get(kind, {})
+    keys = {
+        "telegram": {"token_env": "T", "chat_id": -100},
+        "pagerduty": {"token_env": "T"},
+        "webhook": {"summaries": True},
+    }.get(kind, {})
     return destinations_of({"kind": kind, "url": receiver.url, **keys}, T=PRIVATE)
 
 
@@ -189,6 +193,13 @@ def test_summaries_name_500_groups_within_the_rate_of_the_service(receiver, kind
     assert 500 == len({host for request in receiver.requests for host in re.findall(rb"web-\d+\.", request.body)})
     assert len(receiver.requests) <= 6
     assert (len(receiver.requests) - limits.burst) * limits.interval_s <= 15
+
+
+def test_a_webhook_gets_no_summary_unless_it_asks(receiver):
+    send_all(destinations_of({"kind": "webhook", "url": receiver.url}), silent_hosts(5))
+
+    assert len({str(body["group"]) for body in receiver.notifications}) == 5
+    assert not any("notifications" in body for body in receiver.notifications)
 
 
 def test_a_summary_tells_the_state_of_each_group(receiver):

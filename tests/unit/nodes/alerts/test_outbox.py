@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+import math
 from asyncio import sleep
 
 import pytest
@@ -12,13 +13,14 @@ from common import ids
 from common.client.discovery import Discovery
 from common.client.log import LogClient
 from common.client.object_kinds import RULES
+from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope
 from common.protocol.alerts import RuleReport
 from common.protocol.content import Message
 from common.protocol.messages import LookupResult
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
-from nodes.alerts.destinations.services import SERVICES
+from nodes.alerts.destinations.services import SERVICES, limits_of
 from nodes.alerts.outbox import RECONCILE_S, Outbox
 from nodes.alerts.service import POLICY
 from nodes.alerts.store import AlertStore
@@ -82,18 +84,50 @@ def report(outbox):
     return outbox.report(RuleReport(name="r"), has_history=True)
 
 
-@pytest.mark.parametrize(("kind", "delay_s", "hosts"), [("slack", 0.1, 3_000), ("webhook", 0.5, 500)])
+@pytest.mark.parametrize(
+    ("settings", "delay_s", "hosts"),
+    [(NotifySettings(kind="slack"), 0.1, 3_000), (NotifySettings(kind="webhook", summaries=True), 0.5, 500)],
+)
 @in_virtual_time
-async def test_a_flood_arrives_whole_in_few_requests(kind, delay_s, hosts):
+async def test_a_flood_arrives_whole_in_few_requests(settings, delay_s, hosts):
     world = world_with_rule(**ABSENT)
-    world.receivers.pace, world.receivers.delay_s = SERVICES[kind].limits, delay_s
+    world.receivers.pace, world.receivers.delay_s = limits_of(settings), delay_s
     async with term(world) as outbox:
         notify(world, outbox, range(hosts))
         await sleep(14)
 
     pauses_ms = [later - first for first, later in itertools.pairwise(world.receivers.attempts["ops"])]
     assert hosts == len(heard(world)) == len(set(heard(world)))
-    assert min(pauses_ms) >= 1_000 * SERVICES[kind].limits.interval_s
+    assert min(pauses_ms, default=math.inf) >= 1_000 * limits_of(settings).interval_s
+
+
+@pytest.mark.parametrize(("delay_s", "hosts"), [(0.5, 50), (0.01, 1_100)])
+@in_virtual_time
+async def test_a_webhook_gets_a_request_for_each_group(delay_s, hosts):
+    """However slow it is, and however many groups fire. The states of a group stay in order."""
+    world = world_with_rule(**ABSENT)
+    world.receivers.pace, world.receivers.delay_s = limits_of(NotifySettings(kind="webhook")), delay_s
+    async with term(world) as outbox:
+        notify(world, outbox, range(hosts))
+        notify(world, outbox, range(10), "resolved")
+        await sleep(40)
+
+    firing = [(str(host), "firing") for host in range(hosts)]
+    assert heard(world) == [*firing, *((str(host), "resolved") for host in range(10))]
+    assert len(world.receivers.attempts["ops"]) == hosts + 10
+
+
+@in_virtual_time
+async def test_a_mute_stops_a_flood_of_single_requests_at_once():
+    world = world_with_rule(**ABSENT)
+    world.receivers.delay_s = 2
+    async with term(world) as outbox:
+        notify(world, outbox, range(200))
+        await sleep(3)
+        mute(world, 60)
+        await sleep(30)
+
+    assert 1 <= len(heard(world)) <= 3
 
 
 @pytest.mark.parametrize("scope", [FailureScope.MESSAGE, FailureScope.UNKNOWN])
