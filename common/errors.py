@@ -230,7 +230,7 @@ class NotErasableError(RequestError):
 
 
 class ChangedMatchesError(RequestError):
-    """Raised when an erasure by query is not covered by the preview that confirms it."""
+    """Raised when an erasure by query is not covered by the preview that confirms it, or exceeds its `at_most`."""
 
 
 class CrossSiteError(RequestError):

@@ -1,11 +1,12 @@
 """What a facade does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.protocol.alerts import InspectAlerts
+from common.protocol.messages import Erased
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
 from common.query import membership
 from common.query.sources import SUBJECTS
@@ -16,6 +17,15 @@ from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Or
 def with_whole_history(request: InspectAlerts) -> InspectAlerts:
     """Without `extended`, 0.4.0 leaves computed rules, reminders and unwatched groups out of a history."""
     return replace(request, extended=True)
+
+
+def unknown_ids(erased: Erased, message_ids: Sequence[str], erase: Callable[[str], Erased]) -> Sequence[str]:
+    """`erased.unknown`. A node of 0.4.0 tells only whether it knows any of the ids, so each is then erased again."""
+    if erased.unknown is not None:
+        return erased.unknown
+    if not erased.known:
+        return message_ids
+    return [message_id for message_id in message_ids if not erase(message_id).known]
 
 
 def rule_search(search: Search, by: Iterable[str], *, is_computed: bool) -> Search:

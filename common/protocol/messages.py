@@ -466,11 +466,16 @@ class Appended(WireReply, frozen=True, kw_only=True):
 
 
 class Erased(WireReply, frozen=True, kw_only=True):
-    """Confirms that the messages are erased, now or earlier; `known` is false if none exists. See Appended."""
+    """Confirms that the messages are erased, now or earlier; `known` is false if none exists. See Appended.
+
+    Attributes:
+        unknown: those of the request's `ids` that no message has. None from a node of 0.4.0.
+    """
 
     known: bool
     node: Name
     vector: Vector = ()
+    unknown: Annotated[tuple[MessageId, ...], Meta(max_length=PAGE_MESSAGES)] | None = None
 
 
 class BaseScanReply(WireReply, frozen=True, kw_only=True):

@@ -16,6 +16,7 @@ from common.query.masking import error_of
 from common.query.stages import Stage, StagedQuery
 from common.query.text import SPELLINGS, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
+    EVERYTHING,
     And,
     Builtin,
     Condition,
@@ -116,6 +117,45 @@ class DecodedMessage:
                 return term.accepts(self._text, error_of(self._fields))
             case _:
                 return any(map(term.accepts, self.values_of(term.subject).values()))
+
+    def matched_subjects(self, staged: StagedQuery) -> set[Subject]:
+        """Where this message, which passes a query, has what the query requires. A negated term requires nothing.
+
+        A field that a stage extracts counts as the source of that stage.
+        """
+        subjects = self._matched_by(staged.condition, {}, is_positive=True)
+        extracted: dict[str, str] = {}
+        for stage in staged.stages:
+            extracted |= self._extract(stage, extracted)
+            if stage.condition != EVERYTHING:
+                subjects |= self._matched_by(stage.condition, extracted, is_positive=True)
+        for stage in reversed(staged.stages):
+            if made := subjects & extracted.keys() & set(stage.names):
+                subjects = (subjects - made) | {stage.source}
+        return subjects
+
+    def _matched_by(self, condition: Condition, extracted: Mapping[str, str], *, is_positive: bool) -> set[Subject]:
+        match condition:
+            case Not(operand):
+                return self._matched_by(operand, extracted, is_positive=not is_positive)
+            case And(operands) | Or(operands):
+                # A branch that fails as a whole is not the reason for the match, even if one of its terms holds.
+                deciding = (operand for operand in operands if self.satisfies(operand, extracted) == is_positive)
+                return {
+                    subject
+                    for operand in deciding
+                    for subject in self._matched_by(operand, extracted, is_positive=is_positive)
+                }
+        return self._matched_by_term(condition, extracted) if is_positive else set()
+
+    def _matched_by_term(self, term: Term, extracted: Mapping[str, str]) -> set[Subject]:
+        if isinstance(term.subject, str) and (name := extracted_name(term.subject)) in extracted:
+            return {name}
+        if isinstance(term, IsNumber):
+            return set(self._with_number(term))
+        if isinstance(term, Pattern):
+            return {Builtin.TEXT}
+        return {subject for subject, value in self.values_of(term.subject).items() if term.accepts(value)}
 
     def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
         """Where some terms match. Spans may overlap.

@@ -4,7 +4,7 @@ An erasure by query stores one before it erases anything, so it is on record eve
 says how it has ended. Erasures by id may be millions, so their records have a topic of their own.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import Literal
 
 import msgspec
@@ -12,7 +12,8 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from common import ids
-from common.protocol.messages import Page, Read
+from common.batches import batched
+from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES, Page, Read
 from common.telemetry.metrics import Timing
 from common.topics import ERASED_IDS_TOPIC, ERASURES_TOPIC, Topics, shown_name, stored_name
 from facade.api.schema import ErasureRecord
@@ -69,9 +70,12 @@ def read_by_query(client: Client, within: Topics, timing: Timing) -> list[Erasur
     ]
 
 
-def record_by_id(client: Client, token: str, message_id: str) -> None:
-    """Record who has erased a message; raises ServiceError."""
-    _store(client, _ErasureById(token, [*map(shown_name, client.topics or ())], message_id), ERASED_IDS_TOPIC)
+def record_by_ids(client: Client, token: str, message_ids: Sequence[str]) -> None:
+    """Record who has erased some messages, each by itself; raises ServiceError."""
+    topics = [*map(shown_name, client.topics or ())]
+    texts = [msgspec.json.encode(_ErasureById(token, topics, message_id)).decode() for message_id in message_ids]
+    for some in batched(texts, len, max_bytes=LIST_BYTES, max_items=PAGE_MESSAGES):
+        client.posts.append_all_urgent(ERASED_IDS_TOPIC, some)
 
 
 def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[ErasureRecord]:
@@ -93,9 +97,9 @@ def _is_within(topics: list[str], within: Topics) -> bool:
     return within is None or (bool(topics) and set(map(stored_name, topics)) <= set(within))
 
 
-def _store(client: Client, entry: Struct, topic: str = ERASURES_TOPIC) -> str:
+def _store(client: Client, entry: Struct) -> str:
     """Store a record, and return its id."""
-    return client.posts.append_urgent(topic, msgspec.json.encode(entry).decode()).id
+    return client.posts.append_urgent(ERASURES_TOPIC, msgspec.json.encode(entry).decode()).id
 
 
 def _record(message_id: str, entry: _ErasureBegin) -> ErasureRecord:

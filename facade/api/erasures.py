@@ -1,4 +1,4 @@
-"""Erasure of one message, and `/v1/erasures`: erasure by query, with its records.
+"""Erasure by id, and `/v1/erasures`: erasure by query, with its records.
 
 A request counts the matches and checks their topics. If it is confirmed, it then searches them page by page, and has
 the nodes erase each page by its ids. Erased messages no longer match, so a repeated request erases the rest.
@@ -11,7 +11,8 @@ import dataclasses
 import hashlib
 import re
 from collections import Counter, deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
+from functools import partial
 
 import falcon
 import msgspec
@@ -40,13 +41,15 @@ from common.query import dimensions
 from common.query.steps import ALL_MS
 from common.telemetry.metrics import Timing
 from common.topics import Topics, shown_name, stored_name
-from facade import coding, problem
-from facade.api import erasure_records, middleware, query, responses, topics
+from facade import coding, previous_release, problem
+from facade.api import erasure_records, json_body, matched_fields, middleware, query, responses, topics
 from facade.api.documents import NO_STORE
 from facade.api.read import hints
 from facade.api.read.presenter import message_body
 from facade.api.schema import (
+    ErasureByIds,
     ErasureList,
+    ErasureOutcome,
     ErasurePreview,
     ErasureRecord,
     ErasureRequest,
@@ -64,6 +67,7 @@ ATTEMPTS = 3  # at each step, each with the deadline of a request, so that a bus
 BODY_BYTES = 65_536
 _CONFIRMATION = re.compile(rf"c1\.(?P<after>{UUID}|)\.(?P<before>{UUID})\.(?P<messages>[0-9]{{1,9}})\.[0-9a-f]{{16}}")
 _EXAMPLE = '{"query": "user=ada"}'
+_IDS_EXAMPLE = '{"ids": ["01a21be3-a40a-7413-b950-8fccfa8ab842"]}'
 _ASK_AGAIN = "ask for a new preview, and confirm that"
 _FAILURES = (ServiceError, CostlyQueryError, NotErasableError, ChangedMatchesError)  # of an erasure that has begun
 
@@ -102,14 +106,15 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     refusals = _refusals(client, tuple(matches.by_topic), context.timing)
     if body.confirm is False:
         hint = hints.for_search(services, wanted, context.must_end, has_matches=bool(matches))
-        response.data = msgspec.json.encode(_preview(body, services, matches, refusals, hint))
+        response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
-    if refusal := _refusal(matches, refusals):
+    if refusal := _refusal(body, matches, refusals):
         raise refusal
     if len(matches) > most:
         raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {most:,}; {_ASK_AGAIN}")
     if not services.streams.acquire():
         raise OverloadError(f"{services.streams.limit} streams are open, which is the limit")
+    most = most if body.at_most is UNSET else min(most, body.at_most)  # late messages may still arrive in the range
     steps = _erase(client, matches, most, context.client, context.must_end)
     if request.client_prefers((coding.JSON, coding.NDJSON)) == coding.NDJSON:
         response.stream = responses.Stream(_lines(steps), services.streams.release)
@@ -157,13 +162,35 @@ def erase_message(services: Services, request: falcon.Request, response: falcon.
     response.set_header("X-Logging-Node", erased.node)
     if not erased.known:
         raise MissingError(f"there is no message {message_id}")
-    log.info("erased", id=message_id, node=erased.node, client=request.context.client or request.remote_addr)
-    if request.context.client:
-        try:
-            erasure_records.record_by_id(services.client, request.context.client, message_id)
-        except ServiceError as error:  # the message is erased, and the line above says by whom
-            log.warning("an erasure was not recorded", id=message_id, reason=error)
+    _record_ids(services.client, request, [message_id], erased.node)
     response.status = falcon.HTTP_204
+
+
+def erase_by_ids(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    """Erase a list of messages, and name the ids that are unknown."""
+    if request.params.keys() - {"topic"}:
+        raise RequestError(f"an erasure takes its ids in the body, such as {_IDS_EXAMPLE}")
+    body = json_body.decode(request, ErasureByIds, _IDS_EXAMPLE)
+    wanted = tuple(dict.fromkeys(query.message_id(text, "each of ids") for text in body.ids))
+    unknown = set[str]()
+    if wanted:  # a request without ids means something else to a node
+        client, timing = services.client, request.context.timing
+        erased = client.erase_all(wanted, timing)
+        unknown.update(previous_release.unknown_ids(erased, wanted, partial(client.erase, timing=timing)))
+        _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
+    json_body.answer(response, ErasureOutcome(erased=len(wanted) - len(unknown), unknown=sorted(unknown)))
+
+
+def _record_ids(client: Client, request: falcon.Request, message_ids: Sequence[str], node: str) -> None:
+    """Log each erased id, for a restore after the loss of all disks, and record who has erased it."""
+    token = request.context.client
+    for message_id in message_ids:
+        log.info("erased", id=message_id, node=node, client=token or request.remote_addr)
+    if token and message_ids:
+        try:
+            erasure_records.record_by_ids(client, token, message_ids)
+        except ServiceError as error:  # the messages are erased, and the lines above say by whom
+            log.warning("an erasure was not recorded", id=message_ids[0], messages=len(message_ids), reason=error)
 
 
 # The request
@@ -256,6 +283,23 @@ def _find(client: Client, wanted: query.Query, timing: Timing, must_end: Callabl
     return _Matches(wanted, sample, dict(sorted(by_topic.items())))
 
 
+def _newest_first(
+    client: Client, matches: _Matches, timing: Timing, must_end: Callable[[], bool]
+) -> Generator[Message, None, None]:
+    """All matches. The log is searched again only if the sample lacks some."""
+    if len(matches) <= len(matches.sample):
+        yield from matches.sample
+        return
+    remaining = len(matches)
+    with DividedScan(client, replace(matches.wanted.request(), newest_first=True), Page, timing) as pages:
+        for page in pages:
+            _require_wanted(must_end)
+            yield from page.entries[:remaining]
+            remaining -= len(page.entries)
+            if remaining <= 0:  # the older part of the log has no match
+                return
+
+
 def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[str, str]:
     """The reason for each matched topic in which the nodes refuse to erase."""
     refusals = {}
@@ -267,7 +311,7 @@ def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[
     return refusals
 
 
-def _refusal(matches: _Matches, refusals: dict[str, str]) -> RequestError | None:
+def _refusal(body: ErasureRequest, matches: _Matches, refusals: dict[str, str]) -> RequestError | None:
     """Why some matches cannot be erased; None if they can."""
     if refusals:
         others = [shown_name(topic) for topic in matches.by_topic if topic not in refusals]
@@ -277,6 +321,11 @@ def _refusal(matches: _Matches, refusals: dict[str, str]) -> RequestError | None
             else "no match is in another topic that --topic could name"
         )
         return NotErasableError(f"{'; '.join(refusals.values())}; nothing was erased, and {advice}")
+    if body.at_most is not UNSET and len(matches) > body.at_most:
+        return ChangedMatchesError(
+            f"nothing was erased: the number of matches is {len(matches):,}, but at most {body.at_most:,} may be "
+            "erased; narrow the query, such as order=4711 instead of 4711, or raise the limit"
+        )
     if len(matches) > MOST_MESSAGES:
         return RequestError(
             f"{len(matches):,} messages match, over the limit of {MOST_MESSAGES:,} for one erasure; "
@@ -286,14 +335,25 @@ def _refusal(matches: _Matches, refusals: dict[str, str]) -> RequestError | None
 
 
 def _preview(
-    body: ErasureRequest, services: Services, matches: _Matches, refusals: dict[str, str], hint: str
+    body: ErasureRequest,
+    services: Services,
+    matches: _Matches,
+    refusals: dict[str, str],
+    request: falcon.Request,
+    *,
+    hint: str,
 ) -> ErasurePreview:
-    refusal = _refusal(matches, refusals)
+    client, context = services.client, request.context
+    refusal = _refusal(body, matches, refusals)
+    with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
+        fields, examined = matched_fields.count(client.scheduler, matches.wanted.search, messages)
     return ErasurePreview(
         messages=len(matches),
         topics=[
             TopicMatches(shown_name(topic), count, topic not in refusals) for topic, count in matches.by_topic.items()
         ],
+        fields=fields,
+        examined=examined,
         sample=[message_body(message, services.default_topic) for message in matches.sample],
         is_broad=_is_broad(matches.wanted, ("", *matches.by_topic)),
         confirmation=UNSET if refusal else _confirmation(body, services.client, matches.wanted, len(matches)),
@@ -355,8 +415,9 @@ def _erase_page(client: Client, page: Page) -> None:
     message_ids = tuple(message.id for message in page.entries)
     for _ in range(ATTEMPTS - 1):
         with contextlib.suppress(UnavailableError):
-            return client.erase_all(message_ids, Timing())
-    return client.erase_all(message_ids, Timing())
+            client.erase_all(message_ids, Timing())
+            return
+    client.erase_all(message_ids, Timing())
 
 
 def _lines(steps: Generator[ErasureRecord, None, None]) -> Generator[bytes, None, None]:

@@ -36,7 +36,9 @@ from facade.api.schema import (
     BatchResults,
     ClientLimits,
     Counts,
+    ErasureByIds,
     ErasureList,
+    ErasureOutcome,
     ErasurePreview,
     ErasureRecord,
     ErasureRequest,
@@ -347,6 +349,18 @@ ROUTES: Mapping[str, Route] = {
             ignores_topic=True,
             query=TOPICS,
             response_headers=_NODE,
+        ),
+    ),
+    "/v1/erasures/ids": Route(
+        post=Operation(
+            erasures.erase_by_ids,
+            Scope.ADMIN,
+            "eraseMessagesByIds",
+            "Erase the messages with some ids permanently",
+            {200: {JSON: ErasureOutcome}},
+            (400, 413, 503),
+            {JSON: ErasureByIds},
+            query=TOPICS,
         ),
     ),
     "/v1/erasures": Route(

@@ -6,6 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.config import Limits
 from common.protocol.content import MESSAGE_BYTES, UUID
+from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import NAME_CHARACTERS
 
 EVENTS = "text/event-stream"
@@ -416,6 +417,27 @@ class ErasureRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"s
     confirm: Annotated[
         bool | str, Meta(description="The `confirmation` of a preview, or true to erase whatever matches now")
     ] = False
+    at_most: Annotated[int, Meta(ge=0, description="Erase nothing if more messages match")] | UnsetType = UNSET
+
+
+class ErasureByIds(Struct, frozen=True, forbid_unknown_fields=True):
+    """The messages to erase. There is no preview."""
+
+    ids: Annotated[list[Id], Meta(max_length=PAGE_MESSAGES, description="Their ids")]
+
+
+class ErasureOutcome(Struct, frozen=True):
+    """The outcome of an erasure by ids. A repeated id counts once."""
+
+    erased: Annotated[int, Meta(description="The number of messages that are erased, now or earlier")]
+    unknown: Annotated[list[Id], Meta(description="The ids that no message in the topics of the request has")]
+
+
+class FieldMatches(Struct, frozen=True):
+    """The number of messages that match in one field."""
+
+    name: Annotated[str, Meta(description="The field as a query names it; `msg` is the text")]
+    messages: Annotated[int, Meta(description="The number of examined messages that match in it")]
 
 
 class TopicMatches(Struct, frozen=True):
@@ -431,6 +453,8 @@ class ErasurePreview(Struct, frozen=True, tag_field="kind", tag="preview", renam
 
     messages: Annotated[int, Meta(description="The number of matches")]
     topics: Annotated[list[TopicMatches], Meta(description="The topics that have matches")]
+    fields: Annotated[list[FieldMatches], Meta(description="Where the query matches, the most frequent field first")]
+    examined: Annotated[int, Meta(description="How many of the newest matches `fields` covers; normally all")]
     sample: Annotated[list[MessageBody], Meta(description="The newest matches")]
     is_broad: Annotated[bool, Meta(description="The query even matches an empty message, so `true` cannot confirm it")]
     confirmation: Annotated[str, Meta(description="The value for `confirm`; missing with `refusal`")] | UnsetType = (

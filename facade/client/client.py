@@ -157,10 +157,10 @@ class Client:
         """
         return self.ask(LOGGING, Erase(id=message_id), Erased, timing=timing)
 
-    def erase_all(self, message_ids: tuple[str, ...], timing: Timing, *, topics: Topics = None) -> None:
+    def erase_all(self, message_ids: tuple[str, ...], timing: Timing, *, topics: Topics = None) -> Erased:
         """Like `erase`, for up to PAGE_MESSAGES messages. Without any, check that `topics` allow a bulk erasure."""
         policy = structs.replace(self._policy, attempt_timeout_s=BATCH_SHARE * self._policy.deadline_s)
-        self.ask(LOGGING, Erase(ids=message_ids, topics=topics), Erased, policy=policy, timing=timing)
+        return self.ask(LOGGING, Erase(ids=message_ids, topics=topics), Erased, policy=policy, timing=timing)
 
     def page(self, after: str, *, limit: int = PAGE_MESSAGES, timing: Timing | None = None) -> Page:
         """The first messages after an id, from any logging node; raises UnavailableError."""

@@ -154,6 +154,12 @@ class Posts:
         (outcome,) = self.outcomes_of([Message(ids.new_id(), text, topic=topic)], Timing(), fresh=True)
         return acknowledged(outcome)
 
+    def append_all_urgent(self, topic: str, texts: Sequence[str]) -> None:
+        """Like `append_urgent`, for up to PAGE_MESSAGES short texts in one request."""
+        entries = [Message(ids.new_id(), text, topic=topic) for text in texts]
+        for outcome in self.outcomes_of(entries, Timing(), fresh=True):
+            acknowledged(outcome)
+
     def outcome_of(self, entry: Message, timing: Timing) -> Outcome:
         """Like `append`, but a refusal is returned."""
         self._last_single_s = self._clock()

@@ -49,7 +49,11 @@ class ErasureHandler:
         if refusal := await topic_refusal(topics, self._agreement):
             return refusal
         finishes = await _append(erasures, self._replicator)
-        return not_stored(finishes) or Erased(known=bool(erasures), node=self._address, vector=vector_of(finishes))
+        if refusal := not_stored(finishes):
+            return refusal
+        known_ids = {record.id for record in erasures}
+        unknown = tuple(message_id for message_id in request.ids if message_id not in known_ids)
+        return Erased(known=bool(erasures), node=self._address, vector=vector_of(finishes), unknown=unknown)
 
     async def forget(self, request: Forget) -> Reply:
         """Remove the records of an internal topic that a position covers; `known` says whether there were any."""

@@ -230,9 +230,27 @@ class Client:
         """Erase a message permanently; raises RefusedError with status 404 if there never was one."""
         self._connection.answer("DELETE", self._path(f"messages/{quote(message_id, safe='')}"))
 
-    def preview_erasure(self, query: str, *, since: Time = "", until: Time = "") -> dict[str, Any]:
-        """What `erase_matching` would erase, as `POST /v1/erasures` has it: `messages`, `topics`, `sample` and more."""
-        return erasures.preview(self._connection, erasures.selection(query, self._topics, since, until))
+    def erase_ids(
+        self, message_ids: Iterable[str], *, on_progress: Callable[[int, int], object] | None = None
+    ) -> dict[str, Any]:
+        """Erase any number of messages permanently. The result has the number `erased`, and the `unknown` ids.
+
+        Args:
+            message_ids: the messages. One that was erased earlier counts as erased.
+            on_progress: called with the number of ids that are done, and the number of all.
+
+        Raises:
+            RefusedError: a topic is not erasable. Earlier batches of 1,000 ids stay erased.
+            UnavailableError: the erasure is incomplete; the same call erases the rest.
+            ValueError: an item is not an id. Nothing is erased.
+        """
+        return erasures.erase_ids(self._connection, self._path("erasures/ids"), message_ids, on_progress)
+
+    def preview_erasure(
+        self, query: str, *, since: Time = "", until: Time = "", at_most: int | None = None
+    ) -> dict[str, Any]:
+        """What `erase_matching` would erase, as `POST /v1/erasures` has it: `messages`, `fields`, `sample` and more."""
+        return erasures.preview(self._connection, erasures.selection(query, self._topics, since, until, at_most))
 
     def erase_matching(
         self,
@@ -241,6 +259,7 @@ class Client:
         confirm: bool | str,
         since: Time = "",
         until: Time = "",
+        at_most: int | None = None,
         on_progress: Callable[[int, int], object] | None = None,
     ) -> int:
         """Erase the matching messages permanently, and return their number. `in_topic` narrows them.
@@ -250,6 +269,7 @@ class Client:
             confirm: the `confirmation` of a preview with the same arguments, or True for whatever matches now.
             since: the start, as for `read`.
             until: the end, which is not included.
+            at_most: if more messages match, none is erased, and the refusal has the status 409.
             on_progress: called with the number of erased messages so far, and the number of matches.
 
         Raises:
@@ -257,7 +277,7 @@ class Client:
             UnavailableError: the erasure is incomplete; the same call erases the rest.
             ValueError: `confirm` is false.
         """
-        selected = erasures.selection(query, self._topics, since, until)
+        selected = erasures.selection(query, self._topics, since, until, at_most)
         return erasures.erase(self._connection, selected, confirm, on_progress)
 
     def erasures(self, *, by_id: bool = False) -> Iterator[dict[str, Any]]:

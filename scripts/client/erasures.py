@@ -1,7 +1,8 @@
-"""Erasure by query: the requests to `/v1/erasures`."""
+"""Erasure by query and by a list of ids: the requests to `/v1/erasures`."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from .connection import LINES, Connection
@@ -10,12 +11,15 @@ from .search import Time, path_of, time_parameters
 
 PATH = "/v1/erasures"
 COUNT_S = 600.0  # timeout for the first response, before which a server counts all matches
+IDS_AT_ONCE = 1_000  # limit of the server on one request
+MESSAGE_ID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 _HEADERS = {"Content-Type": "application/json"}
 
 
-def selection(query: str, topics: Mapping[str, str], since: Time, until: Time) -> dict[str, Any]:
+def selection(query: str, topics: Mapping[str, str], since: Time, until: Time, at_most: int | None) -> dict[str, Any]:
     """The properties of a request that select messages."""
-    return {"query": query, **topics, **time_parameters(since, until)}
+    limit = {} if at_most is None else {"at_most": at_most}
+    return {"query": query, **topics, **time_parameters(since, until), **limit}
 
 
 def preview(connection: Connection, selected: dict[str, Any]) -> dict[str, Any]:
@@ -45,6 +49,26 @@ def erase(
         reason = record.get("reason") or f"the erasure is incomplete, repeat it to erase the rest: {reason}"
         raise BrokenStreamError(f"{reason} (at least {record.get('erased', 0):,} messages are erased)")
     return int(record["erased"])
+
+
+def erase_ids(
+    connection: Connection, path: str, message_ids: Iterable[str], on_progress: Callable[[int, int], object] | None
+) -> dict[str, Any]:
+    """Validate all ids, erase them in batches, and add up the responses."""
+    wanted = list(dict.fromkeys(message_id.lower() for message_id in message_ids))
+    for message_id in wanted:
+        if not MESSAGE_ID.fullmatch(message_id):
+            raise ValueError(
+                f"{message_id!r} is not an id; give a list such as ['01a21be3-a40a-7413-b950-8fccfa8ab842']"
+            )
+    unknown: list[str] = []
+    for start in range(0, len(wanted), IDS_AT_ONCE):
+        batch = wanted[start : start + IDS_AT_ONCE]
+        response, _ = connection.answer("POST", path, json.dumps({"ids": batch}).encode(), _HEADERS, timeout_s=COUNT_S)
+        unknown += response["unknown"]
+        if on_progress:
+            on_progress(start + len(batch), len(wanted))
+    return {"erased": len(wanted) - len(unknown), "unknown": unknown}
 
 
 def records(connection: Connection, topics: Mapping[str, str]) -> Iterator[dict[str, Any]]:

@@ -71,7 +71,7 @@ def says_disk_full(address):
 def hosts(site):  # noqa: F811 (a fixture)
     """Hosts with the embedded engine, and the programs that the runbooks use."""
     tools = Path(site.environ["PYTHONPATH"])
-    for name in ("sqlite3", "xargs", "mkdir", "sleep", "env"):
+    for name in ("sqlite3", "mkdir", "sleep", "env"):
         (tools / name).symlink_to(shutil.which(name))
     (tools / "waitress-serve").write_text('#!/bin/sh\nexec python -m waitress "$@"\n')
     (tools / "waitress-serve").chmod(0o700)

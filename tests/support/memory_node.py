@@ -117,7 +117,8 @@ class MemoryNode:
             after, self._sequence = self._sequence, self._sequence + len(erasures)
             records = tuple(record._replace(sequence=number) for number, record in enumerate(erasures, after + 1))
             await self.commit(Range(self.incarnation, after, self._sequence, records))
-        return messages.Erased(known=bool(erasures), node=self.address)
+        unknown = tuple(set(request.ids) - {record.id for record in erasures})
+        return messages.Erased(known=bool(erasures), node=self.address, unknown=unknown)
 
     async def tabulate(self, request):
         """Compute the whole table for each of its pages."""

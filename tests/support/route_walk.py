@@ -137,6 +137,7 @@ _BODIES = {
     "/loki/api/v1/push": ['{"streams":[{"values":[["0","new"]]}]}'],
     "/elastic/_bulk": [_BULK],
     "/elastic/{index}/_bulk": [_BULK],
+    "/v1/erasures/ids": [json.dumps({"ids": [OTHERS[0].id, OWN[-1].id]})],
     "/v1/erasures": [
         *(json.dumps({"query": text}) for text in _QUERIES),
         '{"query":"login","topic":"payroll"}',

@@ -7,6 +7,7 @@ import subprocess
 
 import pytest
 
+from common import ids
 from scripts.client import Client, RefusedError
 from scripts.launcher.processes import ROOT
 from tests.cluster.log.test_erasure import files_with
@@ -109,3 +110,39 @@ def test_a_command_that_may_be_a_mistake_erases_nothing(log, client, arguments, 
 
     assert code == run(log, "erase", *arguments).returncode
     assert ["kept", "kept"] == [client.get(message_id).text for message_id in kept]
+
+
+def test_a_script_learns_where_a_number_matches_and_erases_at_most_its_limit(log, client):
+    number = 10**12 + secrets.randbelow(10**12)
+    client.send_many([("served", {"bytes": number}), *[("packed", {"order": number})] * 6])
+
+    refused = run(log, "erase", "--query", str(number), "--yes", "--at-most", "6")
+    assert refused.returncode == 1
+    assert "order (6), bytes (1)" in refused.stderr
+    with pytest.raises(RefusedError, match="409"):
+        client.erase_matching(str(number), confirm=True, at_most=6)
+    assert client.count(str(number)).messages == 7
+
+    assert run(log, "erase", "--query", f"order={number}", "--yes", "--at-most", "6").returncode == 0
+    assert [message.text for message in client.read(str(number))] == ["served"]
+
+
+def test_one_command_repeats_the_erasures_in_a_file(log, client, tmp_path):
+    """The file may have more ids than one request, repeated ids and unknown ones. A wrong file erases nothing."""
+    word = secrets.token_hex()
+    client.send_many([word] * 1_101)
+    kept, *erased = [message.id for message in client.read(word)]
+    unknown = ids.new_id()
+    file = tmp_path / "erased.txt"
+
+    file.write_text("\n".join([*erased, "user=ada"]))
+    wrong = run(log, "erase", "--ids", str(file))
+    assert wrong.returncode == 2
+    assert "line 1101" in wrong.stderr
+    file.write_text("\r\n".join([*erased, "", erased[0].upper(), unknown]))
+    assert run(log, "erase", "--ids", str(file), "--at-most", "1100").returncode == 1
+    assert client.count(word).messages == 1_101
+
+    (result,) = objects(run(log, "erase", "--ids", str(file), "-o", "ndjson").stdout)
+    assert (result["erased"], result["unknown"]) == (1_100, [unknown])
+    assert [message.id for message in client.read(word)] == [kept]

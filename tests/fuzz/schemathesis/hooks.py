@@ -129,7 +129,7 @@ def keep_erasures_valid(_context, case, _kwargs):
     """An erasure needs a query under one of two names, and its confirmation comes from a preview."""
     is_positive = case.meta and case.meta.generation.mode.is_positive
     if is_positive and case.operation.path == "/v1/erasures" and isinstance(case.body, dict):
-        valid = {"topic": "default", "from": "2h", "to": "1h", "confirm": True}
+        valid = {"topic": "default", "from": "2h", "to": "1h", "confirm": True, "at_most": 1_000_000}
         case.body = {"query": "user=ada", **{name: valid[name] for name in valid.keys() & case.body.keys()}}
 
 

@@ -4,13 +4,14 @@ import json
 import re
 
 import pytest
+from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import NOT_ERASABLE, Code, Failure
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade.api import erasures
+from facade.api import erasures, matched_fields
 from facade.auth.access import Access
 from scripts import tokens
 from tests.support.facade import MemorySystem
@@ -240,3 +241,95 @@ def test_erasures_by_id_are_listed_with_their_tokens(log):
     assert erased == {record["token"]: record["message"] for record in first["erasures"] + rest["erasures"]}
     assert rest == log.get("/v1/erasures?mode=id", "webmaster")
     assert [] == log.get("/v1/erasures")["erasures"]
+
+
+ORDERS = [
+    ("served", {"bytes": 4711}),
+    ("charged 4711", {"order": 4711}),
+    ("ERROR mailed", {"note": "order 4711", "level": "error"}),
+    *[("packed", {"order": 4711, "box": 7})] * 6,
+]
+
+
+@pytest.fixture
+def shop(log):
+    """The oldest match of `4711` is no order, and is not in the sample."""
+    messages = [Message(ids.first_id(BEGIN_MS + 10 + n), text, canonical(row)) for n, (text, row) in enumerate(ORDERS)]
+    log.system.store(messages)
+    return log
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        ("4711", [("order", 7), ("bytes", 1), ("msg", 1), ("note", 1)]),
+        ("order=4711 -box=7", [("order", 1)]),
+        ("(order=4711 box=8) OR charged OR (box=7 nothing)", [("msg", 1)]),
+        ("-(-bytes>4000 OR box=7)", [("bytes", 1)]),
+        ('level=error "level"=error', [('"level"', 1), ("level", 1)]),
+        ("@topic=web user=a*", [("@topic", 3), ("user", 3)]),
+        ('* | extract "charged <number>" | number=4711', [("msg", 1)]),
+        ("-user=ada", []),
+        ("nothing", []),
+    ],
+)
+def test_a_preview_says_in_which_fields_the_query_matches(shop, query, expected):
+    preview = shop.post(query=query).json
+
+    assert [(field["name"], field["messages"]) for field in preview["fields"]] == expected
+    assert preview["examined"] == preview["messages"]
+
+
+def test_a_preview_says_if_it_has_examined_only_some_matches(shop, monkeypatch):
+    monkeypatch.setattr(matched_fields, "MOST_EXAMINED", 6)
+    preview = shop.post(query="4711").json
+
+    assert preview["fields"] == [{"name": "order", "messages": 6}]
+    assert (preview["examined"], preview["messages"]) == (6, 9)
+
+
+def test_nothing_is_erased_if_more_than_at_most_match(log):
+    """A preview announces the refusal, and a confirmation does not lift the limit."""
+    assert "at most 6" in log.post(at_most=6).json["refusal"]
+    for confirm in (True, log.post().json["confirmation"]):
+        assert log.post(confirm=confirm, at_most=6).status_code == 409
+    for wrong in (-1, "7", None):
+        assert log.post(confirm=True, at_most=wrong).status_code == 400
+    assert len(log.left()) == 8
+
+    assert log.post(confirm=True, at_most=7).json["erased"] == 7
+    assert log.left() == [8]
+
+
+def erase_ids(log, numbers, token="root", **more):  # noqa: S107
+    body = {"ids": [ids.first_id(BEGIN_MS + number) for number in numbers], **more}
+    return log.http.simulate_post("/v1/erasures/ids", headers={"Authorization": f"Bearer {token}"}, json=body)
+
+
+@pytest.mark.parametrize("names_unknown_ids", [True, False], ids=["today's nodes", "nodes of 0.4.0"])
+def test_a_list_of_ids_is_erased_and_recorded_within_the_topics_of_the_token(log, names_unknown_ids, monkeypatch):
+    """An id of another topic is unknown, also once it is erased. A repeated request gets the same answer."""
+    if not names_unknown_ids:
+        erase = MemoryNode.erase
+
+        async def without_unknown(node, request):
+            return replace(await erase(node, request), unknown=None)
+
+        monkeypatch.setattr(MemoryNode, "erase", without_unknown)
+    assert erase_ids(log, [1, 2, 2, 99]).json == {"erased": 2, "unknown": [ids.first_id(BEGIN_MS + 99)]}
+    for _ in range(2):
+        response = erase_ids(log, [1, 3, 5], "webmaster")
+        assert response.json == {"erased": 1, "unknown": [ids.first_id(BEGIN_MS + n) for n in (1, 3)]}
+
+    assert log.left() == [3, 4, 6, 7, 8]
+    records = log.get("/v1/erasures?mode=id")["erasures"]
+    recorded = {(record["token"], ids.time_ms(record["message"]) - BEGIN_MS) for record in records}
+    assert recorded == {("root", 1), ("root", 2), ("webmaster", 5)}
+
+
+def test_a_wrong_list_of_ids_erases_nothing(log):
+    assert erase_ids(log, []).json == {"erased": 0, "unknown": []}
+    assert erase_ids(log, range(1_001)).status_code == 400
+    assert erase_ids(log, [1], confirm=False).status_code == 400
+    assert erase_ids(log, [], ids=[ids.first_id(BEGIN_MS + 1), "4711"]).status_code == 400
+    assert len(log.left()) == 8

@@ -306,7 +306,9 @@ def test_a_page_of_an_allowed_site_may_read_and_write(system):
     assert "access-control-allow-origin" not in other.headers
 
 
-@pytest.mark.parametrize("path", ["/v1/erasures", "/v1/alerts/payments/mute", "/v1/alerts/payments/test"])
+@pytest.mark.parametrize(
+    "path", ["/v1/erasures", "/v1/erasures/ids", "/v1/alerts/payments/mute", "/v1/alerts/payments/test"]
+)
 def test_a_page_of_an_allowed_site_may_not_erase_or_manage_alerts(system, path):
     """These are POSTs, which the preflight allows. The facade's own page may send them."""
     post = partial(system.http(origins=HOME).simulate_post, path, json={"query": "user=ada", "confirm": True})

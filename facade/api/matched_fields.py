@@ -1,0 +1,54 @@
+"""Tells in which fields a query matches, for the preview of an erasure.
+
+The word `4711` finds `order=4711`, but also `bytes=4711`. A sample of five messages would rarely show that.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from functools import partial
+
+from common.protocol.content import Message
+from common.protocol.search import Search, search_cost, staged_of
+from common.query import sources
+from common.query.message import DecodedMessage
+from common.query.tree import Builtin, Subject
+from facade.api.schema import FieldMatches
+from facade.ingest.turns import Turns, checkpoint
+from facade.offload import offloaded
+from facade.scheduler import Scheduler
+
+MOST_EXAMINED = 100_000  # messages; the facade decodes each one, which takes some seconds for this many
+MOST_FIELDS = 1_000  # the examination also ends when it has found this many
+
+_NAMES: dict[Subject, str] = {
+    Builtin.TEXT: "msg",
+    Builtin.LEVEL: "level",
+    Builtin.TOPIC: "@topic",
+    **{subject: name for name, subject in sources.SUBJECTS.items()},
+}
+
+
+def count(scheduler: Scheduler, search: Search, matches: Iterable[Message]) -> tuple[list[FieldMatches], int]:
+    """The matches in each field, the most frequent field first, and the number of messages that were examined."""
+    staged = staged_of(search)
+    cost = search_cost(search)
+    by_field = Counter[str]()
+    examined = 0
+    with Turns(scheduler, is_contended=lambda: False):
+        for match in matches:
+            message = DecodedMessage(match.msg, match.fields, match.topic)
+            subjects = offloaded(scheduler, cost * message.characters, partial(message.matched_subjects, staged))
+            by_field.update(map(_name_in_query, subjects))
+            examined += 1
+            if examined == MOST_EXAMINED or len(by_field) >= MOST_FIELDS:
+                break
+            checkpoint()
+    ranked = sorted(by_field, key=lambda name: (-by_field[name], name))
+    return [FieldMatches(name, by_field[name]) for name in ranked], examined
+
+
+def _name_in_query(subject: Subject) -> str:
+    """As in a query, quotes tell a stored field from the text and the level."""
+    if isinstance(subject, Builtin):
+        return _NAMES[subject]
+    return f'"{subject}"' if subject in ("msg", "level") else subject
