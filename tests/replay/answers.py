@@ -15,6 +15,7 @@ _MASKS = (
     # The cases send times of 2021. These and the epoch stay; any other comes from the clock.
     (r"(?!2021|1970)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", "<time>"),
     (r"(?!2021|1970)\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d", "<seconds>"),
+    (r"(?!2021|1970)\d{4}-\d\d-\d\dT\d\d%3A\d\d%3A[\d.]+Z", "<time>"),  # in a link
     (r"127\.0\.0\.1:\d+", "<address>"),
     (r"\bp1\.[\w.-]*", "<position>"),
 )

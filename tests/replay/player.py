@@ -22,8 +22,10 @@ from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
 from scripts.launcher.processes import ROOT
 from tests.replay.answers import masked, parsed
-from tests.replay.scenario import CURRENT, FOLDER, read_cases
+from tests.replay.scenario import CURRENT, FOLDER, RELEASES, RESTART, read_cases
 from tests.support.clusters import up_until_killed
+from tests.support.receiver import Receiver
+from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
 
 TIMEOUT_S = 180  # of a request or a command; above the launcher's own limit
@@ -34,29 +36,52 @@ _SETTINGS = ("THREEFOLD_", "FACADE_", "OTEL_")  # variables of the caller that w
 _CLIENT_COMMANDS = {command.name for command in cli.CLIENT_COMMANDS}
 
 
-def play(scenario, folder, version=CURRENT, checkout=ROOT):
-    """The masked answers by case name, of the `version` whose code is in `checkout`. Its data goes into `folder`."""
+def play(scenario, folder, version=CURRENT, checkout=ROOT, *, upgrades=False):
+    """The masked answers by case name, of the `version` whose code is in `checkout`. Its data goes into `folder`.
+
+    If it `upgrades`, today's code takes over the data at a restart.
+    """
     shutil.copytree(FOLDER / scenario, folder, dirs_exist_ok=True)
     settings = (folder / "settings.toml").read_text() if (folder / "settings.toml").exists() else ""
-    write_config(folder / "config.toml", nodes=1, more=f'[storage]\nengine = "embedded"\n{settings}')
-    player = Player(folder, checkout)
-    with player.running():
-        return {case.name: player.answer(case) for case in read_cases(scenario) if version in case.versions}
+    answers = {}
+    with Receiver() as receiver, contextlib.ExitStack() as cluster:
+        settings = settings.replace("${receiver}", receiver.url)
+        write_config(folder / "config.toml", nodes=1, more=f'[storage]\nengine = "embedded"\n{settings}')
+        player = Player(folder, receiver)
+        cluster.enter_context(player.running(checkout))
+        for case in read_cases(scenario):
+            if version not in case.versions:
+                continue
+            if case.line == RESTART:
+                cluster.close()
+                cluster.enter_context(player.running(ROOT if upgrades else checkout))
+                answers[case.name] = {}
+            else:
+                answers[case.name] = player.answer(case)
+    return answers
+
+
+def release_checkout(version, folder):
+    """A release without its config.toml, so that a program that ignores THREEFOLD_CONFIG reaches no other cluster."""
+    checkout = checkout_of(RELEASES[version], folder)
+    (checkout / "config.toml").unlink()
+    return checkout
 
 
 class Player:
-    """A user of the cluster whose config.toml is in `folder`, with the programs of `checkout`."""
+    """A user of the cluster whose config.toml is in `folder`, and the owner of its webhook."""
 
-    def __init__(self, folder, checkout):
+    def __init__(self, folder, receiver):
         self._folder = folder
-        self._checkout = checkout
+        self._receiver = receiver
+        self._checkout = ROOT
         self._url = f"http://{config.load(folder / 'config.toml', {}).facade.address}"
         self._pool = urllib3.PoolManager(timeout=TIMEOUT_S, retries=False)
         self._unmasked = {}
         self._messages = {}
+        self._seen_notifications = set()
         self._environ = {name: value for name, value in os.environ.items() if not name.startswith(_SETTINGS)} | {
             "FACADE_URL": self._url,
-            "PYTHONPATH": str(checkout),
             "PYTHONUTF8": "1",
             "THREEFOLD_CONFIG": str(folder / "config.toml"),
             "XDG_STATE_HOME": str(folder / "state"),
@@ -64,9 +89,11 @@ class Player:
         }
 
     @contextlib.contextmanager
-    def running(self):
-        """Run the cluster during the block."""
-        is_today = self._checkout == ROOT  # its launcher runs in this process
+    def running(self, checkout):
+        """Run the cluster during the block. It and the commands use the programs of `checkout`."""
+        self._checkout = checkout
+        self._environ["PYTHONPATH"] = str(checkout)
+        is_today = checkout == ROOT  # its launcher runs in this process
         path = self._folder / "config.toml"
         with up_until_killed(Cluster(path, environ=self._environ)) if is_today else self._launched(), self._pool:
             eventually(self._has_full_status, timeout_s=TIMEOUT_S, pause=lambda: time.sleep(POLL_S))
@@ -87,9 +114,24 @@ class Player:
             line, body = self._expanded(case.line), self._expanded(case.body)
         except LookupError as error:  # only the cases that depend on a changed answer fail
             return {"missing in an earlier answer": str(error)}
+        if line.startswith("notifications "):
+            _, rule, count = line.split()
+            return masked(self._notifications(rule, int(count)))
         answer = self._request(case, line, body) if line[0].isupper() else self._command(case, line, body)
         self._unmasked[case.name] = answer
         return masked(answer if line.startswith("GET ") else answer | self._changes())
+
+    def _notifications(self, rule, count):
+        """The next bodies that the webhook gets from a rule, sorted by group. A repeated one counts once."""
+
+        def unseen():
+            by_id = {body["id"]: body for body in self._receiver.notifications if body["rule"] == rule}
+            return [body for key, body in by_id.items() if key not in self._seen_notifications]
+
+        eventually(lambda: len(unseen()) >= count, timeout_s=TIMEOUT_S)
+        bodies = sorted(unseen()[:count], key=lambda body: json.dumps(body["group"]))
+        self._seen_notifications.update(body["id"] for body in bodies)
+        return {"notifications": [body | {"id": "<id>"} for body in bodies]}
 
     def _has_full_status(self):
         """True once the processes have registered, so that the status has the same shape in each run."""

@@ -8,9 +8,8 @@ import click
 
 from scripts.launcher.processes import ROOT
 from tests.replay.corrections import required_versions
-from tests.replay.player import play
+from tests.replay.player import play, release_checkout
 from tests.replay.scenario import RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases, write_answers
-from tests.support.versions import checkout_of
 
 
 @click.command()
@@ -21,16 +20,9 @@ def main(scenarios):
     for version in VERSIONS:
         with tempfile.TemporaryDirectory() as temporary:
             folder = Path(temporary)
-            checkout = _checkout(version, folder) if version in RELEASES else ROOT
+            checkout = release_checkout(version, folder) if version in RELEASES else ROOT
             for scenario in scenarios or SCENARIOS:
                 _record(scenario, folder / scenario, version, checkout)
-
-
-def _checkout(version, folder):
-    """A release without its config.toml, so that a program that ignores THREEFOLD_CONFIG reaches no other cluster."""
-    checkout = checkout_of(RELEASES[version], folder)
-    (checkout / "config.toml").unlink()
-    return checkout
 
 
 def _record(scenario, folder, version, checkout):

@@ -5,8 +5,16 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from pathlib import Path
 
-RELEASES = {"0.0.1": "db34e4d", "0.0.2": "50c0d90", "0.1.0": "b5032b9", "0.2.0": "4a33425", "0.3.0": "7f07e3c2"}
-CURRENT = "0.4.0"  # the working tree, as the first section of the changelog calls it
+RELEASES = {
+    "0.0.1": "db34e4d",
+    "0.0.2": "50c0d90",
+    "0.1.0": "b5032b9",
+    "0.2.0": "4a33425",
+    "0.3.0": "7f07e3c2",
+    "0.4.0": "02387516",
+}
+CURRENT = "0.5.0"  # the working tree, as the changelog calls it
+RESTART = "restart"  # the line of a case that stops and starts the cluster
 VERSIONS = (*RELEASES, CURRENT)
 FOLDER = Path(__file__).parent / "scenarios"
 SCENARIOS = sorted(path.parent.name for path in FOLDER.glob("*/cases.txt"))
@@ -14,7 +22,7 @@ SCENARIOS = sorted(path.parent.name for path in FOLDER.glob("*/cases.txt"))
 
 @dataclass
 class Case:
-    """An HTTP request or a command line.
+    """An HTTP request, a command line, a wait for notifications, or a restart.
 
     Attributes:
         name: unique in its scenario.
@@ -23,6 +31,7 @@ class Case:
         headers: of a request.
         body: of a request, or the input of a command.
         only: "shape" or a regular expression, if only that part of the answer is the same in each run.
+        broken_in: a release whose answer contradicts the earlier ones, which count instead.
     """
 
     name: str
@@ -31,6 +40,7 @@ class Case:
     headers: dict = field(default_factory=dict)
     body: str = ""
     only: str = ""
+    broken_in: str = ""
 
     @property
     def versions(self):
@@ -51,6 +61,8 @@ def read_cases(scenario):
             cases[-1].body += line[4:] + "\n"
         elif line.startswith("  only "):
             cases[-1].only = line.removeprefix("  only ")
+        elif line.startswith("  broken in "):
+            cases[-1].broken_in = line.removeprefix("  broken in ")
         elif line.startswith("  ") and value:
             cases[-1].headers[name] = value
         elif value and all(name != case.name for case in cases):

@@ -1,5 +1,6 @@
 """Today's answers contain those of every release, except for results that the changelog lists as corrected."""
 
+import itertools
 import re
 
 import pytest
@@ -7,8 +8,8 @@ import pytest
 from scripts.launcher.processes import ROOT
 from tests.replay.answers import differences
 from tests.replay.corrections import CORRECTIONS, required_versions
-from tests.replay.player import play
-from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, read_answers, read_cases
+from tests.replay.player import play, release_checkout
+from tests.replay.scenario import CURRENT, RELEASES, SCENARIOS, VERSIONS, read_answers, read_cases
 
 CHANGELOG = {
     section.split()[0]: " ".join(section.split())
@@ -16,24 +17,54 @@ CHANGELOG = {
 }
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("scenario", SCENARIOS)
-def test_programs_of_every_release_get_their_answers(scenario, tmp_path):
-    """Each difference is a listed correction, and each listed correction is a difference."""
-    today = play(scenario, tmp_path)
-
+def compare(scenario, today):
+    """The differences of some answers from those of all releases, and the corrections that excuse further ones."""
+    broken_in = {case.name: case.broken_in for case in read_cases(scenario)}
+    recordings = read_answers(scenario)
     problems, used = [], set()
-    for name, answers in read_answers(scenario).items():
-        for version, recorded in answers.items():
-            for path, description in differences(recorded, today[name]):
+    for name, answer in today.items():
+        for version, recorded in recordings[name].items():
+            if version == broken_in[name]:
+                continue
+            for path, description in differences(recorded, answer):
                 excuses = {entry for entry in CORRECTIONS if entry.excuses(scenario, name, version, path)}
                 used |= excuses
                 if not excuses:
                     problems.append(f"{scenario} {name} {path}: differs from {version}: {description}")
+    return problems, used
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_programs_of_every_release_get_their_answers(scenario, tmp_path):
+    """Each difference is a listed correction, and each listed correction is a difference."""
+    problems, used = compare(scenario, play(scenario, tmp_path))
+
     unused = [entry for entry in CORRECTIONS if entry.scenario == scenario and entry not in used]
     problems += [f"{scenario} {entry.case} {entry.path}: is in corrected.toml, but does not differ" for entry in unused]
-
     assert not problems, "\n".join(["see tests/replay/DESIGN.md", *problems])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", ["0.3.0", "0.4.0"])
+def test_rules_and_records_that_a_release_has_stored_keep_their_meaning(release, tmp_path):
+    """The release runs until the restart. Today's code then gives the recorded answers and notifications."""
+    answers = play("rules", tmp_path / "rules", release, release_checkout(release, tmp_path), upgrades=True)
+    upgraded = dict(itertools.dropwhile(lambda item: item[0] != "restart", answers.items()))
+
+    problems, _ = compare("rules", upgraded)
+    assert any("notifications" in answer for answer in upgraded.values())
+    assert not problems, "\n".join(["see tests/replay/DESIGN.md", *problems])
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_only_a_release_that_contradicts_the_one_before_is_called_broken(scenario):
+    """So `broken in` can excuse a return to an earlier answer, but never a new one."""
+    answers = read_answers(scenario)
+    for case in read_cases(scenario):
+        if case.broken_in:
+            earlier = VERSIONS[VERSIONS.index(case.broken_in) - 1]
+            assert list(differences(answers[case.name][earlier], answers[case.name][case.broken_in])), case.name
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
