@@ -100,7 +100,8 @@ MAY_NAME_LEVEL = (
     rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
-_NUMBER_IN_PAIR = lazy_regex(r"(?:level|lvl|severity)=\d", re.IGNORECASE)
+_NUMBER_IN_PAIR = lazy_regex(r'(?:level|lvl|severity)="?\d', re.IGNORECASE)
+_LEADING_PAIR = lazy_regex(r'(?P<name>[\w.@]+)="?(?P<number>\d+)"?(?!\S)')
 _NUMBER_IN_JSON = lazy_regex(r'(?:level|lvl|severity)": ?"?\d', re.IGNORECASE)
 _PRIORITY = lazy_regex("<([0-9]{1,3})>")  # the facility and severity of syslog
 
@@ -131,9 +132,17 @@ def _level_of_line(line: str) -> str:
 
 
 def _level_of_pairs(text: str) -> str:
-    """The numeric level of a logfmt line without a message. In a sentence, `level=50` may be that of a battery."""
-    if "=" in text and _NUMBER_IN_PAIR.search(text, 0, START_CHARACTERS):
-        return stated_by(logfmt_line(split_prefix(text)[0]) or {}).level
+    """The numeric level of a logfmt line without a message, or of a pair that starts a line.
+
+    Within a sentence, `level=50` may be that of a battery.
+    """
+    if "=" not in text or not _NUMBER_IN_PAIR.search(text, 0, START_CHARACTERS):
+        return ""
+    line = split_prefix(text)[0]
+    if pairs := logfmt_line(line):
+        return stated_by(pairs).level
+    if pair := _LEADING_PAIR.match(line):
+        return stated_by({pair["name"]: pair["number"]}).level
     return ""
 
 

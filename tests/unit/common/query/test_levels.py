@@ -109,6 +109,7 @@ def test_a_field_takes_precedence_over_the_text(fields, level):
         ("[2026-11-24] shop.EMERGENCY: down", "fatal"),
         *((text, "") for text in ("fail: 0", "[lvl=2] up", "battery level=50", '{"a":{"level":1}}', '{"priority":1}')),
         *((text, "error") for text in ('{"level":3}', '{"severity":3,"msg":"a"}', "level=3 msg=a", "lvl=3 order=7")),
+        ("2026-11-24T08:00:00Z severity=3 disk failed", "error"),
         ('{"Level":0,"ProviderName":"disk"}', "info"),
         ("level=50 order=7", "error"),
         ('<14>1 - box shop 7 - [log level="error"] x', "error"),
