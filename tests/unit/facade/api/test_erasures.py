@@ -8,8 +8,9 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from common import ids
+from common.errors import Cause
 from common.protocol.content import Message, canonical
-from common.protocol.messages import NOT_ERASABLE, Code, Failure
+from common.protocol.messages import NOT_ERASABLE, Code, Failure, failure
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.api import erasures, matched_fields
 from facade.auth.access import Access
@@ -28,7 +29,7 @@ class Node(MemoryNode):
     async def erase(self, request):
         """See MemoryNode."""
         if "audit" in (request.topics or ()):
-            return Failure(code=Code.INVALID, reason=f"{NOT_ERASABLE} in the topic audit")
+            return failure(Code.INVALID, f"{NOT_ERASABLE} in the topic audit", Cause.NOT_ERASABLE)
         if request.ids and not next(self.tables.batches, False):
             return Failure(code=Code.STARTING, reason="not now")
         return await super().erase(request)
