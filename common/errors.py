@@ -8,7 +8,7 @@ ThreefoldError
 ├── PeerError                   one attempt at one address failed
 │   ├── UnreachableError        no connection: the request was not sent, so nothing was done
 │   │   └── ForeignError        the process at the address belongs to another cluster
-│   │       └── OutdatedError   it runs a release before 0.3.0
+│   │       └── OutdatedError   it runs an outdated release
 │   ├── RefusedError            the peer answered that it did nothing
 │   └── AttemptUnknownError     the request was sent; it is unknown whether it was carried out
 │       ├── TimedOutError       no reply within the attempt's timeout
@@ -51,7 +51,7 @@ class Cause(enum.StrEnum):
 
     COSTLY_SEARCH = "costly-search"  # the search exceeds its time budget, as it would on any node
     NOT_ERASABLE = "not-erasable"  # the topic of a message does not allow erasure
-    OUTDATED_PEER = "outdated-peer"  # the peer runs a release before 0.3.0
+    OUTDATED_PEER = "outdated-peer"  # the peer runs an outdated release
 
 
 class ThreefoldError(Exception):
@@ -97,7 +97,7 @@ class ForeignError(UnreachableError):
 
 
 class OutdatedError(ForeignError):
-    """Raised when the process at an address runs a release before 0.3.0; the reason says how to upgrade."""
+    """Raised when the process at an address runs an outdated release; the reason says how to upgrade."""
 
 
 class RefusedError(PeerError):

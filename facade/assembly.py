@@ -13,6 +13,7 @@ from common.client.log import RetryPolicy
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
 from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
+from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import FOLLOW_S, Roster, RosterFile
 from common.config.live import DestinationKinds, LiveConfig
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -72,9 +73,10 @@ class Assembly:
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
         self.pools = pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
         identity = IdFollower.of(settings, hosts, own or "")
+        transport = ReleaseCheckingTransport(WaitingTransport(pools, scheduler.wait))
         client = Client(
             scheduler,
-            BlockingGate(identity, WaitingTransport(pools, scheduler.wait), scheduler.all, PROFILE_S),
+            BlockingGate(identity, transport, scheduler.all, PROFILE_S),
             settings.registry.addresses,
             policy,
             reset_after_s=settings.storage.assemble_s,

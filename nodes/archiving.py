@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from common import ids
 from common.config import Archive
-from common.protocol.identity import Certainty
 from common.protocol.messages import State
 from nodes.replication.runtime import Replicator
 from nodes.retention import GB
@@ -75,14 +74,10 @@ async def run_archiver(
                 return is_first()
         return False
 
-    def is_upgraded() -> bool:
-        """False while a stopped node may still have the data of 0.2.0. A final cluster id shows that none has."""
-        return journal.is_young or journal.cluster_id.certainty is Certainty.FINAL
-
     def has_all_peers() -> bool:
         return {member.address for member in replicator.core.in_sync.listed}.issuperset(peers)
 
-    role = ArchiveRole(is_in_sync, leads, is_upgraded, has_all_peers)
+    role = ArchiveRole(is_in_sync, leads, has_all_peers)
     archiver = Archiver(journal, bucket, limits, role, clock=asyncio.get_running_loop().time, now_ms=now_ms)
     node.use_archive(archiver)
     await archiver.run()

@@ -151,9 +151,7 @@ def verify(cluster: Cluster) -> None:
     if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in found}):
         click.echo(f"warning: no answer, so not compared: {', '.join(silent)}", err=True)
     if not are_equal(found):
-        raise FatalError(
-            "the journals differ: run `verify` again while no records with old times arrive, and all nodes are upgraded"
-        )
+        raise FatalError("the journals differ: run `verify` again while no records with old times arrive")
 
 
 @main.command()

@@ -1,6 +1,7 @@
 """Puts the cluster id into each request, and refuses requests that have another one.
 
-Releases before 0.3.0 have no such ids, so this is also where their processes are recognized.
+Releases before 0.3.0 have no such ids, so this is also where their processes are recognized. `releases` recognizes
+the other outdated ones.
 """
 
 import asyncio
@@ -18,7 +19,7 @@ from common.errors import Cause, ForeignError, OutdatedError, PeerError
 from common.protocol.admin import Inspect, Report
 from common.protocol.codec import Reply, Request
 from common.protocol.identity import Identified, Identify, Profile
-from common.protocol.messages import UPGRADE_ADVICE, Code, Failure, Lookup, LookupResult, Register, failure
+from common.protocol.messages import OUTDATED_REPLICA, Code, Failure, Lookup, LookupResult, Register
 from common.protocol.replication import Renew
 from common.rpc.client import AsyncTransport, Network, Transport, expected
 from common.rpc.pipeline import Watcher
@@ -37,7 +38,7 @@ RunAll = Callable[[Iterable[Callable[[], Profile | None]]], Sequence[Profile | N
 class Gate(Generic[Inner]):
     """An AsyncTransport that calls only processes of this cluster, and guards the handlers of a server.
 
-    A call to a process of another cluster raises ForeignError, and one to a release before 0.3.0 OutdatedError.
+    A call to a process of another cluster raises ForeignError, and one to an outdated release OutdatedError.
     """
 
     def __init__(self, identity: ProcessIdentity, transport: Inner) -> None:
@@ -114,7 +115,7 @@ class Gate(Generic[Inner]):
         def take(request: Request, reply: Callable[[Reply], None]) -> None:
             if request.cluster_id is UNSET:
                 self.identity.note_outdated(_mismatch_of(request).address)
-                reply(failure(Code.INVALID, f"replicas of releases before 0.3.0 are refused: {UPGRADE_ADVICE}"))
+                reply(OUTDATED_REPLICA)
             elif self._is_foreign(request):
                 self._review(_mismatch_of(request))
                 reply(self.identity.refusal(_mismatch_of(request)))

@@ -14,7 +14,7 @@ from common.cluster.roster import Roster, RosterFile, ports_of
 from common.cluster.settings import shared_settings
 from common.config import Config
 from common.protocol.identity import PROFILE_ADDRESSES, Profile
-from common.protocol.messages import UPGRADE_ADVICE, Code, Failure
+from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE, Code, Failure
 
 log = structlog.get_logger()
 
@@ -74,7 +74,7 @@ class ProcessIdentity(ABC):
         self.token_digest: Callable[[], str] = lambda: ""
         self._clock = clock
         self._reviewed_s: dict[Mismatch, float] = {}  # when each one was last reviewed
-        self._outdated_s: dict[str, float] = {}  # when each address last turned out to run a release before 0.3.0
+        self._outdated_s: dict[str, float] = {}  # when each address last turned out to run an outdated release
         self._callers: dict[str, _ForeignCaller] = {}  # by their ids
 
     @abstractmethod
@@ -116,7 +116,7 @@ class ProcessIdentity(ABC):
         if len(self._reviewed_s) < REMEMBERED:
             self._reviewed_s[mismatch] = now_s
 
-    # Processes of releases before 0.3.0
+    # Processes of outdated releases
 
     def note_outdated(self, address: str) -> None:
         """Remember such a process for the status, and log what to do once for each encounter."""
@@ -124,7 +124,7 @@ class ProcessIdentity(ABC):
         if address not in self._outdated_s:
             if len(self._outdated_s) >= REMEMBERED:
                 return
-            log.warning("a peer runs a release before 0.3.0", peer=address, advice=UPGRADE_ADVICE)
+            log.warning("a peer runs an outdated release", peer=address, oldest=OLDEST_PEER, advice=UPGRADE_ADVICE)
         self._outdated_s[address] = self._clock()
 
     def outdated(self) -> tuple[str, ...]:

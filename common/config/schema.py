@@ -176,7 +176,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ] = "auto"
     allow_rollback: Annotated[
         bool,
-        Meta(description="keep a journal of 0.2.0 readable for that version; its segments take a tenth more space"),
+        Meta(description="has no effect: the previous release can always open the data"),
     ] = True
     segment_records: Annotated[
         int, Meta(ge=10, le=1_000_000, description="records that are sealed into one segment; small ones are for tests")

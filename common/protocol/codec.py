@@ -37,9 +37,9 @@ from common.protocol.hosts import HostsShared, ShareHosts
 from common.protocol.identity import Identified, Identify
 from common.protocol.messages import (
     OLDEST_WIRE,
+    OUTDATED,
     REPLY_BYTES,
     REQUEST_BYTES,
-    UPGRADE_ADVICE,
     WIRE,
     Append,
     Appended,
@@ -63,7 +63,6 @@ from common.protocol.messages import (
     Tail,
     Tailed,
     WireMessage,
-    failure,
 )
 from common.protocol.packed import Packed
 from common.protocol.replication import (
@@ -176,7 +175,6 @@ _LISTS_WITH_TOPICS = {
 _REQUESTS_WITH_WIRE = {kind for kind in get_args(Request) if "wire" in kind.__struct_fields__}
 # Releases before 0.3.0 refuse every request of a cluster with these words, and send no cause.
 _UNKNOWN_CLUSTER_ID = re.compile(r"\w+: Object contains unknown field `cluster_id`")
-_OUTDATED = failure(Code.INVALID, f"it runs a release before 0.3.0: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
 
 _REQUEST_TYPES, _REPLY_TYPES = (
     {kind.__struct_config__.tag: kind for kind in get_args(kinds)} for kinds in (Request, Reply)
@@ -219,10 +217,10 @@ def decode_reply(frame: bytes) -> Reply:
         reply = _decode(_reply_decoder, frame, REPLY_BYTES, _REPLY_TYPES)[0]
     except InvalidMessageError as error:
         if error.cause is Cause.OUTDATED_PEER:  # such a server refuses every frame of ours
-            return _OUTDATED
+            return OUTDATED
         raise
     if isinstance(reply, Failure) and reply.code is Code.INVALID and _UNKNOWN_CLUSTER_ID.match(reply.reason):
-        return _OUTDATED
+        return OUTDATED
     return reply
 
 

@@ -32,7 +32,7 @@ class Profile(Struct, frozen=True, kw_only=True):
         settings: the values of the settings on which all hosts must agree, by key.
         foreign_calls: a sentence if a process of another cluster keeps calling it; else empty.
         token_digest: in the report of a registry, a digest of the token file of its host; else empty.
-        outdated: host:port of the processes of releases before 0.3.0 that it has met lately.
+        outdated: host:port of the processes of outdated releases that it has met lately.
     """
 
     address: str = ""

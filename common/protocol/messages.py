@@ -36,7 +36,10 @@ from common.topics import Topic, Topics
 
 OLDEST_WIRE = 4  # the lowest version of the protocol whose clients are answered; it stands in each frame
 WIRE = 7  # the version that the processes of a cluster speak with each other, since 0.3.0
-UPGRADE_ADVICE = "upgrade through 0.3.0, or stop all processes of the cluster and start them all with the new release"
+OLDEST_PEER = "0.4.0"  # the previous release; processes of older ones are refused
+UPGRADE_ADVICE = (
+    f"upgrade through {OLDEST_PEER}, or stop all processes of the cluster and start them all with the new release"
+)
 
 RENEWAL_S = 1.0  # interval between two renewals
 LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed no longer than this
@@ -695,3 +698,8 @@ class Failure(WireReply, frozen=True, kw_only=True):
 def failure(code: Code, reason: str, cause: Cause | None = None) -> Failure:
     """A Failure with a reason of any length, which is cut after REASON_CHARACTERS."""
     return Failure(code=code, reason=reason[:REASON_CHARACTERS], cause=cause)
+
+
+# What a call to a process of an outdated release returns, and what its replicas are told.
+OUTDATED = failure(Code.INVALID, f"it runs a release before {OLDEST_PEER}: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
+OUTDATED_REPLICA = failure(Code.INVALID, f"replicas of releases before {OLDEST_PEER} are refused: {UPGRADE_ADVICE}")

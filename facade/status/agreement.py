@@ -3,12 +3,13 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from common.cluster.releases import is_outdated
 from common.cluster.settings import PROMISED, RETENTION, Difference, differences
 from common.cluster.token_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.identity import Profile
-from common.protocol.messages import UPGRADE_ADVICE
+from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
 from facade.status.judgement import MAY_DIE, describe_difference, words
 from facade.status.topics import removes_by_agreement
 
@@ -35,11 +36,13 @@ def agreement_warnings(
         servers: those of all processes.
         foreign: the addresses that have refused a call for its cluster id, and their refusals.
     """
-    profiles = [report.profile for report in servers if report.profile]
+    reports = list(servers)
+    profiles = [report.profile for report in reports if report.profile]
     outdated = {address for address, error in foreign.items() if isinstance(error, OutdatedError)}
     outdated.update(*(profile.outdated for profile in profiles))
+    outdated.update(report.profile.address for report in reports if report.profile and is_outdated(report.version))
     if outdated:
-        yield f"a release before 0.3.0 runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
+        yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
     yield from (describe_difference(difference, PROMISED) for difference in _differences(nodes))
     yield from (f"{address} is not used: {foreign[address].reason}" for address in sorted(foreign.keys() - outdated))
     yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)

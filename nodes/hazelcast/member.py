@@ -36,7 +36,7 @@ FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 60.0  # before a member is started again; 
 STEADY_S = 300.0  # a member that ran for so long is started again after the first pause
 # A batch is one request for each partition: with Hazelcast's default, 271, batches cost the members twice as much.
 PARTITIONS = 31
-# The feeder keeps the map below this. Hazelcast enforces it on other writers, such as nodes of an earlier version.
+# The feeder keeps the map below this. Hazelcast enforces it on other writers.
 ENTRIES_PER_MB = 2_500
 REGISTRY_PAUSE_S = 0.5  # between two attempts to ask a registry
 ERROR_BYTES = 65_536  # of the end of a member's log, in which its last error is searched

@@ -1,11 +1,8 @@
 """Decides whether a node may seal records into segments.
 
-The first segment ends the way back to earlier versions, and a copy of the SQLite file is no longer a backup. So a log
-that was *inherited* from an earlier version is sealed only with `[storage] seal = true`. That is a property of the
-cluster: a wiped or added node learns it from its peers, and notes it in its own journal.
-
-In a journal that 0.2.0 has made, segments stay readable for that version until `[storage] allow_rollback = false`.
-The packing of erasures, which 0.3.0 cannot read, waits until every node has reported that it can.
+After the first segment, a copy of the SQLite file is no longer a backup. So a log that was *inherited* from a release
+without segments is sealed only with `[storage] seal = true`. That is a property of the cluster: a wiped or added node
+learns it from its peers, and notes it in its own journal.
 """
 
 import asyncio
@@ -45,15 +42,11 @@ class SealingGate:
         journal: SqliteJournal,
         transport: AsyncTransport,
         setting: bool | Literal["auto"],
-        *,
-        allow_rollback: bool = True,
     ) -> None:
-        self._keeps_rollback = allow_rollback and not journal.is_young
         self._replicator, self._journal, self._transport, self._setting = replicator, journal, transport, setting
         self._core = replicator.core
         self._began_empty = False  # this node was in sync when the log had no record
         self._is_decided = False
-        self._can_pack: dict[str, bool] = {}  # by the last report of each peer
         self.state, self.reason = Sealing.WAITING, ""
         if not setting or (setting == "auto" and journal.inherited):  # no peer can change that
             self.state, self.reason = self._judge({}, [])
@@ -112,13 +105,8 @@ class SealingGate:
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.sealing = self.state is Sealing.ON
-        if journal.sealing and not self._keeps_rollback:
-            await journal.end_rollback()
         if self.sealing_peers != journal.sealing_peers:
             await journal.store_sealing_peers(self.sealing_peers)
-        self._can_pack |= {peer: report.erasure_bytes is not None for peer, report in reports.items()}
-        is_upgraded = self._core.phase is Phase.READY and all(map(self._can_pack.get, self._core.known_peers()))
-        journal.compactor.packer.allow(may_begin=is_upgraded, keeps_rollback=self._keeps_rollback)
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
         )

@@ -16,12 +16,13 @@ from pathlib import Path
 
 import structlog
 
-from common.errors import InvalidMessageError, PeerError, RefusedError, StoreError
+from common.errors import InvalidMessageError, PeerError, StoreError
 from common.protocol.admin import Inspect, Report, report
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Ping, State, Status, failure
 from common.protocol.transfer import CHUNK_BYTES, Chunk, ReadSnapshot, SnapshotTaken, TakeSnapshot
 from common.rpc.client import Network, expected
+from nodes import previous_release
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
@@ -57,7 +58,7 @@ class SnapshotSource:
         self._snapshots: dict[str, _Snapshot] = {}
         self._lock = asyncio.Lock()
 
-    async def take(self, request: TakeSnapshot) -> Reply:
+    async def take(self, _request: TakeSnapshot) -> Reply:
         """Make a snapshot; raises StoreError if that fails."""
         async with self._lock:
             if len(self._snapshots) >= SNAPSHOTS:
@@ -68,8 +69,6 @@ class SnapshotSource:
                 manifest = await asyncio.to_thread(backup.link, self._journal, database.parent)
             except (OSError, sqlite3.Error) as error:
                 raise StoreError(f"no snapshot could be made: {error}") from error
-            if manifest.has_packed_erasures and not request.packed_erasures:
-                return failure(Code.INVALID, "the journal has packed erasures, which 0.3.0 and earlier cannot read")
             segments = {segment: segments_of(database) / segment for segment in manifest.segments}
             self._snapshots[name] = _Snapshot({"": database, **segments})
         return SnapshotTaken(snapshot=name)
@@ -186,12 +185,7 @@ class Download:
         connected = asyncio.Event()  # a request alone would wait only briefly for a new connection
         self._transport.watch(self._source, lambda _address, _up: connected.set())
         await asyncio.wait_for(connected.wait(), CHUNK_S)
-        try:
-            snapshot = await self._take(TakeSnapshot(packed_erasures=True))
-        except RefusedError as error:
-            if error.code != Code.INVALID:
-                raise
-            snapshot = await self._take(TakeSnapshot())  # 0.3.0 refuses the field
+        snapshot = await self._take(previous_release.snapshot_request())
         with draft.open("wb") as file:
             async for chunk in self._chunks(snapshot, ""):
                 file.write(chunk)

@@ -12,9 +12,10 @@ import structlog
 from common import config, hostport, process
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
+from common.cluster.releases import ReleaseCheckingNetwork
 from common.cluster.roster import Roster, RosterFile
 from common.config.live import LiveConfig
-from common.errors import Cause, FatalError, StoreError
+from common.errors import Cause, FatalError
 from common.hostport import is_loopback
 from common.protocol.messages import Failure, Ping
 from common.rpc.client import PipelinedTransport
@@ -40,7 +41,6 @@ from nodes.storage.values import Retention, SegmentLimits
 
 log = structlog.get_logger()
 
-SETTLE_S = 2.0  # limit on applying pending removals at a stop
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
 
@@ -122,7 +122,9 @@ async def _serve(
         stack.push_async_callback(asyncio.to_thread, journal.close)
         roster = options.hosts.roster if options.hosts else None
         identity = IdKeeper(profile_of(settings, options.address, roster), journal, roster)
-        network = NetworkGate(identity, stack.enter_context(contextlib.closing(PipelinedTransport(options.keys))))
+        transport = stack.enter_context(contextlib.closing(PipelinedTransport(options.keys)))
+        releases = ReleaseCheckingNetwork(transport, identity.note_outdated)
+        network = NetworkGate(identity, releases)
         await identity.establish(network)
         limits = Settings(
             assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
@@ -132,7 +134,7 @@ async def _serve(
         if options.hosts:
             stack.enter_context(_following(options.hosts, identity, replicator, peers))
         anti_entropy = AntiEntropy(replicator, journal, network)
-        sealing = SealingGate(replicator, journal, network, storage.seal, allow_rollback=storage.allow_rollback)
+        sealing = SealingGate(replicator, journal, network, storage.seal)
         agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
         retention = RetentionJob(journal, replicator, network, agreement, sealing)
         node = LoggingNode(
@@ -151,7 +153,7 @@ async def _serve(
             options.address,
             network.guard(metrics.measured(node.handle)),
             options.keys,
-            direct=network.guard_direct(metrics.measured_direct(replicator.direct)),
+            direct=network.guard_direct(releases.guard_direct(metrics.measured_direct(replicator.direct))),
             peer_in_flight=IN_FLIGHT,
         )
         metrics.watch(node.report, node.health, lambda: server.refused, node.reads)
@@ -194,7 +196,6 @@ async def _serve(
             for failed in filter(asyncio.Task.done, (mapping, agreeing)):
                 failed.result()
             _require_intact(journal, replicator)
-            await _settle(journal)
             return (behind.result(), identity) if behind.done() and not stopping.done() else None
         finally:
             for task in background:
@@ -209,12 +210,6 @@ def _require_intact(journal: SqliteJournal, replicator: Replicator) -> None:
         raise FatalError(f"the journal cannot be used any more: {journal.why}")
     if replicator.broken.is_set():
         raise FatalError("replication failed with an internal error, which is logged above; restart the node")
-
-
-async def _settle(journal: SqliteJournal) -> None:
-    """Apply the pending removals before a stop. 0.2.0 refuses a journal that has some, and a rollback may follow."""
-    with contextlib.suppress(StoreError, TimeoutError):
-        await asyncio.wait_for(journal.compactor.settle(), SETTLE_S)
 
 
 def _open_journal(

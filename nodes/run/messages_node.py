@@ -8,6 +8,7 @@ from common.client.discovery import Discovery
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
+from common.cluster.releases import ReleaseCheckingNetwork
 from common.cluster.roster import Roster, RosterFile
 from common.protocol.notifications import RESTORE_MARKER
 from common.rpc.client import PipelinedTransport
@@ -30,7 +31,7 @@ async def run(
 ) -> None:
     stopping, stop, address = process.stop_on_signal(), asyncio.Event(), identity.profile.address
     transport = PipelinedTransport(keys)
-    network = NetworkGate(identity, transport)
+    network = NetworkGate(identity, ReleaseCheckingNetwork(transport, identity.note_outdated))
     registries = settings.registry.addresses
     discovery = Discovery(network, registries)
     heartbeat_s = settings.alerts.heartbeat_s if settings.alerts.has_heartbeat else None

@@ -100,7 +100,6 @@ class StorageEngine:
         peer_topics, sealing_peers: what `store_peer_topics` and `store_sealing_peers` have last stored.
         is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
         inherited: a version without segments has written to the journal.
-        is_young: it was made after 0.2.0, so there is nothing to roll it back to.
         changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
         cache: what the writer keeps of the tables in memory.
@@ -202,9 +201,6 @@ class StorageEngine:
         checksums.maintain(writer)
         meta = tables.meta(writer)
         self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
-        self.is_young = schema.IS_YOUNG in meta
-        if schema.NO_ROLLBACK in meta:
-            self.sizes = self.sizes._replace(has_id_hashes=False)
         self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
         self.peer_topics = meta.get(tables.PEER_TOPICS, "")
         self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())

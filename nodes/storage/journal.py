@@ -13,7 +13,7 @@ from common.protocol.content import Message
 from common.protocol.position import Position
 from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
 from common.topics import URGENT_TOPICS, Topics, is_internal
-from nodes.storage.db import schema, tables
+from nodes.storage.db import tables
 from nodes.storage.db.connections import UnusableError, is_full
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log import tombstones, totals
@@ -357,12 +357,6 @@ class SqliteJournal(StorageEngine):
         """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
         await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
         self.inherited = True
-
-    async def end_rollback(self) -> None:
-        """Write smaller segments from now on. With the first of them, 0.2.0 can no longer open the journal."""
-        if self.sizes.has_id_hashes:
-            await self.in_transaction(lambda log: tables.set_meta(log.sql, {schema.NO_ROLLBACK: "1"}))
-            self.sizes = self.sizes._replace(has_id_hashes=False)
 
 
 def _only_removals(new: Sequence[Range]) -> bool:

@@ -151,7 +151,6 @@ class SegmentLimits(NamedTuple):
         unmerged: the number of the newest full segments that only `compact` merges into large ones. Erasures, catch-ups
             and readers by position mostly concern those.
         indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
-        has_id_hashes: files get the column `id_hashes`. It takes a tenth of their size, and only 0.2.0 needs it.
         unpacked_erasures: the number of erasures at which a journal begins to pack them.
         page_erasures: limit on the erasures of a page, which one transaction writes and a look-up decodes.
     """
@@ -165,7 +164,6 @@ class SegmentLimits(NamedTuple):
     large_bytes: int = 32_000_000
     unmerged: int = 256
     indexed_rows: int = 200
-    has_id_hashes: bool = True
     unpacked_erasures: int = 10_000
     page_erasures: int = 500
 

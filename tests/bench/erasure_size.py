@@ -1,4 +1,4 @@
-"""`python -m tests.bench.erasure_size`: what many erasures cost a journal. It also runs in a checkout of 0.3.0."""
+"""`python -m tests.bench.erasure_size`: what many erasures cost a journal."""
 
 import asyncio
 import multiprocessing
@@ -48,14 +48,11 @@ async def _fill(path, count, keyed):
         return record._replace(key=key, fields=fields, topic="web")
 
     with closing(SqliteJournal(path, "bench", "a:1")) as journal:
-        if packer := getattr(journal.compactor, "packer", None):
-            packer.allow(may_begin=True)
         await journal.forget_keys(time.time())
         for after in range(0, count, BATCH):
             records = tuple(map(erasure, range(after + 1, after + BATCH + 1)))
             await journal.commit([Range(1, after, after + BATCH, records)], None)
-            if packer:
-                await packer.pack()
+            await journal.compactor.packer.pack()
         await journal.forget_keys(time.time())
         await journal.compactor.compact()
 

@@ -36,7 +36,7 @@ from tests.support.nodes.journals import search_page
 ROWS = 64_000  # of a segment
 BEGIN_MS, STEP_MS = 1_780_000_000_000, 9  # 400,000 records an hour
 ORIGIN = 11
-LIMITS = DEFAULT_LIMITS._replace(has_id_hashes=False)  # as in a new cluster
+LIMITS = DEFAULT_LIMITS
 PLACES = 5  # that a round reads, each in another segment
 
 

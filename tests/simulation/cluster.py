@@ -84,7 +84,6 @@ TINY_SEGMENTS = SegmentLimits(
     large_parts=3,
     unmerged=1,
     indexed_rows=30,
-    has_id_hashes=False,
     unpacked_erasures=2,
     page_erasures=2,
 )

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from scripts.launcher.processes import ROOT, start
 
+PREVIOUS = "02387516"  # 0.4.0: this release runs beside it, and rolls back to it
 COMPILED = ROOT / "build/releases"
 EARLIER = ROOT / "tests/unit/nodes/storage/earlier"  # journals that earlier versions have made
 

@@ -70,13 +70,11 @@ class ArchiveRole(NamedTuple):
     Attributes:
         is_in_sync: returns whether it has every acknowledged message.
         leads: takes a version vector; returns whether the node is the uploader, once those records are confirmed.
-        is_upgraded: returns whether all nodes follow merges, and tolerate erasures that are published during an upload.
         has_all_peers: returns whether every node of the cluster is in sync.
     """
 
     is_in_sync: Callable[[], bool]
     leads: Callable[[Mapping[int, int]], Awaitable[bool]]
-    is_upgraded: Callable[[], bool] = lambda: True
     has_all_peers: Callable[[], bool] = lambda: True
 
 
@@ -180,7 +178,7 @@ class Archiver:
                 await self._journal.changes.wait(self._journal.changes.count)
             await asyncio.sleep(ERASURE_S)
             erased = len(self._journal.erased)
-            if erased != self._erased and self._round.locked() and self._is_uploader and self._role.is_upgraded():
+            if erased != self._erased and self._round.locked() and self._is_uploader:
                 with contextlib.suppress(StoreError):  # the next round tries again, and reports the failure
                     self._erased = erased
                     await self._uploader.publish()
@@ -315,10 +313,10 @@ class Archiver:
         jobs: list[Callable[[], Awaitable[bool]]] = [
             self._uploader.sweep,
             partial(self._upload, settled, is_flush=is_flush),
+            partial(self._uploader.rewrite, flushed_at=self._flushed_at if is_flush else None),
+            partial(self._uploader.merge, eager=is_flush),
+            self._uploader.add_index,
         ]
-        if self._role.is_upgraded():
-            rewrite = partial(self._uploader.rewrite, flushed_at=self._flushed_at if is_flush else None)
-            jobs += [rewrite, partial(self._uploader.merge, eager=is_flush), self._uploader.add_index]
         failure = None
         for _ in jobs:
             try:
@@ -333,7 +331,7 @@ class Archiver:
     async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
         """Upload if the files of a topic would fill an object, or all half of the disk, or if messages are overdue."""
         journal, limits = self._journal, self._limits
-        upload = partial(self._uploader.upload, settled, self._time_of, is_upgraded=self._role.is_upgraded())
+        upload = partial(self._uploader.upload, settled, self._time_of)
         if is_flush or abs(self._now_ms() - self._uploader.head.uploaded_ms) >= 1_000 * limits.interval_s:
             await journal.sealer.seal_all()
             return await upload(only_full=False)

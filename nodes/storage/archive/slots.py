@@ -7,7 +7,7 @@ from typing import NamedTuple
 import msgspec
 
 from nodes.storage.archive.manifest import MERGE_FORMAT, ArchiveManifest, Head, Slot
-from nodes.storage.db.schema import DEFERRED_FORMAT, NO_ROLLBACK
+from nodes.storage.db.schema import DEFERRED_FORMAT
 from nodes.storage.db.tables import as_list, meta, raise_format, set_meta
 from nodes.storage.log.snapshot import Log
 from nodes.storage.segments import catalog
@@ -45,7 +45,6 @@ def note(log: Log, manifest: ArchiveManifest) -> list[str]:
         replaced.append(spool)
     set_meta(log.sql, {_HEAD: msgspec.json.encode(manifest.head).decode()})
     if manifest.format >= MERGE_FORMAT:
-        set_meta(log.sql, {NO_ROLLBACK: "1"})
         raise_format(log.sql, DEFERRED_FORMAT)
     return replaced
 

@@ -32,7 +32,7 @@ from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
 from nodes.storage.write import aliases, retention
 
 QUIET_SHARE = 1 / 4  # of a full segment; limit on all quiet topics together, because each upload writes them again
-AHEAD = -1  # the pseudo-origin of the messages beyond the vector; a restore by 0.3.0 ignores it
+AHEAD = -1  # the pseudo-origin of the messages beyond the vector
 
 Spooled = dict[int, list[Record]]  # the records of each origin, in their order
 

@@ -113,7 +113,6 @@ class Uploader:
         *,
         only_full: bool,
         quiet: Collection[str] = (),
-        is_upgraded: bool = True,
     ) -> bool:
         """Add the oldest messages up to a vector; False if no object is due.
 
@@ -122,7 +121,6 @@ class Uploader:
             times: returns the last time, in ms since 1970, at which a vector included all records of this journal.
             only_full: wait for more if the objects would not fill half a segment.
             quiet: the topics whose messages go into the spool.
-            is_upgraded: all nodes accept a spool, even in an archive without topics.
         """
         journal, limits, head = self._journal, self._journal.sizes, self.head
         left_out, spooled = self._unrepaired(), await self._read_spool()
@@ -136,7 +134,7 @@ class Uploader:
                 spooled=spooled,
                 only_full=only_full,
                 left_out=left_out,
-                spools_unresolved=is_upgraded and bool(left_out or journal.segments.lost),
+                spools_unresolved=bool(left_out or journal.segments.lost),
                 unadopted=[change.slot for change in self.held_up],
             )
             if not (upload := await journal.in_background(choose)):

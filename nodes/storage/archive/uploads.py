@@ -162,8 +162,7 @@ def encode_upload(
             renumbered = records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
             yield from (renumbered[start:stop] for start, stop in itertools.pairwise(ordering.straggler_cuts(records)))
 
-    readable = limits._replace(has_id_hashes=True)  # other nodes may still be rolled back
-    for slot, data in _objects(rewriting.encode(parts(), readable, rest), number):
+    for slot, data in _objects(rewriting.encode(parts(), limits, rest), number):
         yield NewObject(replace(slot, kept=zlib.compress(b"\1" * cast("Segment", slot.segment).length)), data)
 
 

@@ -15,8 +15,7 @@ FORMAT = "3"
 ERASURE_FORMAT = "4"  # of a journal with an erasure: programs of format 3 would store its message again
 SEGMENT_FORMAT = "5"  # of one with segments or implied claims: earlier programs would miss messages or keys
 BLOCK_FORMAT = "6"  # of one with blocks, which earlier programs would take for missing segments
-# Of one with unresolved ids or stale segments, whose removed messages earlier programs would show. It returns to
-# BLOCK_FORMAT when those are settled, unless NO_ROLLBACK or HAS_TOPICS is set.
+# Of one with topics, pending removals, or segments without `id_hashes`, which earlier programs would misread.
 DEFERRED_FORMAT = "7"
 PACKED_FORMAT = "8"  # of one with pages of erasures, which earlier programs would miss
 FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT, PACKED_FORMAT)
@@ -24,11 +23,10 @@ FORMATS = (FORMAT, ERASURE_FORMAT, SEGMENT_FORMAT, BLOCK_FORMAT, DEFERRED_FORMAT
 ALL_TIERS = "all"  # the row of `totals` that counts all messages, also those in rows
 ROWS = "row"  # the tier of rows in `topic_totals`
 HAS_TOPICS = "has_topics"  # in `meta` from the first record with a topic on, which format 6 would take for `default`
-INDEX_VERSION = 2  # of search indexes, in the column `has_index`. 0.3.0 writes 1, and accepts any but 0.
+INDEX_VERSION = 2  # of search indexes, in the column `has_index`. Those of 0.3.0 have 1.
 LACKS_INDEX = f"has_index < {INDEX_VERSION}"
 LACKS_STATES = "lacks_states"  # in `meta` if an earlier version has listed a segment without a row in `segment_states`
-NO_ROLLBACK = "no_rollback"  # in `meta` if manifests or new segments need not be readable for the version of format 6
-IS_YOUNG = "young"  # in `meta` if no version of format 6 or lower has made the journal
+NO_ROLLBACK = "no_rollback"  # always in `meta`; without it, 0.4.0 would lower format 7 to 6 after a rollback
 ERASURE_PAGES = "erasure_pages"  # in `meta`: the number of pages of erasures
 ROW_BYTES = 120  # what a row takes in the file besides its text, fields and key
 INDEXES_DEFAULT = "indexes_default"  # in `meta` if the journal has the DEFAULT_ROW_INDEXES

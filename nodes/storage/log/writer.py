@@ -13,7 +13,6 @@ from nodes.storage.db.tables import (
     as_list,
     draw_arrivals,
     insert_many,
-    meta,
     meta_number,
     raise_format,
     set_meta,
@@ -186,8 +185,7 @@ class LogWriter(Log):
     def add(self, segment: Segment, spans: Iterable[Span], sums: Sequence[Sums]) -> None:
         """List a durable file; `sums` are those of its visible rows."""
         self._list([Entry(self._noted(segment), spans, total(sums))])
-        if segment.stale or meta_number(self.sql, schema.NO_ROLLBACK):
-            raise_format(self.sql, schema.DEFERRED_FORMAT)
+        raise_format(self.sql, schema.DEFERRED_FORMAT)  # programs of format 6 need the column `id_hashes`
 
     def mark_indexed(self, names: Iterable[str]) -> None:
         """Note that some segments have a search index, or need none."""
@@ -254,7 +252,6 @@ class LogWriter(Log):
         """Remove entries that were looked up, unless a commit has added to them since."""
         delete = "DELETE FROM unresolved WHERE id = ? AND key IS ? AND made_ms = ? AND is_erased = ?"
         self.sql.executemany(delete, entries)
-        self._lower_format()
 
     def mark_stale(self, cutoff: Cutoff) -> bool:
         """Hide what a cut-off covers in segments; False if it reaches none."""
@@ -271,9 +268,8 @@ class LogWriter(Log):
             self.finish_cutoffs()
 
     def finish_cutoffs(self) -> None:
-        """Delete the sums of empty hours, and lower the journal's format if no removal is pending."""
+        """Delete the sums of empty hours."""
         self.sql.execute("DELETE FROM hours WHERE messages = 0")
-        self._lower_format()
 
     def _index_default_rows(self) -> None:
         if not meta_number(self.sql, schema.INDEXES_DEFAULT):
@@ -281,16 +277,6 @@ class LogWriter(Log):
                 self.sql.execute(statement)
             checksums.add_definitions(self.sql)
             set_meta(self.sql, {schema.INDEXES_DEFAULT: "1"})
-
-    def _lower_format(self) -> None:
-        """Let earlier versions open the journal again if no removal is pending in its segments."""
-        settings = meta(self.sql)
-        if settings["format"] == schema.DEFERRED_FORMAT and not settings.keys() & {
-            schema.NO_ROLLBACK,
-            schema.HAS_TOPICS,
-        }:
-            is_pending = self.sql.execute("SELECT 1 FROM unresolved").fetchone() or any(catalog.stale(self.sql))
-            set_meta(self.sql, {} if is_pending else {"format": schema.BLOCK_FORMAT})
 
     # Internals
 

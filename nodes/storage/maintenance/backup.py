@@ -51,7 +51,6 @@ class Manifest(NamedTuple):
     archived: int = 0
     cluster_id: ClusterId = NO_ID
     needs_archive: bool = False
-    has_packed_erasures: bool = False
 
     def includes(self, other: "Manifest") -> bool:
         """True if this is a later state of the same log."""
@@ -280,7 +279,6 @@ def _manifest(connection: sqlite3.Connection) -> Manifest:
         archived=archived - totals.internal_counts(connection)[catalog.Tier.OBJECT],
         cluster_id=tables.cluster_id(meta),
         needs_archive=archived > 0,
-        has_packed_erasures=schema.ERASURE_PAGES in meta,
     )
 
 

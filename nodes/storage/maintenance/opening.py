@@ -95,9 +95,8 @@ def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, add
     if not is_current:
         schema.upgrade(connection)
         checksums.compute_checksums(connection)
-    if is_new:
-        set_meta(connection, {schema.IS_YOUNG: "1"})
-    elif not has_checksums:
+    set_meta(connection, {schema.NO_ROLLBACK: "1"})
+    if not (is_new or has_checksums):
         set_meta(connection, {INHERITED: "1"})
     checksums.maintain(connection)
     if found.get("address", address) != address:

@@ -3,7 +3,7 @@
 import io
 import itertools
 import zlib
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -33,7 +33,7 @@ TEXT_LEVEL, LARGE_TEXT_LEVEL = 2, 8  # the second saves 4 % of the texts, for a 
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
-    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms", "id_hashes", "key_hashes"), "DELTA_BINARY_PACKED"),
+    **dict.fromkeys(("time", "sequence", "arrival", "arrived_ms", "key_hashes"), "DELTA_BINARY_PACKED"),
 }
 
 
@@ -235,7 +235,7 @@ def encode(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], No
     groups = list(row_groups([records], limits.group_rows, rest))
     names = frequent_fields(_field_counts(groups), len(records))
     repetitive = [name for name in names if _is_repetitive(groups, name)]
-    hashes = sorted_hashes((group.records for group in groups), limits, rest)
+    hashes = sorted_hashes((group.records for group in groups), rest)
     file = FileWriter(Outline(names, repetitive, hashes), limits, rest)
     file.add_part(groups)
     return file.finish()
@@ -264,14 +264,14 @@ def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
     return list(chosen.values())
 
 
-def sorted_hashes(batches: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Callable[[], None]) -> pa.RecordBatch:
-    """The columns `id_hashes` and `key_hashes` of a file, given its ids and keys: ascending, padded with nulls."""
-    hashes = defaultdict[str, list[pa.Array]](list)
-    names = ("id", "key") if limits.has_id_hashes else ("key",)
-    for batch, name in ((batch, name) for batch in batches for name in names):
+def sorted_hashes(batches: Iterable[pa.RecordBatch], rest: Callable[[], None]) -> pa.RecordBatch:
+    """The column `key_hashes` of a file, given its keys: ascending, and padded with nulls."""
+    hashes: list[pa.Array] = []
+    for batch in batches:
         rest()
-        hashes[f"{name}_hashes"] += columns.hashes(batch[name]), pa.nulls(batch[name].null_count, pa.uint32())
-    return pa.record_batch({name: _sorted(pa.concat_arrays(arrays)) for name, arrays in hashes.items()})
+        keys = batch["key"]
+        hashes += columns.hashes(keys), pa.nulls(keys.null_count, pa.uint32())
+    return pa.record_batch({"key_hashes": _sorted(pa.concat_arrays(hashes))})
 
 
 def content_sizes(records: pa.RecordBatch) -> pa.Array:

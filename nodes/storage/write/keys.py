@@ -2,7 +2,7 @@
 
 A key that only one message has needs no row in the table `keys`: a message in a row or a block *implies* its claim,
 which moves to nodes.storage.segments.claims when the message leaves SQLite. A row of `keys` would take more time than
-the message. It is written when a key is used again, and as long as earlier versions may open the journal.
+the message. It is written when a key is used again, and in a journal that does not seal.
 """
 
 import sqlite3

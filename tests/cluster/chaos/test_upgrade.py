@@ -17,11 +17,11 @@ from tests.support.http_client import client
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import DAY_S, Consumer, Shipper, between
-from tests.support.versions import checkout_of, start_unready
+from tests.support.versions import PREVIOUS, checkout_of, start_unready
 
 pytestmark = pytest.mark.needs("git")
 
-PREVIOUS, OUTDATED = "02387516", "4a33425"  # 0.4.0 and 0.2.0
+OUTDATED = "7f07e3c2"  # 0.3.0, whose frames are the same as ours
 SWITCHES = (  # the processes that change their release before each comparison; the second time, they go back
     (),
     ("messages-1", "logging-1", "logging-2"),
@@ -148,7 +148,7 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
 
 
 def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path):
-    """An operator skips 0.3.0, and later forgets a node. After a full stop, nothing is missing."""
+    """An operator skips 0.4.0, and later forgets a node. After a full stop, nothing is missing."""
     checkout = checkout_of(OUTDATED, tmp_path)
     with history_cluster(tmp_path, nodes=2, checkout=checkout, assemble_s=1) as cluster:
         shipper, (first, second) = Shipper(cluster), cluster.logging_nodes()
@@ -172,7 +172,7 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             del cluster.checkouts["registry-1"]
             cluster.end([specs["registry-1"]])
             start_unready(cluster, specs["registry-1"])
-            wait_until(lambda: says(new, second) and has_advised("logging-1") and has_advised("registry-1"))
+            wait_until(lambda: says(new, second) and has_advised("logging-1"))
             wait_until(lambda: UPGRADE_ADVICE in cluster.get("/v1/cluster")["reason"])  # even the old status says it
             shipper.ship_now(10)  # only the old node has these
             assert (False, False) == (cluster.is_ready(1), new.get("/v1/cluster")["safe"])

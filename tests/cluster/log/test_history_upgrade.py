@@ -1,4 +1,4 @@
-"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.3.0."""
+"""What each earlier release has stored opens after a full stop. chaos/test_upgrade.py has the archive of 0.4.0."""
 
 import contextlib
 import json
@@ -23,11 +23,12 @@ pytestmark = pytest.mark.needs("git")
 TEXTS = ["first", "zweite Zeile\nÄÖß 😀", "last"]
 
 
-def test_the_first_format_of_segments_backups_and_buckets_opens_whole(tmp_path):
+@pytest.mark.parametrize("release", ["4a33425", "7f07e3c2"])
+def test_the_segments_backups_and_buckets_of_a_release_open_whole(tmp_path, release):
     """Keys are still replayed and erased messages stay erased, also after this version has added to the data."""
     with s3_mock() as s3, s3.in_environment():
         settings = {"segment_records": 1_000, "archive": {"url": s3.url, "local_gb": 0.00005}}
-        with history_cluster(tmp_path, nodes=1, checkout=checkout_of("4a33425", tmp_path), **settings) as cluster:
+        with history_cluster(tmp_path, nodes=1, checkout=checkout_of(release, tmp_path), **settings) as cluster:
             shipper = Shipper(cluster)
             shipper.ship_mixture()
             cluster.operate("cluster", "compact")
@@ -54,7 +55,7 @@ def test_the_first_format_of_segments_backups_and_buckets_opens_whole(tmp_path):
                 expected.assert_keys_are_replayed()
 
 
-@pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9", "7f07e3c2"])
+@pytest.mark.parametrize("release", ["db34e4d", "50c0d90", "b5032b9"])
 def test_the_journal_of_a_release_keeps_its_messages_and_keys(tmp_path, release):
     with stopped_cluster(tmp_path, nodes=1) as cluster:
         checkout, address = checkout_of(release, tmp_path), cluster.settings.facade.address

@@ -2,8 +2,6 @@
 
 import gzip
 import json
-import subprocess
-import sys
 import time
 
 import pytest
@@ -14,7 +12,6 @@ from tests.support.clusters import compact_all, quiet, running_cluster, wait_for
 from tests.support.commands import operate, run_as_operator
 from tests.support.http_client import client
 from tests.support.servers import metric_values, scrape
-from tests.support.versions import checkout_of
 from tests.support.waiting import eventually
 
 SETTINGS = """[storage]
@@ -28,10 +25,6 @@ erasable = false
 [topics.debug]
 """
 WAIT_S = 120
-OLD_RESTORE = """import asyncio, pathlib, sys
-from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.restore import restore
-asyncio.run(restore(Bucket(sys.argv[1]), sys.argv[2], pathlib.Path("restored.sqlite")))"""
 
 
 @pytest.fixture(scope="module")
@@ -101,14 +94,6 @@ def test_the_status_and_the_metrics_have_the_settings_and_the_content_of_a_topic
         )
     for address in flooded.settings.metrics.logging_service:
         assert 10_000 * 86_400 == metric_values(scrape(address))['threefold_topic_retention_seconds{topic="audit"}']
-
-
-def test_the_previous_release_refuses_the_archive(flooded, bucket, tmp_path):
-    """It would apply the cut-offs of one topic to all."""
-    command = [sys.executable, "-c", OLD_RESTORE, f"file://{bucket}", flooded.settings.hazelcast.cluster_name]
-    ended = subprocess.run(command, cwd=checkout_of("4a33425", tmp_path), capture_output=True, text=True, check=False)
-
-    assert "has format 3, which needs a later version" in ended.stderr
 
 
 def test_export_and_import_take_a_topic(flooded):

@@ -74,7 +74,7 @@ def _outline(readers: Sequence[FileReader], limits: SegmentLimits, rest: Callabl
         for name, count in reader.field_counts().items():
             counts[name] += count
             repetitive[name] += count * (FIELD + name in reader.footer.dictionaries)
-    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), limits, rest)
+    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), rest)
     names = writer.frequent_fields(counts, min(len(hashes), limits.segment_rows))
     dictionaries = [name for name in names if 2 * repetitive[name] >= counts[name]]
     return writer.Outline(names, dictionaries, hashes, writer.LARGE_TEXT_LEVEL)

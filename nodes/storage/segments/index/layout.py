@@ -19,7 +19,7 @@ TRAILER = struct.Struct("<II8s")  # the size and the CRC-32 of the directory, an
 TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
 # The names of sections. The last three are followed by the name of a column, or by the number of a cube.
 SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "values ", "cube "
-NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; 0.3.0 neither writes nor reads them
+NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
 
 ZSTD_LEVEL = 3
 LEAST_COMPRESSED = 1_000  # bytes

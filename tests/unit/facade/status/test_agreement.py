@@ -60,7 +60,8 @@ def test_an_archive_that_fails_at_some_nodes_is_not_safe():
 def test_one_warning_names_the_outdated_processes_that_any_process_has_met():
     registry = replace(report(), profile=replace(report().profile, outdated=("a:1", "facade:1")))
     refusals = {"a:1": OutdatedError("a:1", "old"), "b:1": OutdatedError("b:1", "old"), "c:1": ForeignError("c:1", "")}
-    outdated, foreign = agreement_warnings({}, [registry], refusals)
+    old = replace(report(), version="0.3.0", profile=replace(report().profile, address="d:1"))
+    outdated, foreign = agreement_warnings({}, [registry, old], refusals)
 
-    assert outdated.endswith(f"a:1, b:1 and facade:1: {UPGRADE_ADVICE}")
+    assert outdated.endswith(f"a:1, b:1, d:1 and facade:1: {UPGRADE_ADVICE}")
     assert foreign.startswith("c:1")

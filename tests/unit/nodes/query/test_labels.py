@@ -67,7 +67,7 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
     monkeypatch.setattr(writer, "RARE", 3)
     if seed % 2:
         monkeypatch.setattr(building, "OVERFLOW_NAMES", 0)
-    sizes = SegmentLimits(segment_rows=100, group_rows=40, indexed_rows=0, has_id_hashes=False)
+    sizes = SegmentLimits(segment_rows=100, group_rows=40, indexed_rows=0)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
     for _ in range(6):

@@ -85,15 +85,12 @@ async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, l
         assert [record.id for record in own.records] == [message.id for message in await messages_in(joiner)]
 
 
-async def test_packed_erasures_are_copied_only_by_a_node_that_can_read_them(tmp_path):
-    """An earlier version gets a refusal, and so joins by records."""
-    async with offered(tmp_path) as (download, source, journal):
+async def test_packed_erasures_are_copied(tmp_path):
+    async with offered(tmp_path) as (download, _, journal):
         journal.sizes = journal.sizes._replace(unpacked_erasures=1)
-        journal.compactor.packer.allow(may_begin=True)
         await commit_own(journal, await journal.plan_erasure(ENTRIES[0].id))
         await journal.compactor.packer.pack()
 
-        assert Code.INVALID is (await source.take(TakeSnapshot())).code
         assert await download.run()
     with opened(tmp_path / "joiner") as copy:
         assert {ENTRIES[0].id} == copy.erased

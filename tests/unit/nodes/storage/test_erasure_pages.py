@@ -38,12 +38,6 @@ def erasures(count):
     return [Record(0, ids.new_id(), "", term=ERASURE) for _ in range(count)]
 
 
-async def pack(journal, **options):
-    """Pack what is due."""
-    journal.compactor.packer.allow(may_begin=True, **options)
-    await journal.compactor.packer.pack()
-
-
 @pytest.mark.slow
 async def test_packing_changes_no_answer_and_nothing_returns(path):
     """That holds for keys, topics and repeated erasures, after a restart and a new schema, and for the manual's SQL."""
@@ -70,7 +64,7 @@ async def test_packing_changes_no_answer_and_nothing_returns(path):
         parts = [await commit_own(journal, await journal.plan_erasure(*chance.sample(all_ids, 19))) for _ in range(3)]
         erased = sorted(journal.erased)
         expected = await answers(journal)
-        await pack(journal)
+        await journal.compactor.packer.pack()
         await journal.compactor.settle()
         assert expected == await answers(journal)
         assert len(sql(path, "SELECT id FROM erased_keys UNION SELECT id FROM keys")) < 7
@@ -91,10 +85,10 @@ async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
     twins = records(messages(2), keyed=True)
     with sealing(path, TINY._replace(unpacked_erasures=2, page_erasures=2)) as journal:
         part = await commit_own(journal, [twins[0], *erasures(2), twins[1], *erasures(2)])
-        await pack(journal)
+        await journal.compactor.packer.pack()
         planned = await journal.plan_erasure(*(twin.id for twin in twins))
         await commit_own(journal, [erasure._replace(id=ids.following(erasure.id)) for erasure in planned])
-        await pack(journal)
+        await journal.compactor.packer.pack()
 
         assert 4 == journal.segments.erasures.pages
         for after in range(6):
@@ -103,26 +97,17 @@ async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
 
 
 async def test_the_file_shrinks_to_about_the_ids_once_erasures_are_many(path):
-    """Until then earlier versions can open the journal. The reported size is that in the file."""
+    """The reported size is that in the file."""
     with sealing(path, SegmentLimits()) as journal:
         await journal.scrub()
         empty = await journal.size()
         for count, stored_format, each_bytes in ((9_999, "4", 100), (1, "8", 17)):
             await commit_own(journal, erasures(count))
-            await pack(journal)
+            await journal.compactor.packer.pack()
             await journal.scrub()
             size = await journal.size()
             assert [stored_format] == sql(path, "SELECT value FROM meta WHERE name = 'format'")
             assert [size.erasure_bytes, size.bytes - empty.bytes] == pytest.approx([10_000 * each_bytes] * 2, rel=0.15)
-
-
-async def test_a_journal_that_may_go_back_to_0_2_is_not_packed(path):
-    """Its first topic, such as that of an erasure by query, ends that."""
-    with sealing(path, SMALL_PAGES) as journal:
-        for new, pages in ((erasures(7), 0), (records(messages(1), "_erasures"), 1)):
-            await commit_own(journal, new)
-            await pack(journal, keeps_rollback=True)
-            assert pages == journal.segments.erasures.pages
 
 
 @pytest.mark.parametrize(
@@ -138,7 +123,7 @@ async def test_a_damaged_page_is_never_used(path, tmp_path, damage):
     """It would erase other messages, or let erased ones return."""
     with sealing(path, SMALL_PAGES) as journal:
         await commit_own(journal, erasures(14))
-        await pack(journal)
+        await journal.compactor.packer.pack()
     sql(path, damage)
 
     with pytest.raises(StoreError, match="damaged"):

@@ -6,7 +6,6 @@ import json
 import math
 import random
 import re
-import sqlite3
 from collections import Counter, defaultdict
 from contextlib import closing, contextmanager, nullcontext
 
@@ -14,7 +13,6 @@ import duckdb
 import pyarrow as pa
 import pytest
 from msgspec.structs import replace
-from pyarrow import parquet
 
 from common import ids
 from common.errors import StoreError
@@ -31,7 +29,6 @@ from common.query.text import as_text, composed, folded
 from common.query.value_shapes import shape_of
 from nodes.query import pruning
 from nodes.query.scanner import Scanner
-from nodes.storage.db import tables
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import address_filter, building, excerpts, id_filter, layout, number_filter
@@ -342,7 +339,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
         for limit in LOW_LIMITS:
             monkeypatch.setattr(*limit)
-    sizes = SegmentLimits(segment_rows=60, group_rows=24, indexed_rows=0, has_id_hashes=False)
+    sizes = SegmentLimits(segment_rows=60, group_rows=24, indexed_rows=0)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
     journal.sealing, journal.scan_s = True, math.inf
     for number in range(7):
@@ -350,7 +347,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         batch, time_ms = [odd_message(rng, at) for at in times], times[-1]
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
-        journal.sizes = sizes._replace(indexed_rows=1_000, has_id_hashes=True) if number == 4 else sizes
+        journal.sizes = sizes._replace(indexed_rows=1_000) if number == 4 else sizes
         with as_in_0_3_0() if number == 5 else nullcontext():
             await journal.sealer.seal_all()
         while number == 3 and await journal.compactor.merge(eager=True):
@@ -558,15 +555,9 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     ).fetchall()
 
 
-async def test_a_file_of_the_previous_release_gains_an_index(tmp_path):
-    """It stays readable for that release, until an operator or a new cluster has no use for that."""
+async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
     path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=300)
     messages = [Message(ids.new_id(), f"{number} {'needle' if number == 400 else 'hay'}") for number in range(900)]
-
-    def format_and_hashes():
-        with closing(sqlite3.connect(path)) as connection:
-            stored = tables.meta(connection)["format"]
-        return stored, ["id_hashes" in parquet.read_schema(file).names for file in tmp_path.rglob("*.parquet")]
 
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes._replace(indexed_rows=10**6))) as journal:
         journal.sealing = True
@@ -579,14 +570,7 @@ async def test_a_file_of_the_previous_release_gains_an_index(tmp_path):
                 assert [] == await searched(journal, Search.of(parse("nothing")))
             assert [messages[400].id] == await searched(journal, Search.of(parse("needle")))
             assert (unindexed, unindexed > 0) == (len(names), await journal.compactor.add_index())
-        assert ("5", [True] * 3) == format_and_hashes()
-
-        await journal.end_rollback()
-        await journal.compactor.compact()
-        assert ("7", [False]) == format_and_hashes()
         assert not await journal.lacking(messages)
-    with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
-        assert not journal.sizes.has_id_hashes
 
 
 @pytest.mark.parametrize("damaged", ["directory", "section"])

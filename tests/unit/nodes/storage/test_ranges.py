@@ -171,7 +171,6 @@ async def test_journals_that_were_apart_converge(seeds, sealing):
         journals += [SealingJournal(MemoryTables(), itertools.count(1_000 * n + 1).__next__) for n in range(sealing)]
         journals[-1].sizes = SegmentLimits(block_rows=1)
         journals[1].sizes = SegmentLimits(unpacked_erasures=1, page_erasures=1)
-        journals[1].compactor.packer.allow(may_begin=True)
         for _ in range(25):
             await journals[1].compactor.packer.pack()
             (journal, other), ms = chance.sample(journals, 2), chance.randrange(1, 13)

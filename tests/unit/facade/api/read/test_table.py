@@ -166,7 +166,7 @@ async def random_log(system, chance):
             rows[message_id] = row_of(time_ms, text, fields, topic)
         await node.store(messages)
         if indexed_rows:
-            journal.sizes = SegmentLimits(group_rows=40, indexed_rows=indexed_rows, has_id_hashes=indexed_rows > 1)
+            journal.sizes = SegmentLimits(group_rows=40, indexed_rows=indexed_rows)
             await journal.sealer.seal_all()
     assert len(system.tables.folder.files) >= 4
     erased = chance.sample(sorted(rows), chance.choice([2, 30]))

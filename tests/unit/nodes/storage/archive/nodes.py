@@ -1,6 +1,7 @@
 """Journals with archivers, which share a folder as their bucket."""
 
 import contextlib
+from unittest.mock import AsyncMock, patch
 
 import pyarrow.parquet as pq
 
@@ -8,6 +9,7 @@ from common.errors import StoreError
 from nodes.storage.archive import slots
 from nodes.storage.archive.archiver import ArchiveLimits, Archiver, ArchiveRole
 from nodes.storage.archive.bucket import Bucket
+from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
@@ -38,6 +40,12 @@ class FaultyBucket(Bucket):
         return call
 
 
+def without_rewrites():
+    """Within this block, uploaders neither merge nor rewrite objects."""
+    nothing_done = AsyncMock(return_value=False)
+    return patch.multiple(Uploader, merge=nothing_done, rewrite=nothing_done, add_index=nothing_done)
+
+
 class Node:
     """The journal and the archiver of a node; `now_s` is its monotonic clock."""
 
@@ -45,7 +53,7 @@ class Node:
         self.url = url or f"file://{folder}/bucket"
         self.path, self.folder, self.leads, self.now_s = folder / name / "journal.sqlite", folder, leads, 0.0
         self._options = cluster, sizes, now_s, ArchiveLimits(local_bytes, interval_s=3_600, grace_s=GRACE_S, settle_s=0)
-        self.journal, self.is_in_sync, self.is_upgraded, self.has_all_peers = None, True, True, True
+        self.journal, self.is_in_sync, self.has_all_peers = None, True, True
         self.open()
 
     def open(self):
@@ -59,7 +67,7 @@ class Node:
         async def leads(_vector):
             return self.leads
 
-        role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.is_upgraded, lambda: self.has_all_peers)
+        role = ArchiveRole(lambda: self.is_in_sync, leads, lambda: self.has_all_peers)
         self.archiver = Archiver(self.journal, self.bucket, limits, role, clock=lambda: self.now_s)
 
     def close(self):

@@ -25,7 +25,7 @@ from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import ORIGIN, check_journal, claim_of_key, commit_own, expire, range_of
-from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects
+from tests.unit.nodes.storage.archive.nodes import GRACE_S, archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, erase, everything, messages, sealing
 
 ENTRIES = messages(50)
@@ -482,8 +482,8 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     await first.archiver.flush()
     twin = ENTRIES[1]._replace(id=IDS[0])
     await first.journal.commit([range_of([twin], origin=13, key="k"), range_of(ENTRIES[2:3], origin=14, key="l")], None)
-    first.is_upgraded = False  # so the objects are not merged
-    await first.settle()
+    with without_rewrites():
+        await first.settle()
     assert [*IDS[:3], IDS[2]] == archived_ids(tmp_path)
     third, _ = await restored(node, tmp_path)
 

@@ -12,7 +12,7 @@ from facade.status.judgement import archive_warnings
 from nodes.storage.archive.uploader import REPAIR_S
 from nodes.storage.segments import file_reader, store
 from tests.support.nodes.journals import ORIGIN, check_journal, commit_own, range_of
-from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
+from tests.unit.nodes.storage.archive.nodes import archived_ids, objects, without_rewrites
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived, filled, restored
 from tests.unit.nodes.storage.archive.test_topics import TwoNodes, spooled_text
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
@@ -52,14 +52,13 @@ def ids_outside(tmp_path, damaged):
 async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tmp_path, fault, topic):
     """The two overlap in time. The damaged one follows when it is put back."""
     first, others = node("first", leads=True), [message._replace(topic=topic) for message in ENTRIES[1:20:2]]
-    first.is_upgraded = False  # so the objects are not merged
-    for after, some in ((0, ENTRIES[:20:2]), (10, others)):
-        await first.journal.commit([range_of(some, after=after)], None)
-        await first.archiver.flush()
+    with without_rewrites():
+        for after, some in ((0, ENTRIES[:20:2]), (10, others)):
+            await first.journal.commit([range_of(some, after=after)], None)
+            await first.archiver.flush()
     await erase(first.journal, ENTRIES[:1])
     intact = (damaged := objects(tmp_path)[0]).read_bytes()
     FAULTS[fault](damaged)
-    first.is_upgraded = True
     first.open()
     await commit_own(first.journal, await first.journal.plan_erasure(IDS[1]))
     await work(first)

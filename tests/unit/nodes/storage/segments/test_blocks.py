@@ -159,8 +159,8 @@ async def test_retention_by_size_removes_only_what_is_too_much(path):
     with sealing(path, SegmentLimits()) as journal:
         await journal.commit([packed_range(messages(2_000))], None)
         await journal.scrub()
-        assert 50 < await expire(journal, ABOVE_ALL, above_bytes=15_000) < 1_500
-        assert 0 == await expire(journal, ABOVE_ALL, above_bytes=15_000)
+        assert 50 < await expire(journal, ABOVE_ALL, above_bytes=11_000) < 1_500
+        assert 0 == await expire(journal, ABOVE_ALL, above_bytes=11_000)
 
 
 @pytest.mark.parametrize("damage", ["UPDATE blocks SET packed = zeroblob(length(packed))", "DELETE FROM blocks"])

@@ -2,8 +2,6 @@
 
 import itertools
 import random
-import subprocess
-import sys
 
 import duckdb
 import pyarrow.parquet as pq
@@ -21,20 +19,10 @@ from nodes.storage.segments.parquet import columns
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, expire, range_of, sealed_texts
-from tests.support.versions import checkout_of
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, files, messages, sealing
 from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
 
 ALL = messages(220)
-OLD_READER = """
-import asyncio, pathlib, sys
-from nodes.storage.sqlite import SqliteJournal
-async def main(journal):
-    print(len((await journal.read("", 1000)).entries), *(message.msg for message in await journal.get(sys.argv[2:])))
-journal = SqliteJournal(pathlib.Path(sys.argv[1]), "test", "a:1")
-asyncio.run(main(journal))
-journal.close()
-"""
 
 
 async def lengths(journal):
@@ -102,8 +90,8 @@ async def test_stragglers_widen_no_large_segment(path, off_s):
 
 
 @pytest.mark.slow
-async def test_a_large_file_is_plain_parquet(path, tmp_path):
-    """Its sources have different fields, keys and origins. DuckDB and the previous release read it."""
+async def test_a_large_file_is_plain_parquet(path):
+    """Its sources have different fields, keys and origins. DuckDB reads it."""
     entries = [one._replace(fields=canonical({f"f{n // 30}": n, "all": "x"})) for n, one in enumerate(ALL[:80])]
     with sealing(path, LARGE) as journal:
         await journal.commit([range_of(entries[:79:2]), range_of(entries[1:79:2], origin=12)], None)
@@ -115,9 +103,6 @@ async def test_a_large_file_is_plain_parquet(path, tmp_path):
 
     query = 'SELECT count(*), count("field.f2"), max("field.f1"), count(key) FROM read_parquet(?)'
     assert (80, 20, "59", 1) == duckdb.execute(query, [str(file)]).fetchone()
-    command = [sys.executable, "-c", OLD_READER, path, entries[3].id, entries[77].id]
-    output = subprocess.run(command, cwd=checkout_of("4a33425", tmp_path), capture_output=True, text=True, check=True)
-    assert "80 <3> <77>" == output.stdout.splitlines()[-1]
 
 
 async def test_short_reads_decode_one_part(path, monkeypatch):

@@ -185,7 +185,7 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
         for key, claim in claims.items():
             assert claim._replace(digest="") == sealed_claims[key]._replace(digest="")
             assert not claim.digest or sealed_claims[key].matches(by_id[claim.message_id])
-        assert (len(before), "5") == ((await journal.size()).sealed_messages, meta(path)["format"])
+        assert (len(before), "7") == ((await journal.size()).sealed_messages, meta(path)["format"])
 
 
 @pytest.mark.parametrize("auto_vacuum", ["INCREMENTAL", "NONE"])

@@ -150,7 +150,6 @@ async def test_a_journal_with_a_topic_keeps_format_7(path):
     entries = spread(2, ["", "audit"])
     with sealing(path) as journal:
         await journal.commit([range_of(entries[:1])], None)
-        await journal.compactor.compact()
         assert "7" > meta(path)["format"]
         await journal.commit([range_of(entries[1:], after=1)], None)
         assert "7" == meta(path)["format"]

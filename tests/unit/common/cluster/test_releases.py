@@ -1,0 +1,102 @@
+"""Peers are asked for their versions, and outdated ones are refused."""
+
+import asyncio
+
+import pytest
+
+from common.cluster.releases import OUTDATED_S, ReleaseCheckingNetwork, ReleaseCheckingTransport, is_outdated
+from common.errors import UnreachableError
+from common.protocol import codec
+from common.protocol.admin import Inspect, Report
+from common.protocol.messages import OUTDATED, OUTDATED_REPLICA, Lookup, Read, State, Status
+from common.protocol.replication import NO_SET, Heartbeat, Join
+from common.rpc.server import DirectHandler
+from tests.support.waiting import ManualClock
+from tests.unit.common.cluster.test_gate import Blocking
+
+PEER = "2:5002"
+ANSWER = Status(service="test", state=State.READY)
+READ = Read(after="", limit=1)
+JOIN = Join(node=PEER, incarnation=1, in_sync=NO_SET, vector=(), wants_records=True, can_serve=True)
+HEARTBEAT = Heartbeat(node=PEER, incarnation=1, in_sync=NO_SET, vector=(), pending=(), watermark=0)
+
+
+class Peer:
+    """A network with one process. It tells its `version`, unless that is None."""
+
+    def __init__(self, version):
+        self.version, self.received, self.watcher = version, [], None
+
+    async def call(self, address, request, *, timeout_s):  # noqa: ARG002
+        self.received.append(request)
+        if not isinstance(request, Inspect):
+            return ANSWER
+        if self.version is None:
+            raise UnreachableError(address, "no connection")
+        return Report(service="test", state=State.READY, version=self.version)
+
+    def send(self, _address, request, *, timeout_s):  # noqa: ARG002
+        self.received.append(request)
+        reply = asyncio.get_running_loop().create_future()
+        reply.set_result(codec.encode(ANSWER))
+        return reply
+
+    def watch(self, _address, watcher):
+        self.watcher = watcher
+
+
+def test_versions_are_compared_as_numbers():
+    versions = ["0.2.0", "0.3.9", "0.4.0", "0.10.0", "1.0.0", "unknown"]
+
+    assert ["0.2.0", "0.3.9"] == list(filter(is_outdated, versions))
+
+
+@pytest.mark.parametrize("is_blocking", [True, False])
+def test_the_log_of_an_outdated_node_is_not_used_until_it_is_upgraded(is_blocking):
+    """Its registry still is. A recent node is asked only once."""
+    peer, clock = Peer("0.3.0"), ManualClock()
+    if is_blocking:
+        transport = ReleaseCheckingTransport(Blocking(peer), clock)
+    else:
+        transport = Blocking(ReleaseCheckingNetwork(peer, print, clock))
+    lookup = Lookup(name="logging-service")
+
+    assert OUTDATED == transport.call(PEER, READ, timeout_s=1.0)
+    assert ANSWER == transport.call(PEER, lookup, timeout_s=1.0)
+    peer.version = "0.4.0"
+    for _ in range(2):
+        clock.now_s += OUTDATED_S
+        assert ANSWER == transport.call(PEER, READ, timeout_s=1.0)
+    assert [Inspect(), lookup, Inspect(), READ, READ] == peer.received
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"), [("0.3.0", []), ("0.4.0", [JOIN, HEARTBEAT]), (None, [JOIN, HEARTBEAT])]
+)
+async def test_requests_to_a_replica_wait_in_order_for_its_version(version, expected):
+    peer = Peer(version)
+    network = ReleaseCheckingNetwork(peer, print)
+
+    frames = await asyncio.gather(*(network.send(PEER, request, timeout_s=1.0) for request in (JOIN, HEARTBEAT)))
+
+    assert [Inspect(), *expected] == peer.received
+    assert [ANSWER if expected else OUTDATED] * 2 == list(map(codec.decode_reply, frames))
+
+
+async def test_a_replica_that_restarts_with_an_outdated_release_is_refused_and_named():
+    peer, named = Peer("0.4.0"), []
+    network = ReleaseCheckingNetwork(peer, named.append)
+    network.watch(PEER, lambda _address, _up: None)
+    direct = network.guard_direct(DirectHandler((Join,), lambda _request, reply: reply(ANSWER)))
+
+    async def answer_after_restart(version):
+        peer.version = version
+        peer.watcher(PEER, True)
+        reply = asyncio.get_running_loop().create_future()
+        direct.take(JOIN, reply.set_result)
+        return await reply
+
+    assert ANSWER == await answer_after_restart("0.4.0")
+    assert OUTDATED_REPLICA == await answer_after_restart("0.3.0")
+    assert ANSWER == await answer_after_restart("0.4.0")
+    assert [PEER] == named
