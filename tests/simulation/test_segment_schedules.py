@@ -48,27 +48,6 @@ def test_a_new_cluster_seals_although_a_node_never_starts():
     assert {Sealing.ON} == states(simulation)
 
 
-def test_erasures_are_packed_only_when_every_node_has_said_that_it_can():
-    """A silent node may run an earlier version, to which the others may have to go back."""
-    simulation = started()
-    simulation.nodes[C].kill()
-    restart(simulation, A, B, seal=True)
-    assert simulation.until(lambda: simulation.listed() == {A, B}, 60.0)
-    for text in "abc":
-        post(simulation, text)
-    for message in simulation.nodes[A].disk.tables.messages:
-        simulation.ask(Erase(id=message.id), Erased)
-
-    def have_pages():
-        simulation.pass_time(3 * DECIDE_S)
-        return {node.disk.tables.journal.segments.erasures.pages > 0 for node in simulation.nodes.values()}
-
-    assert {False} == have_pages()
-    simulation.nodes[C].seal = True
-    simulation.nodes[C].start()
-    assert {True} == have_pages()
-
-
 def test_an_inherited_log_stays_unsealed_when_every_disk_has_been_replaced():
     """Its backup scripts are still the same."""
     simulation = upgraded()

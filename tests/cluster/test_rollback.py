@@ -1,0 +1,234 @@
+"""A single host goes from the previous release to this one, and back. It has no peer to copy its data from.
+
+Each release stores one of everything, with default settings, and the next one must show the same. If this test fails
+after a change of a format, put that change behind a new setting or request. Add each new kind of data to `store` and
+`stored`.
+"""
+
+import json
+import os
+import sys
+from contextlib import closing
+from sqlite3 import connect
+
+import pytest
+import urllib3
+
+from common.security.tokens import digest_of
+from nodes.storage.db import schema, tables
+from scripts.launcher.ports import free_addresses
+from scripts.launcher.processes import ROOT
+from tests.support.commands import threefold
+from tests.support.history import WAIT_S, wait_until
+from tests.support.receiver import Receiver
+from tests.support.served import Foreground, wait_until_in_sync
+from tests.support.versions import PREVIOUS, checkout_of
+
+pytestmark = pytest.mark.needs("git")
+
+PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
+KEPT = 1_500  # messages of each release; their segment is large enough to get an index
+CONFIG = """
+[storage]
+engine = "embedded"
+[facade]
+deadline_s = 60
+[topics.audit]
+[notify.ops]
+kind = "webhook"
+url = "{url}"
+"""
+RULES = {
+    "any": {"query": "event=paged", "cooldown": "0s", "severity": "critical", "labels": {"team": "db"}},
+    "muted": {"query": "event=paged", "cooldown": "0s"},
+    "muted-group": {"query": "event=paged", "cooldown": "0s", "by": "host"},
+    "above": {"query": "level>=error", "by": "@host", "above": 100_000, "window": "1h", "every": "1m"},
+    "absent": {"query": "event=paged", "by": "host", "absent": "1d"},
+    "computed": {"query": "event=paged | stats count() as n by host", "window": "2s"},
+}
+READS = (
+    ("/v1/messages", {"q": "needle"}),
+    ("/v1/messages", {"q": "order=1234 client=10.0.0.0/8"}),
+    ("/v1/messages", {"topic": "audit"}),
+    ("/v1/counts", {"step": "all", "by": "@level"}),
+    ("/v1/counts", {"step": "all", "q": "host=web-3", "of": "order"}),
+    ("/v1/counts", {"step": "all", "q": "doomed"}),
+    ("/v1/erasures", {}),
+    ("/v1/searches", {}),
+    ("/v1/tokens", {}),
+)
+
+
+class Host:
+    """`threefold serve` with keys and tokens, from any checkout, on one data folder."""
+
+    def __init__(self, folder, receiver):
+        self.folder, self.receiver, self.running = folder, receiver, None
+        self.address, self.data = free_addresses(1)[0], folder / "data"
+        (folder / "config.toml").write_text(CONFIG.format(url=receiver.url))
+        self._environ = {"THREEFOLD_CONFIG": str(folder / "config.toml"), "XDG_STATE_HOME": str(folder / "state")}
+        self._token = self.run("keys", "init", folder / "secrets").strip()
+
+    def start(self, checkout, label):
+        options = "--host", self.address, "--data", self.data, "--secrets", self.folder / "secrets"
+        command = [sys.executable, "-m", "scripts.cli", "serve", *options]
+        self.running = Foreground(command, self.folder / f"{label}.log", cwd=checkout, env=os.environ | self._environ)
+        self.running.wait_for("ready")
+        wait_until_in_sync(self.address, token=self._token)
+
+    def run(self, *arguments):
+        ended = threefold(*arguments, **self._environ)
+        assert 0 == ended.returncode, ended.stderr
+        return ended.stdout
+
+    def request(self, method, path, document=None, *, token="", **query):
+        headers = {"Authorization": f"Bearer {token or self._token}"}
+        url = f"http://{self.address}{path}"
+        return urllib3.request(method, url, json=document, fields=query or None, headers=headers, timeout=WAIT_S)
+
+    def call(self, method, path, document=None, **query):
+        """The document of a request that must succeed."""
+        response = self.request(method, path, document, **query)
+        assert response.status < 300, response.data
+        return json.loads(response.data or "{}")
+
+    def notifications(self, rule):
+        """Those of a rule, without repeated ones."""
+        sent = (notification for request in self.receiver.requests[:] for notification in request.notifications)
+        return list(
+            {notification["id"]: notification for notification in sent if notification["rule"] == rule}.values()
+        )
+
+    def reported(self, rule):
+        return sum(notification["count"] for notification in self.notifications(rule))
+
+
+@pytest.fixture
+def host(tmp_path):
+    with Receiver() as receiver:
+        made = Host(tmp_path, receiver)
+        yield made
+        if made.running:
+            made.running.kill()
+
+
+def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tmp_path):
+    """That includes packed erasures. Mutes hold throughout, and what they have held back is reported afterwards."""
+    previous = checkout_of(PREVIOUS, tmp_path)
+
+    host.start(previous, "previous")
+    store(host, "old", erasures=10)
+    switch(host, ROOT, "upgraded", labels=["old"])
+
+    store(host, "new", erasures=PACKED_ERASURES)
+    with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
+        assert schema.ERASURE_PAGES in tables.meta(journal)
+    switch(host, previous, "rolled-back", labels=["old", "new"])
+
+    host.run("cluster", "compact", "--data", host.data)  # the previous release can also rewrite the new files
+    for label, matches in (("old", 4), ("new", 2)):
+        assert [] == host.notifications(f"{label}-muted") + host.notifications(f"{label}-muted-group")
+        host.call("POST", f"/v1/alerts/{label}-muted/mute", {"for": "0s"})
+        wait_until(lambda: host.reported(f"{label}-muted") == host.reported(f"{label}-any") >= matches)  # noqa: B023
+
+
+def store(host, label, *, erasures):
+    """Store every kind of data, under names that begin with a label."""
+    for kind, rule in RULES.items():
+        host.call("PUT", f"/v1/alerts/{label}-{kind}", rule | {"notify": ["ops"]})
+    host.call("POST", f"/v1/alerts/{label}-muted/mute", {"for": "2h"})
+    host.call("POST", f"/v1/alerts/{label}-muted-group/mute", {"for": "2h", "group": {"host": "db"}})
+    host.call("POST", f"/v1/alerts/{label}-absent/retire", {"group": {"host": "gone"}})
+    page(host, [label])
+
+    host.call("PUT", f"/v1/searches/{label}", {"query": "level>=error"})
+    for name in (f"{label}-valid", f"{label}-revoked"):
+        host.call("PUT", f"/v1/tokens/{name}", {"scopes": ["read"], "sha256": digest_of(name)})
+    host.call("DELETE", f"/v1/tokens/{label}-revoked")
+
+    # The segments have these, and an index.
+    for start in range(0, KEPT + erasures, 1_000):
+        numbers = range(start, min(start + 1_000, KEPT + erasures))
+        host.call("POST", "/v1/messages", [record(label, number) for number in numbers])
+    host.call("POST", "/v1/messages?topic=audit", {"msg": f"{label} audited"})
+    preview = host.call("POST", "/v1/erasures", {"query": "doomed"})
+    assert erasures == preview["messages"]
+    host.request("POST", "/v1/erasures", {"query": "doomed", "confirm": preview["confirmation"]})
+    wait_until(lambda: not host.call("GET", "/v1/messages", q="doomed")["messages"])
+    host.run("cluster", "compact", "--data", host.data)
+
+    # The journal has these: a block, rows with keys, and an erasure whose message is still in a segment.
+    host.call("POST", "/v1/messages", [record(label, number) for number in range(300)])
+    post_keyed(host, label)
+    host.call("DELETE", f"/v1/messages/{host.call('GET', '/v1/messages', q=f'{label} order=7')['messages'][0]['id']}")
+    wait_until(lambda: any(sent["occasion"] == "resolved" for sent in host.notifications(f"{label}-computed")))
+
+
+def record(label, number):
+    word = "doomed" if number >= KEPT else "needle" if number % 1_000 == 7 else "hay"
+    fields = {"host": f"web-{number % 7}", "order": number, "client": f"10.0.0.{number % 200}"}
+    return {"msg": f"{label} {word} {number}", "fields": fields | {"level": "error" if number % 9 else "info"}}
+
+
+def post_keyed(host, label):
+    """Returns the id that the message has got at its first post."""
+    records = [{"msg": f"{label} keyed", "key": label}]
+    return host.call("POST", "/v1/messages?msg_field=msg&key_field=key&results=all", records)["results"][0]["id"]
+
+
+def page(host, labels):
+    """Post a match of the rules, and wait until those that are not muted have reported it."""
+    before = {label: host.reported(f"{label}-any") for label in labels}
+    host.call("POST", "/v1/messages", {"msg": "page", "fields": {"event": "paged", "host": "db"}})
+    wait_until(lambda: all(host.reported(f"{label}-any") > count for label, count in before.items()))
+
+
+def stored(host, labels):
+    """What users see of all that `store` has stored."""
+    seen = {f"{path} {query}": complete(host, path, query) for path, query in READS}
+    for label in labels:
+        seen[f"{label} key"] = post_keyed(host, label)
+        for name in (f"{label}-valid", f"{label}-revoked"):
+            seen[name] = host.request("GET", "/v1/topics", token=name).status
+        for kind, rule in RULES.items():
+            path = f"/v1/alerts/{label}-{kind}"
+            assert "unchanged" == host.call("PUT", path, rule | {"notify": ["ops"]})["change"], path
+            shown = wait_until(lambda: evaluated(host, path))  # noqa: B023
+            names = (*rule, "state", "muted_until", "muted_groups", "retired_groups")
+            seen[path] = {name: shown.get(name) for name in names}
+        assert host.call("GET", f"/v1/alerts/{label}-computed")["last_fired"], "its progress is lost"
+    seen["cluster"] = host.call("GET", "/v1/cluster")["cluster_id"]
+    return seen
+
+
+def evaluated(host, path):
+    shown = host.call("GET", path)
+    return shown["state"] not in ("unknown", "firing") and shown
+
+
+def complete(host, path, query):
+    """The content of a response. A scan that has run out of time is repeated."""
+
+    def attempt():
+        document = host.call("GET", path, **query)
+        return not document.get("next") and document
+
+    document = wait_until(attempt)
+    if "messages" in document:
+        return [(message["id"], message["msg"], message.get("fields")) for message in document["messages"]]
+    return document.get("counts", document)
+
+
+def switch(host, checkout, name, *, labels):
+    """Restart with another release. It must show the same data, and find nothing damaged."""
+    before = stored(host, labels)
+    assert 0 == host.running.stop()
+    host.start(checkout, name)
+
+    assert before == stored(host, labels)
+    host.run("cluster", "verify", "--data", host.data)
+    status = host.call("GET", "/v1/cluster")
+    assert status["logging_nodes"][0]["segments"]
+    assert "damaged" not in str(status["warnings"])
+    assert '"level":"error"' not in host.running.log.read_text()
+    page(host, labels)
