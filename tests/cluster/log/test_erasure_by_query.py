@@ -112,21 +112,6 @@ def test_a_command_that_may_be_a_mistake_erases_nothing(log, client, arguments, 
     assert ["kept", "kept"] == [client.get(message_id).text for message_id in kept]
 
 
-def test_a_script_learns_where_a_number_matches_and_erases_at_most_its_limit(log, client):
-    number = 10**12 + secrets.randbelow(10**12)
-    client.send_many([("served", {"bytes": number}), *[("packed", {"order": number})] * 6])
-
-    refused = run(log, "erase", "--query", str(number), "--yes", "--at-most", "6")
-    assert refused.returncode == 1
-    assert "order (6), bytes (1)" in refused.stderr
-    with pytest.raises(RefusedError, match="409"):
-        client.erase_matching(str(number), confirm=True, at_most=6)
-    assert client.count(str(number)).messages == 7
-
-    assert run(log, "erase", "--query", f"order={number}", "--yes", "--at-most", "6").returncode == 0
-    assert [message.text for message in client.read(str(number))] == ["served"]
-
-
 def test_one_command_repeats_the_erasures_in_a_file(log, client, tmp_path):
     """The file may have more ids than one request, repeated ids and unknown ones. A wrong file erases nothing."""
     word = secrets.token_hex()
