@@ -57,12 +57,15 @@ def is_name(host: str) -> bool:
 
 
 def is_loopback(address: str) -> bool:
-    """True if only this machine can reach a host:port."""
+    """True if only this machine can reach a host:port. Names are not resolved."""
     host = split(address)[0]
     try:
-        return ipaddress.ip_address(host).is_loopback
+        ip = ipaddress.ip_address(host)
     except ValueError:  # a host name
         return host == "localhost"
+    if isinstance(ip, ipaddress.IPv6Address) and ip.ipv4_mapped:  # as in ::ffff:127.0.0.1
+        return ip.ipv4_mapped.is_loopback
+    return ip.is_loopback
 
 
 def is_public(address: str) -> bool:

@@ -38,7 +38,7 @@ from common.security import keyring, tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
-from scripts.launcher import host_files, processes, secret
+from scripts.launcher import host_files, processes, reachability, secret
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.hosts import HostsClient
@@ -109,6 +109,7 @@ def main(
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
+    _check_reachable(own, others, folder)
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None
 
@@ -213,14 +214,22 @@ def _stop_signals() -> list[signal.Signals]:
 
 
 def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]:
-    """The host:port of this host and of its peers; raises click.UsageError if they cannot form a cluster."""
+    """The host:port of this host and of its peers; raises click.UsageError if one is invalid."""
     if peers and host is None:
         raise click.UsageError("--peers needs the address of this host, as in --host 10.0.0.4 --peers 10.0.0.1")
     own = _address("--host", LOOPBACK if host is None else host, port)
     others = [*dict.fromkeys(_address("--peers", peer, port) for peer in peers.split(",") if peer.strip())]
-    if mixed := [peer for peer in others if hostport.is_loopback(peer) != hostport.is_loopback(own)]:
-        raise click.UsageError(f"{own} and {mixed[0]} cannot reach each other: only one of them is a loopback address")
     return own, others
+
+
+def _check_reachable(own: str, peers: Sequence[str], folder: Path) -> None:
+    """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
+    stored = read_roster(folder) if (folder / FILE).exists() else None
+    known = [host for host in stored.active if host != stored.own] if stored else []
+    resolved_own, *resolved_peers = reachability.resolve([*dict.fromkeys([own, *peers, *known])])
+    if reason := reachability.why_unreachable(resolved_own, resolved_peers, known):
+        raise click.UsageError(reason)
+    reachability.warn_of_loopback_names(resolved_own, resolved_peers)
 
 
 def _address(option: str, text: str, port: int) -> str:
@@ -399,6 +408,10 @@ def _check_listeners(settings: config.Config) -> None:
         try:
             with socket.socket(hostport.family(host)) as probe:
                 probe.bind((host, 0))
+        except socket.gaierror as error:
+            raise FatalError(
+                f"cannot listen at {host}: the name has no IPv4 address; use an IP address such as 10.0.0.1 or fd00::1"
+            ) from error
         except OSError as error:
             raise FatalError(f"cannot listen at {host}: {error.strerror}; use an address of this machine") from error
         if reason := processes.why_taken(address):
@@ -407,8 +420,9 @@ def _check_listeners(settings: config.Config) -> None:
 
 def _warn_if_open(settings: config.Config) -> None:
     """Warn about listeners that other machines can reach without authentication."""
-    is_exposed = not hostport.is_loopback(settings.serve.host)
-    open_to_clients = not hostport.is_loopback(settings.facade.address) and not settings.authenticates_clients
+    host, facade = reachability.resolve([settings.serve.host, settings.facade.address])
+    is_exposed = not host.is_loopback
+    open_to_clients = not facade.is_loopback and not settings.authenticates_clients
     if open_to_clients or (is_exposed and not settings.security.keys):
         log.warning(
             "this host listens beyond loopback without keys and tokens: anyone who can reach it can read and write",

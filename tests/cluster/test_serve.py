@@ -1,5 +1,6 @@
 """Tests of `threefold serve` with real processes, on loopback addresses of their own."""
 
+import ipaddress
 import json
 import os
 import random
@@ -93,7 +94,12 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
     data = ("--data", str(tmp_path / "data" / "serve"))
     assert 0 == site.run("cluster", "wipe", "--yes", *data).returncode
     assert "restored 1 messages" in site.run("restore", str(tmp_path / "backup"), *data).stdout
-    site.serve(2).wait_for("ready")  # a single host may change its address
+    ip, port = hostport.split(site.address(2))  # a single host may change its address
+    name = hex(int(ipaddress.ip_address(ip)))  # every resolver knows this name, and nothing else shows it is loopback
+    moved = site.serve(2, "--host", f"{name}:{port}")
+    moved.wait_for("ready")
+    assert [ip] == [line["ip"] for line in moved.events("the name of this host means a loopback address")]
+    assert [] == moved.events("this host listens beyond loopback")
     with client(site.address(2)) as reader:
         assert ["hello"] == reader.read()
 

@@ -1,19 +1,22 @@
 """Tests of what `threefold serve` refuses before it starts a process; tests/cluster/test_serve.py starts them."""
 
 import signal
+from functools import partial
 
 import pytest
 from click.testing import CliRunner
+from structlog.testing import capture_logs
 
 from common import config
 from common.cluster.roster import Roster, write_roster
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
+from common.rpc.resolver import Resolver
 from common.rpc.sockets import public_half
 from common.security.keyring import Keyring
 from common.security.tokens import Tokens
 from scripts import cli
-from scripts.launcher import host_files, secret
+from scripts.launcher import host_files, reachability, secret
 from scripts.launcher.ports import write_config
 
 A, B = "127.0.0.1:5000", "127.0.0.2:5000"
@@ -47,6 +50,9 @@ def run(tmp_path):
         (f"serve --host {'a' * 60}", "up to 58 characters"),
         ("serve --host 10.0.0.1 --peers 10.0.0.1;10.0.0.2", "--peers has"),
         ("serve --host 127.0.0.1 --peers 10.0.0.2", "loopback"),
+        ("serve --host 10.0.0.1 --peers localhost,10.0.0.2", "cannot reach localhost:5000"),
+        ("serve --host ::1 --peers fd00::2", "cannot reach [::1]:5000"),
+        ("serve --host ::ffff:127.0.0.1 --peers 10.0.0.2", "loopback"),
         ("--engine embedded status", "--engine applies to"),
         ("--data x keys list", "--data does not apply"),
     ],
@@ -70,6 +76,68 @@ def test_a_data_folder_belongs_to_its_host(run, tmp_path, roster, text):
     write_roster(tmp_path / "host", roster)
 
     assert text in run("--data", tmp_path / "host", "serve")[1]
+
+
+@pytest.fixture
+def debian(monkeypatch):
+    """The names of a machine whose own name means loopback. 203.0.113.0/24 is reserved, so no machine has these."""
+    names = {"logs1": "127.0.1.1", "alias": "127.0.1.2", "logs2": "203.0.113.2", "logs3": "203.0.113.3"}
+
+    def lookup(name):
+        if name not in names:
+            raise OSError("unknown name")
+        return (names[name],)
+
+    monkeypatch.setattr(reachability, "resolve", partial(reachability.resolve, resolver=Resolver(lookup)))
+
+
+@pytest.mark.usefixtures("debian")
+@pytest.mark.parametrize(
+    "options",
+    [
+        "--host logs1 --peers logs1,logs2,logs3",
+        "--host logs1 --peers 203.0.113.2",
+        "--host logs1 --peers 2001:db8::2",
+        "--host logs1 --peers starts-later,logs3",
+        "--host 203.0.113.1 --peers logs1,logs2,logs3",
+    ],
+)
+def test_a_name_that_means_loopback_is_refused_beside_other_machines(run, options):
+    """The host would acknowledge alone, and the others could never reach it."""
+    code, output = run("serve", *options.split())
+
+    assert 2 == code
+    assert "logs1:5000 (127.0.1.1 on this machine), which is a loopback address" in output
+
+
+@pytest.mark.usefixtures("debian")
+def test_remembered_peers_count_like_given_ones(run, tmp_path):
+    """The name of the host has changed its meaning since the last start."""
+    write_roster(tmp_path / "host", Roster("logs1:5000", (HostEntry("logs1:5000"), HostEntry("logs2:5000"))))
+
+    assert "logs2:5000 cannot reach logs1:5000" in run("serve", "--host", "logs1", "--data", tmp_path / "host")[1]
+
+
+@pytest.mark.usefixtures("debian")
+@pytest.mark.parametrize(
+    ("hosts", "known", "warned"),
+    [
+        ("logs1", "", ["127.0.1.1"]),
+        ("logs1 alias localhost 127.0.0.3 [::1]", "", ["127.0.1.1"]),
+        ("localhost logs1", "", []),
+        ("logs1 starts-later", "", ["127.0.1.1"]),
+        ("logs2 logs3 starts-later", "", []),
+        ("logs2 logs1 logs3", "logs1:5000", ["127.0.1.1"]),
+    ],
+)
+def test_hosts_that_may_reach_each_other_start(hosts, known, warned):
+    """A single host, a cluster on one machine, peers without an address so far, and a known peer with a wrong one."""
+    own, *peers = reachability.resolve([f"{host}:5000" for host in hosts.split()])
+    with capture_logs() as lines:
+        reachability.warn_of_loopback_names(own, peers)
+
+    assert "" == reachability.why_unreachable(own, peers, known.split())
+    assert warned == [line["ip"] for line in lines]
 
 
 def test_the_journals_of_another_layout_are_not_ignored(run, tmp_path):

@@ -1,0 +1,91 @@
+"""Checks that the hosts of a cluster can reach each other. A name may mean loopback, as a host's own does on Debian."""
+
+import socket
+from collections.abc import Collection, Sequence
+from concurrent import futures
+from typing import NamedTuple
+
+import structlog
+
+from common import hostport
+from common.rpc.resolver import SYSTEM_RESOLVER, Resolver
+
+log = structlog.get_logger()
+
+LOOKUP_S = 5.0  # for all names together; one that is unknown by then may belong to a host that starts later
+ADVICE = (
+    "use the IP addresses at which the machines reach each other, as in --host 10.0.0.1 --peers 10.0.0.1,10.0.0.2, "
+    "or give each name that address in /etc/hosts"
+)
+
+
+class Resolved(NamedTuple):
+    """A host:port, and the IP address that it means on this machine; empty if its name has none."""
+
+    address: str
+    ip: str
+
+    @property
+    def is_loopback(self) -> bool:
+        return hostport.is_loopback(hostport.join(self.ip, 1)) if self.ip else hostport.is_loopback(self.address)
+
+    @property
+    def hides_loopback(self) -> bool:
+        """True if only the lookup of its name shows that it is a loopback address."""
+        return self.is_loopback and not hostport.is_loopback(self.address)
+
+    def __str__(self) -> str:
+        return f"{self.address} ({self.ip} on this machine)" if self.hides_loopback else self.address
+
+
+def resolve(addresses: Sequence[str], resolver: Resolver = SYSTEM_RESOLVER) -> list[Resolved]:
+    """Look up the names in some host:port, all at the same time. A process listens at the first address of a name."""
+    hosts = [hostport.split(address)[0] for address in addresses]
+    futures.wait([resolver.refresh(host) for host in hosts if hostport.is_name(host)], LOOKUP_S)
+    ips = [next(iter(resolver.known(host)), "") if hostport.is_name(host) else host for host in hosts]
+    return list(map(Resolved, addresses, ips))
+
+
+def why_unreachable(own: Resolved, peers: Sequence[Resolved], known: Collection[str] = ()) -> str:
+    """Why a host must not start with these peers; empty if it may.
+
+    `known` are the peers with which it has run before. A wrong name of one of them must not keep this host down.
+    """
+    hosts = [own, *peers]
+    loopback_hosts = [host for host in hosts if host.is_loopback and (host is own or host.address not in known)]
+    for loopback in loopback_hosts:
+        for other in hosts:
+            if not other.is_loopback and not _may_share_machine(loopback, other):
+                return f"{other} cannot reach {loopback}, which is a loopback address: {ADVICE}"
+    return ""
+
+
+def warn_of_loopback_names(own: Resolved, peers: Sequence[Resolved]) -> None:
+    """Say which names mean loopback. That is right for a cluster on one machine, and a surprise for anybody else."""
+    if own.hides_loopback:
+        log.warning(
+            "the name of this host means a loopback address, so no other machine can reach it",
+            host=own.address,
+            ip=own.ip,
+            advice="for other machines, use an address such as --host 10.0.0.1, or correct the name in /etc/hosts",
+        )
+    for peer in peers:
+        if peer.hides_loopback and not own.is_loopback:
+            log.warning("the name of a peer means a loopback address", peer=peer.address, ip=peer.ip, advice=ADVICE)
+
+
+def _may_share_machine(loopback: Resolved, other: Resolved) -> bool:
+    """True if a name that means loopback may belong to a cluster on one machine, together with another host."""
+    if not loopback.hides_loopback:
+        return False  # written out beside other addresses, it is a slip
+    return not other.ip or _is_local(other.ip)
+
+
+def _is_local(ip: str) -> bool:
+    """True if an IP address belongs to this machine."""
+    try:
+        with socket.socket(hostport.family(ip)) as probe:
+            probe.bind((ip, 0))
+    except OSError:
+        return False
+    return True
