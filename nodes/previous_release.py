@@ -1,8 +1,34 @@
 """What a node does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
 
+from msgspec import structs
+
+from common.protocol.codec import Reply, Request
+from common.protocol.messages import Code, Failure
+from common.protocol.replication import Bootstrap, Renew, Renewed
 from common.protocol.transfer import TakeSnapshot
+from common.rpc.client import AsyncTransport
 
 
 def snapshot_request() -> TakeSnapshot:
     """Without `packed_erasures`, 0.4.0 refuses to copy a journal that has some."""
     return TakeSnapshot(packed_erasures=True)
+
+
+class RegistryFallback:
+    """A transport to the registries that leaves out `lineage` for those of 0.4.0, which refuse that field."""
+
+    def __init__(self, transport: AsyncTransport) -> None:
+        self._transport = transport
+        self._refusing: dict[str, int] = {}  # the start id of each registry that has refused the field
+
+    async def call(self, address: str, request: Request, *, timeout_s: float) -> Reply:
+        if not isinstance(request, Renew | Bootstrap) or request.lineage is None:
+            return await self._transport.call(address, request, timeout_s=timeout_s)
+        if address not in self._refusing:
+            reply = await self._transport.call(address, request, timeout_s=timeout_s)
+            if not (isinstance(reply, Failure) and reply.code is Code.INVALID):
+                return reply
+        reply = await self._transport.call(address, structs.replace(request, lineage=None), timeout_s=timeout_s)
+        if isinstance(reply, Renewed) and self._refusing.setdefault(address, reply.registry) != reply.registry:
+            del self._refusing[address]  # it has started again, perhaps upgraded
+        return reply

@@ -5,7 +5,7 @@ has renewed, or for STARTING_S; then it adopts the in-sync set of the replicas. 
 nodes/replication/DESIGN.md.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from common.protocol.messages import LEASE_S, RENEWAL_S
@@ -16,6 +16,7 @@ from common.protocol.replication import (
     Fence,
     Identity,
     InSyncSet,
+    Lineage,
     Member,
     Renew,
     Renewed,
@@ -78,6 +79,7 @@ class InSyncDirectory:
         self.in_sync = NO_SET
         self._installed_s = float("-inf")
         self._contender: tuple[InSyncSet, float] | None = None  # the set of the other side of a split, and since when
+        self._displaced = NO_SET  # the last set that founders have replaced while it was live
         self._observed_s = clock()
         self._begin_start()
 
@@ -116,6 +118,17 @@ class InSyncDirectory:
             for member in self.in_sync.listed
             if self._has_lease(member) and self.leases[member.address].renew.ready
         ]
+
+    def _live_lineages(self) -> dict[str, Lineage]:
+        """The lineages that the live members have reported, by address."""
+        renewals = (self.leases[member.address].renew for member in self._live())
+        return {renewal.node: renewal.lineage for renewal in renewals if renewal.lineage}
+
+    def _challengers(self, members: Mapping[str, Lineage]) -> set[Identity]:
+        """The other replicas with a lease that should serve instead of the members of a set."""
+        now_s = self._clock()
+        others = (lease for address, lease in self.leases.items() if address not in members and lease.ends_s > now_s)
+        return {lease.identity for lease in others if _outranks(lease.renew, members)}
 
     # Requests of replicas
 
@@ -161,25 +174,34 @@ class InSyncDirectory:
         if self.starting or not member:
             return self._reply(request)
         rest = [other for other in self.in_sync.members if other.address != request.joiner.address]
-        term = self.in_sync.term + 1
         if member.identity == request.joiner:
             # Another `since` means that it was fenced and added again in the meantime.
             if not member.listed and member.since == request.since:
                 self._install((*rest, Member(*request.joiner, since=member.since, listed=True)))
         elif member.listed and (request.joiner.address == member.address or not self.in_sync.find(request.joiner)):
             listed = request.joiner.address == member.address  # the process has a new incarnation
-            self._install((*rest, Member(*request.joiner, since=term, listed=listed)))
+            # The joiner adopts only a term above its own, which may be higher if it was in a set that was passed over.
+            lease = self.leases.get(request.joiner.address)
+            term = max(self.in_sync.term, lease.renew.in_sync.term if lease else 0) + 1
+            self._install((*rest, Member(*request.joiner, since=term, listed=listed)), term)
         return self._reply(request)
 
     def bootstrap(self, request: Bootstrap) -> Renewed:
-        """Install a new in-sync set, if no member of the last one is live."""
+        """Install a new in-sync set, if its founders are the ones that should serve."""
         self.observe()
         installed_s = self._clock() - self._installed_s
-        if request.members and not self.starting and not self._live() and installed_s >= FIRST_RENEWALS_S:
-            term = max(self.in_sync.term, request.term)
-            self.in_sync = InSyncSet(term, ())
-            self._install(tuple(Member(*founder, since=term + 1, listed=True) for founder in request.members))
+        if request.members and not self.starting and installed_s >= FIRST_RENEWALS_S and self._may_found(request):
+            if self._live():
+                self._displaced = self.in_sync
+            term = max(self.in_sync.term, request.term) + 1
+            self._install((Member(*founder, since=term, listed=True) for founder in request.members), term)
         return self._reply(request)
+
+    def _may_found(self, request: Bootstrap) -> bool:
+        """True if no running replica outranks the founders, and one of them outranks the live members, if any."""
+        if request.lineage and self._challengers({founder.address: request.lineage for founder in request.members}):
+            return False
+        return not self._live() or not self._challengers(self._live_lineages()).isdisjoint(request.members)
 
     def _reply(self, request: Renew | Fence | Admit | Bootstrap) -> Renewed:
         member = self.in_sync.find(Identity(request.node, request.incarnation))
@@ -189,12 +211,14 @@ class InSyncDirectory:
             standing=Standing.STARTING if self.starting else standing,
             in_sync=self.in_sync,
             live=() if self.starting else tuple(other.address for other in self._live()),
+            contested=not self.starting and bool(self._challengers(self._live_lineages())),
         )
 
     # The choice of the current set
 
-    def _install(self, members: tuple[Member, ...]) -> None:
-        self.in_sync = InSyncSet(self.in_sync.term + 1, tuple(sorted(members)))
+    def _install(self, members: Iterable[Member], term: int = 0) -> None:
+        """Replace the set; the new one has the next term, unless `term` is given."""
+        self.in_sync = InSyncSet(term or self.in_sync.term + 1, tuple(sorted(members)))
         self._installed_s = self._clock()
 
     def _store_renewal(self, request: Renew) -> bool:
@@ -230,6 +254,8 @@ class InSyncDirectory:
         own = Identity(request.node, request.incarnation)
         if held == current or not held.find(own):
             return
+        if held == self._displaced:
+            return  # its members have not heard of that yet, and must not return as the larger side of a split
         if not current.members or (not self._live() and not current.find(own)):
             # With a lower term it was fenced, and lacks records that the current members have acknowledged.
             if held.term >= current.term:
@@ -237,11 +263,20 @@ class InSyncDirectory:
         elif current.find(own) or not _is_split(held, current):
             if held.term > current.term or (held.term == current.term and not self._holders(current)):
                 self.in_sync = held
+        elif self._has_taken_over(request):
+            self._displaced = current
+            self.in_sync = InSyncSet(max(held.term, current.term + 1), held.members)
         elif self._holders(held) > len(self._live()):
             self.in_sync = InSyncSet(max(held.term, current.term + 1), held.members)
         elif held.term >= current.term and not self._may_win(held):
             # The higher term makes the other side give up its set.
             self.in_sync = InSyncSet(held.term + 1, current.members)
+
+    def _has_taken_over(self, request: Renew) -> bool:
+        """True if another registry has let the sender found a set in place of the members that are live here."""
+        held = request.in_sync
+        is_newly_founded = all(member.since == held.term for member in held.members)
+        return is_newly_founded and _outranks(request, self._live_lineages())
 
     def _may_win(self, held: InSyncSet) -> bool:
         """True while a set with more listed members than are live now may still get their renewals."""
@@ -257,6 +292,23 @@ class InSyncDirectory:
             lease.ends_s > now_s and lease.renew.ready and lease.renew.in_sync == in_sync
             for lease in self.leases.values()
         )
+
+
+def _outranks(renewal: Renew, members: Mapping[str, Lineage]) -> bool:
+    """True if reads would lack fewer acknowledged records at the sender of a renewal than at the members of a set."""
+    own = renewal.lineage
+    if own is None:
+        return False
+    passed_terms = [
+        term for lineage in members.values() for address, term in lineage.passed_over if address == renewal.node
+    ]
+    if not passed_terms or own.written_term <= min(passed_terms):
+        return False  # the members have all that it acknowledged, however many unacknowledged records it has
+    written_term = max(lineage.written_term for lineage in members.values())
+    has_missed_writes = any(address in members and term < written_term for address, term in own.passed_over)
+    if own.term and written_term <= min(passed_terms) and not has_missed_writes:
+        return True  # it was listed in a later set, and the members have acknowledged nothing since
+    return own.records > max(lineage.records for lineage in members.values())  # each side may lack some
 
 
 def _is_split(one: InSyncSet, other: InSyncSet) -> bool:

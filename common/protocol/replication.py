@@ -94,6 +94,23 @@ class InSyncSet(NamedTuple):
 NO_SET = InSyncSet(0, ())
 
 
+class Lineage(NamedTuple):
+    """How complete the log of a replica is. It decides who serves when replicas cannot compare their vectors.
+
+    Attributes:
+        term: the term of its last in-sync set, if it was listed there; else 0.
+        written_term: the last term in which it may have acknowledged records.
+        records: the sum of its version vector. Of two replicas, the one with the higher sum lacks fewer records.
+        passed_over: (address, term) for each replica without which this log was continued. The log lacks what that
+            replica has acknowledged in later terms.
+    """
+
+    term: Term = 0
+    written_term: Term = 0
+    records: Sequence = 0
+    passed_over: Annotated[tuple[tuple[Name, Term], ...], Meta(max_length=MEMBERS)] = ()
+
+
 class Record(NamedTuple):
     """A message in the form in which it is replicated.
 
@@ -222,8 +239,10 @@ class Heartbeat(WireMessage, frozen=True, kw_only=True):
 class ReplicaState(WireReply, frozen=True, kw_only=True):
     """The state of a logging node, in answer to Join or Heartbeat; fields as there.
 
-    `ready` is true while it serves clients.
+    `ready` is true while it serves clients. Only the answer to a Join has the `lineage`.
     """
+
+    ADDED = ("lineage",)
 
     node: Name
     incarnation: Incarnation
@@ -233,6 +252,7 @@ class ReplicaState(WireReply, frozen=True, kw_only=True):
     vector: Vector
     pending: Vector
     watermark: Sequence
+    lineage: Lineage | None = None
 
 
 class Replicate(WireMessage, frozen=True, kw_only=True):
@@ -308,7 +328,10 @@ class Renew(WireMessage, frozen=True, kw_only=True):
             number does not count, because it may have waited in a queue since before that start.
         in_sync: the in-sync set of `node`, or the last one that it was a member of.
         ready: it serves clients.
+        lineage: that of its log; None while it can neither serve nor found a set.
     """
+
+    ADDED = ("lineage",)
 
     node: Name
     incarnation: Incarnation
@@ -316,6 +339,7 @@ class Renew(WireMessage, frozen=True, kw_only=True):
     in_sync: InSyncSet
     ready: bool
     wire: Wire = UNSET
+    lineage: Lineage | None = None
 
 
 class Fence(WireMessage, frozen=True, kw_only=True):
@@ -341,15 +365,19 @@ class Admit(WireMessage, frozen=True, kw_only=True):
 
 
 class Bootstrap(WireMessage, frozen=True, kw_only=True):
-    """Asks a registry to install a new in-sync set, if no member of the last one is left. Answered by Renewed.
+    """Asks a registry to install a new in-sync set, if the last one is gone or contested. Answered by Renewed.
 
-    `term` is the highest term that any of the `members` has seen; all `members` have the same records.
+    `term` is the highest term that any of the `members` has seen; all `members` have the same records. `lineage` is
+    the one that the new set would have.
     """
+
+    ADDED = ("lineage",)
 
     node: Name
     incarnation: Incarnation
     term: Term
     members: Annotated[tuple[Identity, ...], Meta(max_length=MEMBERS)]
+    lineage: Lineage | None = None
 
 
 class Standing(enum.StrEnum):
@@ -369,13 +397,17 @@ class Renewed(WireReply, frozen=True, kw_only=True):
         standing: the standing of the node that asked.
         in_sync: the current in-sync set.
         live: host:port of its listed members that serve clients and whose leases have not lapsed.
+        contested: a running replica that the set has passed over outranks its members, and may found another set.
     """
+
+    ADDED = ("contested",)
 
     registry: Incarnation
     standing: Standing
     in_sync: InSyncSet
     live: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS)]
     wire: Wire = UNSET
+    contested: bool = False
 
 
 RegistryRequest = Renew | Fence | Admit | Bootstrap  # what logging nodes ask the registries

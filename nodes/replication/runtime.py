@@ -24,6 +24,7 @@ from common.protocol.replication import Fence, InSyncSet, Record
 from common.rpc.client import Network, decoded
 from common.rpc.server import DirectHandler
 from common.telemetry import logs
+from nodes.previous_release import RegistryFallback
 from nodes.replication.core.claims import KeyedAppend
 from nodes.replication.core.effects import (
     AnswerPeer,
@@ -78,7 +79,9 @@ class Replicator:
     ) -> None:
         self.core = core
         self._journal = journal
-        self._registries = InSyncRegistries(network, registries, core.replica.renewal, core.replica.settings.registry_s)
+        self._registries = InSyncRegistries(
+            RegistryFallback(network), registries, core.replica.renewal, core.replica.settings.registry_s
+        )
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._next_token = itertools.count(1).__next__
@@ -430,7 +433,7 @@ class Replicator:
         if self._stopped:
             return
         try:
-            if not self._journal.commit_now(effect.ranges, effect.in_sync):
+            if effect.lineage or not self._journal.commit_now(effect.ranges, effect.in_sync):
                 self._start(self._commit_later(effect))
                 return
             self.core.committed(effect, self._loop.time())
@@ -442,6 +445,9 @@ class Replicator:
         self._run()
 
     async def _commit_later(self, effect: Commit) -> None:
+        if effect.lineage:
+            with contextlib.suppress(StoreError):  # a full disk must not keep the replica from adopting the set
+                await self._journal.store_lineage(effect.lineage)
         try:
             await self._journal.commit(effect.ranges, effect.in_sync, self._checking_origins())
         except StoreError as error:

@@ -11,7 +11,7 @@ from common.cluster.ids import ClusterId
 from common.errors import StoreError
 from common.protocol.content import Message
 from common.protocol.position import Position
-from common.protocol.replication import HourDigest, InSyncSet, PackedRecords, Record
+from common.protocol.replication import HourDigest, InSyncSet, Lineage, PackedRecords, Record
 from common.topics import URGENT_TOPICS, Topics, is_internal
 from nodes.storage.db import tables
 from nodes.storage.db.connections import UnusableError, is_full
@@ -342,6 +342,9 @@ class SqliteJournal(StorageEngine):
         store = partial(tables.set_cluster_id, held=held, holder=self._address)
         await self._write(partial(self._transact, work=store))
         self.cluster_id, self.holder = held, self._address
+
+    async def store_lineage(self, lineage: Lineage) -> None:
+        await self._write(partial(self._transact, work=partial(tables.set_lineage, lineage=lineage)))
 
     async def store_peer_topics(self, text: str) -> None:
         """Store the settings of topics that the other nodes have reported."""

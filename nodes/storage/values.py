@@ -10,7 +10,7 @@ import mmh3
 
 from common.ids import AHEAD_MS, time_ms
 from common.protocol.content import Content, Message
-from common.protocol.replication import InSyncSet, PackedRecords, Record
+from common.protocol.replication import InSyncSet, Lineage, PackedRecords, Record
 from common.query.text import fields_of
 
 ABOVE_ALL = "g"  # greater than every id, because ids are hexadecimal
@@ -316,11 +316,13 @@ class Opened:
         vector: for each incarnation, the sequence number up to which the journal has its records.
         in_sync: the last in-sync set that was stored; None if there is none. It has no members if the disk had no room
             for a later one.
+        lineage: the last one that was stored.
     """
 
     incarnation: int
     vector: Mapping[int, int] = field(default_factory=dict)
     in_sync: InSyncSet | None = None
+    lineage: Lineage = field(default_factory=Lineage)
 
 
 @dataclass(frozen=True, slots=True)

@@ -75,6 +75,7 @@ SHORT_S = 0.002  # a shorter commit takes place in the thread of the event loop
 READ_S = 0.0005  # duration of a read of the disk
 STEP_S = (0.0001, 0.002)  # wait for a thread, or for its result
 SLOW_STEP_S = (0.01, 0.15)  # that wait once in SLOW_ONE_IN
+TURN_S = 0.0003  # CPU time of a turn of an event loop; it counts only while a node is slowed down
 LEAVE_S = 3.0  # as in nodes.run.logging_node
 TINY_SEGMENTS = SegmentLimits(
     segment_rows=60,
@@ -111,8 +112,8 @@ class Disk:
 class Threads:
     """The threads for reads and jobs. Commits and kills can come before each piece of work, and before its result."""
 
-    def __init__(self, tables, chance):
-        self.connection, self._random = tables.connection, chance
+    def __init__(self, node):
+        self.connection, self._node, self._random = node.disk.tables.connection, node, node.world.random
 
     async def start(self, work):
         await self._wait()
@@ -122,15 +123,16 @@ class Threads:
         return result
 
     def _wait(self):
-        return asyncio.sleep(self._random.uniform(*(STEP_S if self._random.randrange(SLOW_ONE_IN) else SLOW_STEP_S)))
+        is_usual = self._random.randrange(SLOW_ONE_IN) > 0
+        return asyncio.sleep(self._node.slowdown * self._random.uniform(*(STEP_S if is_usual else SLOW_STEP_S)))
 
 
 class SimulatedFiles:
     """The tables of a node that seals, whose reads, jobs and calls to the bucket take time."""
 
-    def __init__(self, tables, chance, bucket):
-        self._tables = tables
-        self.readers = self.scanners = self.jobs = self.key_readers = Threads(tables, chance)
+    def __init__(self, node, bucket):
+        self._tables = node.disk.tables
+        self.readers = self.scanners = self.jobs = self.key_readers = Threads(node)
         self.request = bucket and bucket.request
 
     def __getattr__(self, name):
@@ -142,12 +144,13 @@ class SimulatedJournal(MemoryJournal):
 
     def __init__(self, node, process, bucket=None):
         self._disk, self._process, self._random = node.disk, process, process.world.random
+        self._node = node
         self._simulation = simulation = node.simulation
         keeps = Retention(simulation.retention_days, 1.0 if bucket else simulation.retention_gb)  # see `find_excess`
         self._has_own_topics = node.topics is not None
         options = {"address": node.address, "clock": lambda: node.now_ms() / 1_000, "short_s": float("inf")}
         if node.seal:
-            options["files"] = lambda *_: SimulatedFiles(node.disk.tables, self._random, bucket)
+            options["files"] = lambda *_: SimulatedFiles(node, bucket)
         super().__init__(node.disk.tables, self._draw_one, keeps, sizes=simulation.sizes, remote=bucket, **options)
         self.scan_s = simulation.scan_s
 
@@ -157,7 +160,8 @@ class SimulatedJournal(MemoryJournal):
     def _takes_s(self, ranges):
         usual = self._random.randrange(SLOW_ONE_IN) > 0
         size = sum(content_bytes(record) for one in ranges for record in one.records)
-        return self._disk.slow_s + self._random.uniform(*(COMMIT_S if usual else SLOW_COMMIT_S)) + size / BYTES_A_SECOND
+        takes_s = self._random.uniform(*(COMMIT_S if usual else SLOW_COMMIT_S)) + size / BYTES_A_SECOND
+        return self._disk.slow_s + self._node.slowdown * takes_s
 
     def _store(self, connection, ranges, in_sync, suspects):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
@@ -205,21 +209,21 @@ class SimulatedJournal(MemoryJournal):
             return []
         cutoffs = await super().plan_cutoffs(until, topic=topic)
         simulation.history.cutoffs += [(simulation.world.now_s, record.id, topic) for record in cutoffs]
-        await asyncio.sleep(READ_S)
+        await asyncio.sleep(self._node.slowdown * READ_S)
         return cutoffs
 
     async def new_incarnation(self):
-        await asyncio.sleep(READ_S)
+        await asyncio.sleep(self._node.slowdown * READ_S)
         if self._disk.room == 0:
             raise StoreError("the disk is full")
         return await super().new_incarnation()
 
     async def load(self, origin, after, upto, *needed):
-        await asyncio.sleep(READ_S)
+        await asyncio.sleep(self._node.slowdown * READ_S)
         return await super().load(origin, after, upto, *needed)
 
     async def find_keys(self, keys):
-        await asyncio.sleep(READ_S)
+        await asyncio.sleep(self._node.slowdown * READ_S)
         return await super().find_keys(keys)
 
 
@@ -291,6 +295,7 @@ class Node(Host):
     Attributes:
         disk: outlives its processes.
         ahead_ms: how far its clock is ahead of the true time.
+        slowdown: how many times slower than usual its processor and its disk are.
         seal: `[storage] seal` of its next process.
         topics: the settings of its next process, by topic; None: those of the simulation.
         refuses: tells which requests its next process does not understand; None: it understands all.
@@ -302,6 +307,7 @@ class Node(Host):
         self._settings = settings
         self.disk = Disk()
         self.ahead_ms = 0
+        self.slowdown = 1.0
         self.seal = simulation.seal
         self.refuses = self.topics = None
         self.core = self.service = None
@@ -311,9 +317,19 @@ class Node(Host):
         """The clock of its host."""
         return EPOCH_MS + int(self.world.now_s * 1_000) + self.ahead_ms
 
+    def start(self):
+        super().start()
+        self.slow_down(self.slowdown)
+
     def kill(self):
         super().kill()
         self.core = self.service = None
+
+    def slow_down(self, factor):
+        """Let processing and the disk take so many times as long, also after a restart; 1 is the usual speed."""
+        self.slowdown = factor
+        if self.process:
+            self.process.turn_s = (factor - 1) * TURN_S
 
     def leave(self):
         """Stop the process, as SIGTERM does; kill it if it hangs."""

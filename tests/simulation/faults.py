@@ -8,7 +8,7 @@ from functools import partial
 from nodes.replication.core.effects import Settings
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
-from tests.simulation import archive, spools, topics
+from tests.simulation import archive, lasting, spools, topics
 from tests.simulation.bucket import Outage
 from tests.simulation.cluster import NEVER, Disk, Simulation
 from tests.simulation.lifecycle import Lifecycle, restore
@@ -28,6 +28,8 @@ DOWN_S = (0.2, 4.0)  # how long a process is down; less than `assemble_s`, for w
 HUNG_S = (0.05, 4.0)  # how long a process hangs
 HUNG_FOR_LONG_S = (4.0, 7.0)  # longer than a lease, so that without a registry the others continue meanwhile
 SLOW_FLUSH_S = (0.03, 0.3)  # from a third of `join_confirm_s` to more than `confirm_s`, after which a member is fenced
+SLOW_NODE_S = (1.0, 6.0)  # how long a node is 10 to 100 times slower
+LASTING_ONE_IN = 4  # of the runs has a partial cut that lasts
 OUTAGE_S = (0.3, 5.0)  # how long the bucket is away
 AGING_S = 33.0  # after which no retry can repeat a message, so that commits no longer look for it
 BACKUP_AGE_S = (0.3, 2.0)  # age of a backup when it replaces the disk
@@ -77,6 +79,7 @@ class Run:
         apart: (begin, end) of each time in which clients may reach replicas that do not reach each other. Until the
             end, when all are in sync again, a read on one side may lack records of the other side.
         undecided: the same for times without a registry, in which two replicas may decide about one key.
+        has_lasting_cut: the load is followed by the restarts of tests.simulation.lasting.
     """
 
     def __init__(self, seed, **options):
@@ -84,6 +87,7 @@ class Run:
         self.world, self.network = self.simulation.world, self.simulation.network
         self.nodes, self.registries = self.simulation.nodes, self.simulation.registries
         self.apart, self.undecided = [], []
+        self.has_lasting_cut = False
         self.lifecycle, self.old_data = Lifecycle(self.simulation), OldData(self.simulation)
         selections = topics.SELECTIONS if len(self.simulation.topics) > 1 else ()
         self.topic_readers = [topics.TopicReader(self.simulation, selection) for selection in selections]
@@ -199,6 +203,7 @@ class Run:
             self.simulation.store.heal()
         for node in self.nodes.values():
             node.disk.room, node.disk.slow_s, node.ahead_ms = None, 0.0, 0
+            node.slow_down(1.0)
         for host in (*self.registries, *self.nodes.values()):
             host.resume()
             if not host.runs:
@@ -293,12 +298,13 @@ def _end(times, at_s):
     return next((end for begin, end in times if begin <= at_s < end), 0.0)
 
 
-def run(seed, *, light=False, has_topics=False):
+def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load.
 
     A third of the seeds run with tiny segments, and another third also with an archive and a load of old data. A
     quarter of both have segments so small that they are merged into large ones. With `has_topics`, all clients use
-    three topics, and half of the archives upload so seldom that quiet topics wait in the spool.
+    three topics, and half of the archives upload so seldom that quiet topics wait in the spool. With
+    `lasting_cut`, the nodes certainly restart during a cut that lasts; else they do so in a quarter of the runs.
     """
     result, chance = Result(seed), World(seed).random
     limits = None
@@ -317,6 +323,7 @@ def run(seed, *, light=False, has_topics=False):
         topics=has_topics,
     )
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
+    run.has_lasting_cut = lasting_cut
     simulation = run.simulation
     if has_topics:
         simulation.debug_gb = chance.choice(DEBUG_GB)
@@ -351,7 +358,7 @@ def _run_without_archive(run, result, chance, *, light):
         run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
     ends_s = run.world.now_s + LOAD_S
     run.load(ends_s, 25 if light else 5 if simulation.seal else 1)  # reads of many tiny segments are slow
-    _plan(run, ends_s, run.world.random.choice(KINDS))
+    _plan_faults(run, ends_s, run.world.random.choice(KINDS))
     if simulation.seal:
         for _ in range(8):
             run.later((0.5, LOAD_S), partial(compact_one, run))
@@ -381,10 +388,10 @@ def _run_with_archive(run, result, chance, *, light):
         run.flood(ends_s, chance.choice(simulation.topics))
     for _ in range(chance.choice((0, 1, 1, 2))):
         run.later((0.5, LOAD_S), partial(archive.lower_limit, simulation))
-    if only_bucket := chance.randrange(5) == 0:
+    if only_bucket := chance.randrange(5) == 0 and not run.has_lasting_cut:
         _plan(run, ends_s, BUCKET)
     else:
-        _plan(run, ends_s, chance.choice(chance.choice((KINDS, [HISTORY]))))
+        _plan_faults(run, ends_s, chance.choice(chance.choice((KINDS, [HISTORY]))))
         for _ in range(chance.randrange(3)):
             run.later((0.0, LOAD_S), partial(chance.choice(BUCKET), run))
         if chance.randrange(3) == 0:
@@ -416,6 +423,8 @@ def _recovers(run, ends_s, result):
     """Run the load until `ends_s`, and heal all faults; True if all nodes get in sync again."""
     run.world.run(ends_s)
     run.simulation.debug_gb = 0.0
+    if run.has_lasting_cut:
+        result.problems += lasting.restart_and_judge(run)
     run.heal()
     if not run.simulation.until(run.idle, QUIET_S):
         result.problems.append("a request never ended")
@@ -427,6 +436,14 @@ def _recovers(run, ends_s, result):
 def _back_up(node, backups):
     if not node.simulation.has_damage():  # as the command, which fails then
         backups.append(node.disk.tables.backup())
+
+
+def _plan_faults(run, ends_s, choices):
+    """Schedule random faults from some choices; in some runs restarts during a lasting cut instead."""
+    if run.world.random.randrange(LASTING_ONE_IN) == 0 or run.has_lasting_cut:
+        lasting.plan_cut(run)
+        choices = DURING_A_CUT
+    _plan(run, ends_s, choices)
 
 
 def _plan(run, ends_s, choices):
@@ -581,6 +598,24 @@ def disk_slow(run):
         run.later((0.5, 4.0), partial(setattr, node.disk, "slow_s", 0.0))
 
 
+def slow_one(run):
+    """Let the processor and the disk of one node be 10 to 100 times slower for a while."""
+    _slow_down(run, run.some(1))
+
+
+def slow_all(run):
+    """The same for all nodes, as on one overloaded machine."""
+    _slow_down(run, run.some(len(run.nodes)))
+
+
+def _slow_down(run, nodes):
+    factor = 10 ** run.world.random.uniform(1, 2)
+    for node in nodes:
+        node.slow_down(factor)
+        seconds = run.later(SLOW_NODE_S, partial(node.slow_down, 1.0))
+        run.fault(f"{node.address} is {factor:.0f} times slower for {seconds:.2f} s")
+
+
 def clock_wrong(run):
     """Set one clock back or forward, by minutes or days, for a while."""
     for node in run.some(1):
@@ -661,11 +696,12 @@ def _replace_disk(run, node, tables):
 
 
 PROCESSES = (
-    *(kill_one, kill_two, kill_all, leave_one, hang_one, hang_two),
+    *(kill_one, kill_two, kill_all, leave_one, hang_one, hang_two, slow_one, slow_all),
     *(registry_down, registry_hangs, hang_without_registry, connection_breaks),
 )
-NETWORK = (split, split, one_direction, apart_from_peers, connection_breaks, kill_one)
-DISKS = (disk_full, all_disks_full, disk_slow, wipe_one, restore_one, kill_one, kill_two, hang_one)
+NETWORK = (split, split, one_direction, apart_from_peers, connection_breaks, kill_one, slow_one)
+DISKS = (disk_full, all_disks_full, disk_slow, slow_one, wipe_one, restore_one, kill_one, kill_two, hang_one)
+DURING_A_CUT = (kill_one, kill_two, kill_all, leave_one, slow_one, connection_breaks, connection_breaks)
 BUCKET = (bucket_away, bucket_away, replies_lost)
-HISTORY = (split_and_compact, split_and_compact, answers_lost, answers_lost, uploader_stops, uploader_stops, wipe_one)
+HISTORY = (*(split_and_compact, answers_lost, uploader_stops) * 2, wipe_one, slow_one)
 KINDS = (PROCESSES, PROCESSES, NETWORK, DISKS, (*PROCESSES, *NETWORK, *DISKS, clock_wrong, clock_wrong))

@@ -1,6 +1,6 @@
 """Random schedules for hosts of `threefold serve`: changes of the hosts, operators' mistakes and faults, under load."""
 
-from tests.simulation import hosts, strangers
+from tests.simulation import hosts, lasting, strangers
 from tests.simulation.faults import QUIET_S, Result
 from tests.simulation.hosts import ServedRun
 
@@ -11,19 +11,29 @@ MISTAKES = (strangers.reuse_address, strangers.reuse_address, strangers.mistype_
 
 
 def run(seed, *, light=False):
-    """Run the simulator once. Every fifth cluster is founded during a split, and every fifth loses a disk early."""
+    """Run the simulator once.
+
+    Of five clusters, one is founded during a split, one loses a disk early, and one keeps its hosts, which restart
+    during a lasting cut between their nodes.
+    """
     result, founders = Result(seed), FOUNDERS[seed % 4]
     served = ServedRun(seed, founders, apart=founders[1:2] if seed % 5 == 0 else ())
     simulation, chance = served.simulation, served.world.random
     ends_s = served.world.now_s + LOAD_S
     served.load(ends_s, 25 if light else 3)
-    served.later((0.0, LOAD_S / 2), served.network.heal)
-    if seed % 5 == 1:
-        served.later((0.0, 0.5), lambda: hosts.replace_disk(served))
-    _plan(served, ends_s, CHANGES, 1.2)
-    _plan(served, ends_s, chance.choice(hosts.KINDS), 2.0)
-    _plan(served, ends_s, MISTAKES, 8.0)
+    if seed % 5 == 2 and len(founders) > 1:
+        lasting.plan_cut(served)
+        _plan(served, ends_s, hosts.DURING_A_CUT, 2.0)
+    else:
+        served.later((0.0, LOAD_S / 2), served.network.heal)
+        if seed % 5 == 1:
+            served.later((0.0, 0.5), lambda: hosts.replace_disk(served))
+        _plan(served, ends_s, CHANGES, 1.2)
+        _plan(served, ends_s, chance.choice(hosts.KINDS), 2.0)
+        _plan(served, ends_s, MISTAKES, 8.0)
     served.world.run(ends_s)
+    if served.has_lasting_cut:
+        result.problems += lasting.restart_and_judge(served)
     simulation.until(lambda: not any(machine.is_away for machine in served.members), max(strangers.STAY_S))
     served.heal()
     if not simulation.until(served.idle, QUIET_S):

@@ -362,5 +362,7 @@ def split_machines(served):
     served.fault(f"split {side} for {served.later((0.1, 6.0), served.network.heal):.2f} s")
 
 
-PROCESSES = (kill_machine, kill_machine, kill_all_but_one, kill_all_machines, hang_machine, faults.connection_breaks)
-KINDS = ((faults.connection_breaks,), PROCESSES, PROCESSES, (split_machines,), (*PROCESSES, split_machines))
+MILD = (faults.connection_breaks, faults.slow_one)
+PROCESSES = (kill_machine, kill_machine, kill_all_but_one, kill_all_machines, hang_machine, faults.slow_all, *MILD)
+DURING_A_CUT = (kill_machine, kill_all_but_one, kill_all_machines, *MILD)
+KINDS = (MILD, PROCESSES, PROCESSES, (split_machines,), (*PROCESSES, split_machines))

@@ -25,9 +25,9 @@ def prepare():
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 
-def run_seed(seed, *, light=False, topics=False):
+def run_seed(seed, *, light=False, topics=False, lasting=False):
     """One run; two of five seeds have topics in any case."""
-    return run(seed, light=light, has_topics=topics or seed % 5 >= 3)
+    return run(seed, light=light, has_topics=topics or seed % 5 >= 3, lasting_cut=lasting)
 
 
 @click.command()
@@ -37,11 +37,13 @@ def run_seed(seed, *, light=False, topics=False):
 @click.option("--hosts", is_flag=True, help="Hosts of `threefold serve` join, move, leave and meet other clusters.")
 @click.option("--topics", is_flag=True, help="Every run has three topics, and not only two of five.")
 @click.option("--retention", is_flag=True, help="Size limits meet bursts, erasures and hosts with other settings.")
-def main(seeds, first, light, hosts, topics, retention):
+@click.option("--lasting", is_flag=True, help="Nodes restart during a lasting cut in every run, not in one of four.")
+def main(*, seeds, first, light, hosts, topics, retention, lasting):
     """Run the simulator; exit with 1 if a promise was broken."""
     began_s = time.monotonic()
     with ProcessPoolExecutor(os.cpu_count(), initializer=prepare) as processes:
-        one_run = partial(host_runs.run, light=light) if hosts else partial(run_seed, light=light, topics=topics)
+        one_run = partial(run_seed, light=light, topics=topics, lasting=lasting)
+        one_run = partial(host_runs.run, light=light) if hosts else one_run
         one_run = limits.run if retention else one_run
         results = list(processes.map(one_run, range(first, first + seeds), chunksize=AT_ONCE))
     broken = [result for result in results if result.problems]

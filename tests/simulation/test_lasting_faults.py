@@ -40,7 +40,6 @@ def _one_way(one, other):
     return lambda simulation: simulation.network.cut([(one, other)])
 
 
-ISOLATED = "A reaches no peer"
 NO_REGISTRY = "no registry runs"
 FAULTS = {
     "the disk of A is full": _full,
@@ -51,7 +50,7 @@ FAULTS = {
     "C reaches no registry": _apart(C, 0),
     "A and B do not reach each other": _apart(A, B),
     "B and C do not reach each other": _apart(B, C),
-    ISOLATED: _apart(A, B, C),
+    "A reaches no peer": _apart(A, B, C),
     "what A sends does not reach B": _one_way(A, B),
     "what B sends does not reach A": _one_way(B, A),
     "A hangs": lambda simulation: simulation.nodes[A].hang(),
@@ -144,10 +143,6 @@ def why_not_served(fault, event, registries):
     assert simulation.written("before", within_s=1.0)
     FAULTS[fault](simulation)
     simulation.written("under the fault", within_s=3.0)
-    if fault == ISOLATED:
-        # B and C store the set without A. If they die before that, A may found the next set, and hides their last
-        # writes until the split ends: see "What it does not do" in nodes/replication/DESIGN.md.
-        simulation.pass_time(0.5)
     EVENTS[event](simulation)
     problems = [] if is_written(simulation, DEFAULT.assemble_s + MARGIN_S) else ["no write"]
     simulation.pass_time(2.0)

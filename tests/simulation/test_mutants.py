@@ -1,7 +1,7 @@
 """Breaks one rule of replication at a time: a scripted schedule must show each of them.
 
 A mutant is a wrong method of the core, of the registry or of the simulated disk. Each names a schedule that forces
-the order of events in which the rule matters, so that no mutant needs a lucky seed.
+the order of events in which the rule matters, so that no mutant needs a lucky seed. One searches random seeds instead.
 """
 
 from functools import partial
@@ -25,20 +25,25 @@ from nodes.replication.runtime import Replicator
 from nodes.retention import RetentionJob
 from nodes.storage.archive import adoption
 from nodes.storage.archive.uploader import Uploader
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.pending import PendingRemovals
 from nodes.storage.values import ABOVE_ALL, Range
 from nodes.storage.write import erasures, keys, retention, screening
+from registry import in_sync as registry_sets
 from registry.in_sync import InSyncDirectory
 from tests.simulation import test_archive_schedules as archive_schedules
 from tests.simulation import test_core_schedules as core_schedules
 from tests.simulation import test_hosts as hosts
 from tests.simulation import test_limits as limit_tests
 from tests.simulation import test_schedules as schedules
+from tests.simulation import test_stale_founders as stale_founders
 from tests.simulation import test_storage_schedules as storage_schedules
 from tests.simulation.cluster import SimulatedJournal, Simulation
+from tests.simulation.run import run_seed
 from tests.simulation.test_judged_schedules import flood, late_arrivals, problems_of, slow_member
 
 LONG_AGO_S = float("-inf")
+FIRST_LASTING_SEED = 59
 MUTANTS = []
 
 
@@ -234,11 +239,11 @@ def _list_when_admitted(admit, registry, request):
     "_found",
     schedules.test_one_of_three_with_an_empty_disk_waits_for_the_others,
 )
-def _found_alone(found, membership):
+def _found_alone(found, membership, live):
     membership._none_listed_s = LONG_AGO_S
     for peer in membership.replica.peers.values():
         peer.state = None
-    found(membership)
+    found(membership, live)
 
 
 @mutant(
@@ -269,6 +274,40 @@ def _take_any_set(_take_newer, registry, request):
 )
 def _any_start(renew, registry, request):
     return renew(registry, msgspec.structs.replace(request, registry=registry.id))
+
+
+def _random_restarts_during_lasting_cuts():
+    """Stops at the first seed that fails. About one in eight does, so the test outlives changes of the schedules."""
+    for seed in range(FIRST_LASTING_SEED, FIRST_LASTING_SEED + 3 * 80, 3):  # those without segments are the cheapest
+        problems = run_seed(seed, light=True, lasting=True).problems
+        assert not any("a read lacks acknowledged messages" in problem for problem in problems)
+
+
+@mutant("a stale founder keeps out complete replicas", registry_sets, "_outranks", _random_restarts_during_lasting_cuts)
+def _no_rank(*_arguments):
+    return False
+
+
+@mutant(
+    "a restart forgets who was passed over",
+    SqliteJournal,
+    "store_lineage",
+    partial(
+        stale_founders.test_complete_nodes_take_over_from_a_stale_founder, "it restarts", stale_founders.ALL[1:], 1
+    ),
+)
+async def _in_memory_only(*_arguments):
+    pass
+
+
+@mutant(
+    "more records alone give a rank",
+    registry_sets,
+    "_outranks",
+    stale_founders.test_unacknowledged_records_give_no_right_to_take_over,
+)
+def _by_records(_outranks, renewal, members):
+    return bool(members) and all(renewal.lineage.records > lineage.records for lineage in members.values())
 
 
 # Idempotency keys

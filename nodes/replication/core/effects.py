@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import LEASE_S, RENEWAL_S
-from common.protocol.replication import InSyncSet, RegistryRequest
+from common.protocol.replication import InSyncSet, Lineage, RegistryRequest
 from nodes.storage.values import Range
 
 Token = Hashable  # identifies a waiting request at the runtime
@@ -28,6 +28,7 @@ class Settings:
         assemble_s: how long the founders of a set wait for members of earlier sets, which may have more records.
         gather_s: how long they wait for others that will soon be able to found it with them.
         source_s: a joiner that gets none of the records it lacks for this long asks another replica for them.
+        contest_s: how long joiners try to reach the members of a contested set before they found another one.
         watermark_s: the longest delay of a watermark that a reader waits for, in case a Replicate carries it.
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
@@ -56,6 +57,7 @@ class Settings:
     assemble_s: float = 10.0
     gather_s: float = 1.0
     source_s: float = 5.0
+    contest_s: float = 5.0
     watermark_s: float = 0.001
     standstill_s: float = 0.15
     suspend_s: float = 0.25
@@ -91,10 +93,14 @@ class AnswerPeer:
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """Store the ranges and the in-sync set, if any, in one flushed transaction; then call `Core.committed`."""
+    """Store the ranges and the in-sync set, if any, in one flushed transaction; then call `Core.committed`.
+
+    A `lineage` must be stored before the set.
+    """
 
     ranges: tuple[Range, ...]
     in_sync: InSyncSet | None
+    lineage: Lineage | None = None
 
 
 @dataclass(frozen=True, slots=True)

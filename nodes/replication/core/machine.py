@@ -60,6 +60,7 @@ class Core:
         self.membership = Membership(self.replica, self.records, configured)
         self._claims = Claims(self.replica, self.records)
         self._committing: Commit | None = None
+        self._stored_lineage = opened.lineage
         self._commit_began_s = self._retry_write_s = self._retry_set_s = 0.0
         self._watches = False  # members are to be looked at
 
@@ -329,6 +330,9 @@ class Core:
         adopting = replica.adopting if replica.now_s >= self._retry_set_s else None
         if self._committing or not (adopting or (self.records.unwritten and not replica.read_only)):
             return
-        self._committing = Commit(() if replica.read_only else self.records.take_writes(), adopting)
+        lineage = None
+        if adopting and replica.inherited != self._stored_lineage:
+            lineage = self._stored_lineage = replica.inherited
+        self._committing = Commit(() if replica.read_only else self.records.take_writes(), adopting, lineage)
         self._commit_began_s = replica.now_s
         replica.effects.append(self._committing)

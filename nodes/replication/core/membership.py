@@ -13,6 +13,7 @@ from common.protocol.replication import (
     Identity,
     InSyncSet,
     Join,
+    Lineage,
     Member,
     RegistryRequest,
     Renew,
@@ -20,12 +21,14 @@ from common.protocol.replication import (
     ReplicaState,
     Standing,
 )
+from nodes.replication.core import lineages
 from nodes.replication.core.effects import AppendOutcome, AskRegistries
 from nodes.replication.core.records import Records
 from nodes.replication.core.state import Peer, Phase, Replica, Versions, merge
 from nodes.storage.values import covers
 
 FLAPPING_S = 60.0  # only failures within this time lengthen the hold-down
+YIELD_FACTOR = 2  # of `assemble_s`: a replica that starts at the end of this one's wait waits as long itself
 FAILURES = 10  # limit of remembered failures per replica; the hold-down is at its maximum after six
 
 
@@ -49,12 +52,13 @@ class Membership:
         self._asked_s: dict[tuple[object, ...], float] = {}  # when each unanswered request to the registries was sent
         self.renewed_s = replica.now_s
         self._next_renewal_s = replica.now_s
+        self._reported_term = 0  # the `written_term` in the last renewal
         self._registry: Renewed | None = None  # the last answer of a registry
         self._no_registry_answered = False  # no registry answered the last Fence
         self._suspected_s: dict[str, float] = {}  # since when the member at an address is suspect
         self._failures_s: dict[str, list[float]] = {}  # when the replica at an address was fenced, or its disk failed
         self._admitted_vector: Versions = {}  # the vector of this replica when it was admitted
-        self._none_listed_s = replica.now_s  # since when no replica is listed
+        self._none_listed_s = replica.now_s  # since when no replica is listed that this one could join
         self._may_found_s: float | None = None  # since when this replica could found the next set
         self._awaited: Versions = {}  # an earlier vector of the source, which this replica is catching up with
         self._missing, self._progress_s = 0, replica.now_s  # how many of those records it lacks, and since when
@@ -62,7 +66,9 @@ class Membership:
     def tick(self) -> None:
         """Do what is due: renewals, joining, fencing, admissions and heartbeats."""
         replica = self.replica
-        if replica.now_s >= self._next_renewal_s:
+        # A registry that takes a set for idle would let others replace it, so it must learn of the first write soon.
+        is_reported = not replica.inherited.passed_over or replica.lineage().written_term == self._reported_term
+        if replica.now_s >= self._next_renewal_s or not is_reported:
             self.renew()
         if replica.phase is Phase.JOINING:
             if not replica.leaving:
@@ -90,6 +96,7 @@ class Membership:
             return
         self._next_renewal_s = replica.now_s + replica.settings.heartbeat_s
         in_sync = replica.in_sync if replica.in_sync.members else replica.last or NO_SET
+        self._reported_term = replica.lineage().written_term
         self._ask(replica.renewal(in_sync))
 
     def suspend(self) -> None:
@@ -110,8 +117,19 @@ class Membership:
         if in_sync.find(replica.identity):
             if in_sync.term > replica.term:
                 replica.adopting = in_sync
+                self._inherit_lineage(in_sync)
         elif is_trusted and replica.member() and in_sync.members and in_sync.term >= replica.term:
             self.leave("this replica was fenced", in_sync.term)
+
+    def _inherit_lineage(self, in_sync: InSyncSet) -> None:
+        """Note whose records a set may lack that this replica is about to adopt."""
+        replica, listed = self.replica, {member.identity for member in in_sync.listed}
+        lineage = replica.inherited
+        if replica.phase is Phase.JOINING and replica.identity in listed:
+            is_founder = replica.member() is None  # a joiner is a member before it is listed
+            lineage = self._founding_lineage() if is_founder else lineages.of_joiner(self._lineages(replica.members))
+        # A replica is listed only when the others have its records.
+        replica.inherited = lineages.reunited(lineage, {identity.address for identity in listed})
 
     def adopted(self, in_sync: InSyncSet) -> None:
         """Make a stored set the current one, unless this replica has seen its term or a higher one meanwhile."""
@@ -205,6 +223,7 @@ class Membership:
             peer.agreed_s = asked_s
         self.replica.resume_if_all_agree()
         peer.state, peer.state_s = state, self.replica.now_s
+        peer.lineage = state.lineage or peer.lineage
         peer.left = not state.in_sync.members and state.in_sync.term >= self.replica.in_sync.term
         self._learn(peer, state)
 
@@ -277,6 +296,8 @@ class Membership:
             rest = tuple(member for member in replica.in_sync.members if replica.peer(member.address) not in suspects)
             if len(rest) < len(replica.in_sync.members):
                 replica.adopting = InSyncSet(replica.in_sync.term + 1, rest)
+                running = [peer.address for peer in suspects if not self._has_ended(peer)]  # they may go on, too
+                replica.inherited = lineages.passing_over(replica.inherited, running, replica.in_sync.term)
 
     def begin_incarnation(self, incarnation: int) -> bool:
         """Use a new, stored incarnation; False if a registry must first replace the listed incarnation by it."""
@@ -334,15 +355,16 @@ class Membership:
         return is_quick and peer.waited_s(replica.now_s) <= most_s
 
     def _join_or_found(self) -> None:
-        """Take the next step: join the listed replicas, or found a set with others if no replica is listed."""
+        """Take the next step: join the listed replicas, or found a set with others if there are none to join."""
         replica = self.replica
         recent = replica.now_s - replica.registry_s <= 2 * replica.settings.heartbeat_s
         live = (
             [address for address in self._registry.live if address != replica.own] if self._registry and recent else []
         )
-        if live or not recent:
+        joins = bool(live) and not self._may_take_over(live)
+        if joins or not recent:
             self._none_listed_s, self._may_found_s = replica.now_s, None
-        if live:
+        if joins:
             self._choose_source(live)
             # The members would fence a joiner that does not reach each of them.
             able = replica.able and all(map(self._is_reachable, map(replica.peer, live)))
@@ -351,9 +373,14 @@ class Membership:
             if (own := replica.member()) and self._is_complete():
                 self._ask(Admit(node=own.address, incarnation=own.incarnation, joiner=own.identity, since=own.since))
         else:
-            for address in self._expected():
-                self._join(address, wants_records=True, able=replica.able)
-            self._found()
+            for address in dict.fromkeys([*self._expected(), *live]):
+                self._join(address, wants_records=True, able=replica.able and not live)
+            self._found(live)
+
+    def _may_take_over(self, live: Sequence[str]) -> bool:
+        """True if the listed replicas may lack acknowledged records, and this one cannot reach any of them."""
+        is_contested = self._registry is not None and self._registry.contested
+        return is_contested and not any(self._is_reachable(self.replica.peer(address)) for address in live)
 
     def _choose_source(self, live: Sequence[str]) -> None:
         """Keep the source while it is listed, connected, and delivers records; else take the next listed replica.
@@ -392,10 +419,11 @@ class Membership:
             return "no registry has answered yet"
         if replica.now_s - replica.registry_s > 2 * replica.settings.heartbeat_s:
             return "no registry answers any more"
+        if self._registry.live and self._may_take_over(self._registry.live):
+            return f"it cannot reach the listed replicas, which may lack records: {', '.join(self._registry.live)}"
         if replica.source and self._registry.live:
-            if not replica.peer(replica.source).connected:
-                return f"its source of missing records, {replica.source}, cannot be reached"
-            return f"it is catching up from {replica.source}"
+            unreachable = f"its source of missing records, {replica.source}, cannot be reached"
+            return f"it is catching up from {replica.source}" if replica.peer(replica.source).connected else unreachable
         return "no replica is listed: it waits for members of earlier sets, and exchanges records with the others"
 
     def _join(self, address: str, *, wants_records: bool, able: bool) -> None:
@@ -450,13 +478,15 @@ class Membership:
         last = [member.address for member in self._others_of_last_set().members]
         return [address for address in dict.fromkeys([*self.configured, *last]) if address != self.replica.own]
 
-    def _found(self) -> None:
+    def _found(self, live: Sequence[str]) -> None:
         """Found the next in-sync set with all others that have every record of any reachable replica, and may serve.
 
         The replica with the lowest address does it. One that lacks records, disk space or a registry joins later.
+        `live` are the members of a contested set that the new one would replace.
         """
         replica, settings = self.replica, self.replica.settings
-        gives_up = replica.now_s - self._none_listed_s >= settings.assemble_s
+        waited_s = replica.now_s - self._none_listed_s
+        gives_up = waited_s >= (settings.contest_s if live else settings.assemble_s)
         reachable = [
             peer
             for peer in replica.peers.values()
@@ -482,8 +512,10 @@ class Membership:
         self._may_found_s = replica.now_s if self._may_found_s is None else self._may_found_s
         founders = [peer for peer in able if covers(peer.vector, everything)]
         missing = self._remembered(reachable) - {peer.address for peer in reachable}
-        if missing and not gives_up:
+        if (missing or live) and not gives_up:
             return
+        if 1 + len(founders) < settings.min_in_sync <= len(live):
+            return  # the new set could acknowledge nothing
         if missing and settings.newcomer and not self._knows_any_set(reachable):
             return  # it would serve an empty log in place of the one that it came to copy
         if len(founders) < len(reachable) and replica.now_s - self._may_found_s < settings.gather_s:
@@ -491,7 +523,29 @@ class Membership:
         if all(replica.own < peer.address for peer in founders):
             terms = [replica.term, *(peer.state.in_sync.term for peer in reachable if peer.state)]
             members = (replica.identity, *(peer.identity for peer in founders))
-            self._ask(Bootstrap(node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members))
+            # With the lineage, the registry prefers a replica that outranks these. That one may never manage to serve.
+            yields = live or waited_s < YIELD_FACTOR * settings.assemble_s + settings.lease_s
+            lineage = self._founding_lineage() if yields else None
+            self._ask(
+                Bootstrap(
+                    node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members, lineage=lineage
+                )
+            )
+
+    def _founding_lineage(self) -> Lineage:
+        """The lineage of a set that is founded now: it passes over each replica whose records have not all arrived."""
+        replica = self.replica
+        merged = [
+            peer
+            for peer in replica.peers.values()
+            if self._is_reachable(peer) and peer.complete and covers(replica.vector, peer.vector)
+        ]
+        absent = [address for address in self._expected() if replica.peer(address) not in merged]
+        return lineages.of_founders(self._lineages(merged), absent, replica.lineage().records)
+
+    def _lineages(self, peers: Sequence[Peer]) -> list[Lineage]:
+        """The lineages of this replica and of some peers."""
+        return [self.replica.lineage(), *(peer.lineage for peer in peers if peer.lineage)]
 
     def _knows_any_set(self, reachable: Sequence[Peer]) -> bool:
         """True if this replica or a reachable one has ever been in an in-sync set."""

@@ -5,7 +5,18 @@ from collections.abc import Iterable, Mapping
 
 from common.protocol.codec import Request
 from common.protocol.content import VECTOR_ENTRIES, Vector, VectorEntry
-from common.protocol.replication import Heartbeat, Identity, InSyncSet, Join, Member, Renew, ReplicaState, Replicate
+from common.protocol.replication import (
+    NO_SET,
+    Heartbeat,
+    Identity,
+    InSyncSet,
+    Join,
+    Lineage,
+    Member,
+    Renew,
+    ReplicaState,
+    Replicate,
+)
 from nodes.replication.core.effects import Effect, Send, Settings
 from nodes.storage.values import Opened
 
@@ -46,6 +57,7 @@ class Peer:
         other_version_s: when it last refused a message because it speaks another version of the protocol.
         join, join_s: its last Join, and when it arrived.
         state, state_s: its last ReplicaState, and when it arrived.
+        lineage: the one in its last answer to a Join.
         agreed_s: when the request was sent to which it last answered with the in-sync set of this replica.
         target: what it had, or was committing, when it adopted the current set; None until it has reported that.
         watermark_sent: the watermark that was sent to it last.
@@ -77,6 +89,7 @@ class Peer:
         self.origins: set[int] = set()
         self.join: Join | None = None
         self.state: ReplicaState | None = None
+        self.lineage: Lineage | None = None
         self.join_s = self.state_s = self.agreed_s = float("-inf")
         self.target: Versions | None = None
         self.watermark_sent = self.watermark_wanted = self.part = 0
@@ -131,6 +144,7 @@ class Replica:
     Attributes:
         in_sync: the current in-sync set, as it is stored; without members while this replica is in none.
         last: the last set of which it was a member; None if its journal has none.
+        inherited: the lineage with which it was last listed, as it is stored; see the module `lineages`.
         adopting: the set that is being stored, and then becomes the current one; None for none.
         members: the other members of the current set.
         vector: the records on its disk.
@@ -156,6 +170,7 @@ class Replica:
         self.phase = Phase.JOINING
         self.in_sync = InSyncSet(opened.in_sync.term if opened.in_sync else 0, ())
         self.last = opened.in_sync
+        self.inherited = opened.lineage
         self.adopting: InSyncSet | None = None
         self.members: list[Peer] = []
         self.peers: dict[str, Peer] = {}
@@ -299,10 +314,24 @@ class Replica:
         peer.part = peer.part + VECTOR_ENTRIES if len(part) == VECTOR_ENTRIES else 0
         return part
 
+    def lineage(self) -> Lineage:
+        """How complete the log of this replica is."""
+        last = self.last or NO_SET
+        was_listed = any(member.address == self.own for member in last.listed)
+        records = sum(self.vector.values())
+        has_written = records != self.inherited.records or not self.inherited.passed_over
+        written_term = last.term if has_written else self.inherited.written_term
+        return Lineage(last.term if was_listed else 0, written_term, records, self.inherited.passed_over)
+
     def renewal(self, in_sync: InSyncSet) -> Renew:
         """A renewal without the start id of a registry."""
         ready = self.phase is not Phase.JOINING
-        return Renew(node=self.own, incarnation=self.incarnation, registry=0, in_sync=in_sync, ready=ready)
+        # Others leave the founding to a replica with a better lineage, so one that cannot found a set reports none.
+        may_found = not (self.read_only or self.leaving)
+        lineage = self.lineage() if ready or may_found else None
+        return Renew(
+            node=self.own, incarnation=self.incarnation, registry=0, in_sync=in_sync, ready=ready, lineage=lineage
+        )
 
     def report(self, joiner: Peer | None = None) -> ReplicaState:
         """The state of this replica for its peers; a joiner gets the next part of the whole vector."""
@@ -315,6 +344,7 @@ class Replica:
             vector=self.next_part(joiner) if joiner else to_wire(self.vector, self.changed),
             pending=self._uncommitted(),
             watermark=self.watermark,
+            lineage=self.lineage() if joiner else None,
         )
 
     def _uncommitted(self) -> Vector:

@@ -11,7 +11,7 @@ import msgspec
 from common.cluster.ids import ClusterId
 from common.protocol.content import Message
 from common.protocol.identity import Certainty
-from common.protocol.replication import InSyncSet, Record
+from common.protocol.replication import InSyncSet, Lineage, Record
 from nodes.storage.db.connections import UnusableError
 from nodes.storage.values import RECORD_COLUMNS, checksum_of
 
@@ -30,6 +30,7 @@ _ADVANCE = "UPDATE incarnations SET upto = ?, guard = incarnation - ? WHERE numb
 _PARAMETERS = 999  # limit of old versions of SQLite on one statement
 _MANY_ROWS, _FEW_ROWS = 100, 10  # a statement inserts many rows, or up to a few, so that few statements are compiled
 
+_LINEAGE = msgspec.json.Decoder(Lineage)
 _IN_SYNC = msgspec.json.Decoder(InSyncSet)
 
 Content = TypeVar("Content", Message, Record)
@@ -71,6 +72,15 @@ def in_sync_set(connection: sqlite3.Connection) -> InSyncSet | None:
     """Read the last in-sync set that was stored, or None."""
     text = meta(connection).get("in_sync")
     return _IN_SYNC.decode(text) if text else None
+
+
+def lineage(connection: sqlite3.Connection) -> Lineage:
+    """Read the last lineage that was stored."""
+    return _LINEAGE.decode(meta(connection).get("lineage", "[]"))
+
+
+def set_lineage(connection: sqlite3.Connection, lineage: Lineage) -> None:
+    set_meta(connection, {"lineage": msgspec.json.encode(lineage).decode()})
 
 
 def cluster_id(values: Mapping[str, str]) -> ClusterId:

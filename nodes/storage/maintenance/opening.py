@@ -14,7 +14,7 @@ from nodes.storage.db.cache import WriterCache, read_cache
 from nodes.storage.db.connections import in_transaction
 from nodes.storage.db.files import Files
 from nodes.storage.db.schema import FORMAT, FORMAT_1, FORMATS
-from nodes.storage.db.tables import HOLDER, in_sync_set, new_incarnation, set_meta
+from nodes.storage.db.tables import HOLDER, in_sync_set, lineage, new_incarnation, set_meta
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import migrations
 from nodes.storage.maintenance.damage.patrol import STEP_FILES
@@ -72,7 +72,7 @@ def open_tables(
     erasure_pages.check_count(connection)
     cache = read_cache(connection, segments.erasures)
     vector = {origin: version.upto for origin, version in cache.versions.items() if version.upto}
-    return name, segments, cache, Opened(incarnation, vector, in_sync_set(connection))
+    return name, segments, cache, Opened(incarnation, vector, in_sync_set(connection), lineage(connection))
 
 
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
