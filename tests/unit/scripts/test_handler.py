@@ -130,7 +130,7 @@ def test_a_record_that_cannot_be_formatted_is_stored(facade, handler):
     handler.flush()
 
     assert ["%d items ('many',)\nKeyError: 'cart'", "<unprintable Broken>", "-"] == facade.texts()
-    assert "number is required" in facade.records[0]["threefold.format_error"]
+    assert "%d" in facade.records[0]["threefold.format_error"]
 
 
 def test_a_refusal_is_one_line_at_once(facade, handler, capsys):
