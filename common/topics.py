@@ -1,4 +1,4 @@
-"""The names of topics.
+"""The names and the settings of topics.
 
 Records, requests and files use the empty string for the topic `default`, as earlier releases did. Users see
 `shown_name`, and what they type goes through `stored_name`.
@@ -7,7 +7,7 @@ Records, requests and files use the empty string for the topic `default`, as ear
 from collections.abc import Collection
 from typing import Annotated
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 DEFAULT = "default"
 MOST_TOPICS = 100  # limit on the declared topics
@@ -23,6 +23,25 @@ STORED_NAME = f"{INTERNAL}?{NAME}"
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 # The topics that a request covers. None: all that are not internal, also undeclared ones. Empty: none at all.
 Topics = Annotated[tuple[Topic, ...], Meta(max_length=2 * MOST_TOPICS)] | None
+
+
+class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A topic: a part of the log with its own limits, files and readers. `default` has the limits of `[storage]`."""
+
+    retention_days: Annotated[
+        float, Meta(ge=0, le=36_500, description="days after which a message of the topic is deleted; 0: never")
+    ] = 0.0
+    retention_gb: Annotated[
+        float,
+        Meta(
+            ge=0,
+            le=1_000_000,
+            description="GB of the topic, archive included, above which its oldest messages are deleted; 0: off",
+        ),
+    ] = 0.0
+    erasable: Annotated[bool, Meta(description="false: no message of the topic can be erased, by id or by query")] = (
+        True
+    )
 
 
 def stored_name(name: str) -> str:

@@ -34,6 +34,7 @@ from facade.ingest.sink import Sink
 from facade.scheduler import Event, Scheduler
 from facade.status.collector import INTERVAL_S, StatusCollector
 from facade.status.metrics import FacadeMetrics
+from facade.status.topics import cluster_command, plain_command
 
 IN_FLIGHT = 512  # requests to one address; a node accepts 768 from all clients (nodes.service.CLIENT_REQUESTS)
 
@@ -95,11 +96,17 @@ class Assembly:
             own=name,
             warnings=warnings,
             auth_warnings=cluster_tokens.warnings if cluster_tokens else list,
+            command_of=partial(cluster_command, settings, path) if path else plain_command,
             is_single_host=lambda: bool(hosts and len(hosts.roster.hosts) == 1),
         )
         self.metrics = metrics = FacadeMetrics(collector)
         documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
-        maker = MessageMaker(settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics)
+        maker = MessageMaker(
+            settings.limits,
+            retention_days=settings.storage.retention_days,
+            topics=settings.topics,
+            days_in_force=collector.retention_days,
+        )
         self.sink = Sink(client, maker)
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
         self.app = create_app(

@@ -4,7 +4,10 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
+from common.cluster.settings import UNDECLARED, Difference
+from common.config import TopicSettings
 from common.errors import RequestError
+from common.protocol.admin import AbsentHost, TopicReport
 from common.protocol.alerts import InspectAlerts
 from common.protocol.messages import Erased
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
@@ -55,3 +58,27 @@ def rule_search(search: Search, by: Iterable[str], *, is_computed: bool) -> Sear
 def _spelled(query: Condition | StagedQuery) -> str:
     tree = Search.of(rewritten(query, membership.to_regexes)).tree
     return tree if len(tree) <= TREE_CHARACTERS else Search.of(query).tree
+
+
+def is_compared(difference: Difference) -> bool:
+    """False for the settings of topics, which nodes of 0.4.0 also have in their profiles."""
+    return difference.key not in ("[storage] retention_days", "[storage] retention_gb", "[topics]")
+
+
+def with_settings_in_force(reports: list[TopicReport]) -> list[TopicReport]:
+    """Those reports of one topic that have `in_force`. If all are from 0.4.0, they get what that release applies.
+
+    A node of 0.4.0 switches a limit off while any host has another value for it. It never removes more than an upgraded
+    node, and it does not keep one from removing, so the upgraded nodes decide.
+    """
+    return [report for report in reports if report.in_force] or [*map(_completed, reports)]
+
+
+def _completed(report: TopicReport) -> TopicReport:
+    values = {
+        key: getattr(report if report.declared and key not in report.disputed else UNDECLARED, key)
+        for key in UNDECLARED.__struct_fields__
+    }
+    in_force = TopicSettings(**values)
+    absent = tuple(AbsentHost(address=address, settings=in_force, is_known=False) for address in report.dissenters)
+    return replace(report, in_force=in_force, absent=absent)

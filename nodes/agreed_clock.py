@@ -3,6 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 import structlog
 
@@ -11,7 +12,6 @@ from common.errors import PeerError
 from common.protocol.admin import HEALTH, Health
 from common.protocol.messages import Lookup, LookupResult
 from common.rpc.client import Network
-from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
@@ -19,52 +19,107 @@ ANSWER_S = 1.0  # timeout for a peer that is asked for its clock
 # A message must be too old in each of the last LOOKS looks. A clock that is wrong for some minutes removes nothing,
 # even if all nodes share it.
 LOOKS = 10
+DOUBT_MS = 86_400_000  # for which a lone host ignores a jump of its clock; an operator has a day to see the warning
+
+
+class _Look(NamedTuple):
+    """The time at one look, in milliseconds since 1970.
+
+    Attributes:
+        confirmed_ms: as far as a peer vouches for it; 0 if none has answered since this node started.
+        lone_ms: by the clock of this node, without its recent jumps ahead.
+    """
+
+    confirmed_ms: int
+    lone_ms: int
+
+
+class _Offset(NamedTuple):
+    """The time minus the monotonic clock, and when that was read. It changes only if the clock jumps."""
+
+    offset_ms: int
+    monotonic_ms: int
 
 
 class AgreedClock:
-    """The time by which messages expire. A decision reaches every disk, so one wrong clock must not advance it."""
+    """The time by which messages expire. A decision reaches every disk, so one wrong clock must not advance it.
+
+    With peers, the slowest clock counts, and while none answers, the last confirmed time advances with the monotonic
+    clock. A lone host has no second clock but the monotonic one, so it trusts its clock as far as that runs steadily.
+
+    Args:
+        peers: host:port of the other nodes; the caller may change the list.
+        is_lone: returns True if no peer can be expected to confirm the time.
+
+    Attributes:
+        jumped_ms: how far the clock of this node was ahead of its steady course at the last look.
+    """
 
     def __init__(
-        self, journal: SqliteJournal, network: Network, peers: Sequence[str], now_ms: Callable[[], int]
+        self, network: Network, peers: Sequence[str], is_lone: Callable[[], bool], now_ms: Callable[[], int]
     ) -> None:
-        self._journal, self._network, self._peers, self._now_ms = journal, network, peers, now_ms
-        self._offset_ms: int | None = None  # the last time that a peer confirmed, minus the monotonic clock
-        self._looks: deque[int] = deque(maxlen=LOOKS)
+        self._network = network
+        self._peers = peers
+        self._is_lone = is_lone
+        self._now_ms = now_ms
+        self._confirmed_offset_ms: int | None = None
+        self._offsets: deque[_Offset] = deque()  # the lowest one of the last DOUBT_MS, then the lowest after it, …
+        self._looks: deque[_Look] = deque(maxlen=LOOKS)
+        self.jumped_ms = 0
 
     @property
     def steady_ms(self) -> int:
         """The earliest time of the last LOOKS looks, in milliseconds since 1970; 0 until there were so many."""
-        return min(self._looks) if len(self._looks) == LOOKS else 0
+        if len(self._looks) < LOOKS:
+            return 0
+        if self._is_lone():
+            return min(look.lone_ms for look in self._looks)
+        return min(look.confirmed_ms for look in self._looks)
 
-    async def look(self) -> int:
-        """Read the time, and return the earliest of the last looks; raises StoreError if the journal cannot be read."""
-        self._looks.append(await self._read())
-        return min(self._looks)
+    @property
+    def needs_peer(self) -> bool:
+        """True if the time is unknown until a peer answers."""
+        return bool(self._looks) and self._confirmed_offset_ms is None and not self._is_lone()
 
-    async def _read(self) -> int:
-        """The time by the slowest clock of this node and its peers, in milliseconds since 1970; 0 if it is unknown.
+    async def look(self) -> None:
+        """Read the clock of this node, and those of its peers."""
+        now_ms = self._now_ms()
+        monotonic_ms = int(1_000 * asyncio.get_running_loop().time())
+        slowest_ms = await self._slowest_clock(now_ms)
+        if slowest_ms is None:
+            self._note_offset(_Offset(now_ms - monotonic_ms, monotonic_ms))
+        else:
+            self._confirmed_offset_ms = slowest_ms - monotonic_ms
+            self._offsets = deque([_Offset(self._confirmed_offset_ms, monotonic_ms)])
+        lone_ms = monotonic_ms + self._offsets[0].offset_ms
+        confirmed_ms = 0
+        if self._confirmed_offset_ms is not None:
+            confirmed_ms = min(now_ms, monotonic_ms + self._confirmed_offset_ms)
+        self._looks.append(_Look(confirmed_ms, lone_ms))
+        self.jumped_ms = now_ms - lone_ms if self._is_lone() else 0
+        if self.needs_peer:
+            log.warning("retention by age waits until another logging node confirms the time")
 
-        While no peer answers, the last confirmed time advances with the monotonic clock. A node that has no peers takes
-        the time of its newest message as the second clock.
+    def _note_offset(self, latest: _Offset) -> None:
+        """Add an offset, and keep the lowest one of the last DOUBT_MS in the first place."""
+        while self._offsets and self._offsets[-1].offset_ms >= latest.offset_ms:
+            self._offsets.pop()
+        self._offsets.append(latest)
+        while self._offsets[0].monotonic_ms < latest.monotonic_ms - DOUBT_MS:
+            self._offsets.popleft()
 
-        Raises:
-            StoreError: the journal cannot be read.
-        """
-        now_ms, monotonic_ms = self._now_ms(), int(1_000 * asyncio.get_running_loop().time())
-        if not self._peers:
-            newest, _ = await self._journal.read("", 1, newest_first=True)
-            return min([now_ms, *(ids.time_ms(message.id) for message in newest)])
+    async def _slowest_clock(self, now_ms: int) -> int | None:
+        """The earliest time among this node and its peers; None if no peer answers."""
         peers = tuple(self._peers)  # `threefold serve` may change the list while they answer
         answers = await asyncio.gather(*(_clock_of(self._network, peer) for peer in peers))
-        if clocks := [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]:
-            slowest_ms, peer = min(clocks)
-            if abs(ahead_ms := now_ms - slowest_ms) > ids.AHEAD_MS:
-                log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)
-            self._offset_ms = min(now_ms, slowest_ms) - monotonic_ms
-        if self._offset_ms is None:
-            log.warning("retention by age waits until another logging node confirms the time")
-            return 0
-        return min(now_ms, self._offset_ms + monotonic_ms)
+        clocks = [(ms, peer) for peer, ms in zip(peers, answers, strict=True) if ms is not None]
+        if not clocks:
+            return None
+        slowest_ms, peer = min(clocks)
+        ahead_ms = now_ms - slowest_ms
+        if abs(ahead_ms) > ids.AHEAD_MS:
+            log.warning("clocks differ, and retention goes by the slowest", peer=peer, ahead_s=ahead_ms // 1_000)
+        return min(now_ms, slowest_ms)
 
 
 async def _clock_of(network: Network, peer: str) -> int | None:

@@ -1,4 +1,4 @@
-"""The settings of topics on which all hosts agree.
+"""The settings of topics that are in force: for each limit, the most generous one that any host has.
 
 A removal reaches every disk, so the configuration of one host must not be enough for it. A process never changes its
 settings, so each member of the in-sync set is asked once.
@@ -7,64 +7,64 @@ settings, so each member of the in-sync set is asked once.
 import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, TypeVar
+from pathlib import Path
 
 import msgspec
+import structlog
 
-from common.cluster.settings import UNDECLARED, agreed_settings
+from common.cluster.settings import UNDECLARED, settings_in_force, spell_limit
 from common.config import TopicSettings
 from common.errors import PeerError, StoreError
-from common.protocol.admin import TOPIC_SETTINGS
-from common.protocol.messages import Lookup, LookupResult
+from common.protocol.admin import HOST_SETTINGS, TOPIC_SETTINGS, AbsentHost, ConfirmLimits
+from common.protocol.messages import Code, Failure, Lookup, LookupResult, failure
 from common.protocol.replication import Identity
 from common.rpc.client import Network
+from common.topics import shown_name
+from nodes import known_hosts, previous_release
+from nodes.known_hosts import Declared, KnownHost
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 
+log = structlog.get_logger()
+
 TIMEOUT_S = 1.0  # for a peer that is asked for its settings
 RETRY_S = 1.0  # pause before a silent peer is asked again, or a failed write of the answers is repeated
-
-T = TypeVar("T")
-Declared = Mapping[str, TopicSettings]  # by the name in records
-
-
-class Answer(NamedTuple):
-    """The settings of one process of a peer."""
-
-    incarnation: int  # 0 if the answer is from before this node's restart, or from a peer that was not in sync
-    topics: Declared
+OWN = ""  # stands for the address of the node that answers a Lookup of HOST_SETTINGS
 
 
 class Agreement:
-    """Compares the topics of this node with those of its peers.
+    """Knows the settings of all hosts, and derives those in force.
 
-    The last answer of a peer counts until it gives another one or is removed from the cluster, and one that has never
-    answered agrees to no limit. So a node that is cut off, or restarts alone, applies only the limits that all had.
+    The last answer of a peer counts until it gives another one or is removed from the cluster, or until an operator
+    confirms other limits in its name. A peer that no node has ever heard from counts as having no limits. So a node
+    that is cut off, or restarts alone, removes nothing that another host would keep.
 
     Args:
         topics: the settings of this node, as in `Config.all_topics`.
         replicator: has the in-sync set.
         peers: host:port of the other nodes of the cluster; the caller may change the list.
-        journal: keeps the last answers of these peers across a restart.
+        journal: keeps what is known about these peers across a restart.
     """
 
     def __init__(
         self, topics: Declared, replicator: Replicator, network: Network, peers: Sequence[str], journal: SqliteJournal
     ) -> None:
         self.topics = topics
-        self._replicator, self._network, self.peers = replicator, network, peers
+        self.peers = peers
+        self._replicator = replicator
+        self._network = network
         self._journal = journal
-        stored = _decoded(journal.peer_topics, dict[str, Declared])
-        self._answers = {address: Answer(0, stored[address]) for address in peers if address in stored}
+        stored = known_hosts.from_stored(journal.peer_topics)
+        self._known = {address: stored[address] for address in peers if address in stored}
+        self._answered: dict[str, int] = {}  # the incarnation of each peer when it last answered as a member
         self._configured = set(peers)  # all that `peers` has had, to tell a removed host from an unlisted node
-        self._asking: asyncio.Future[list[None]] | None = None
+        self._asking: asyncio.Future[list[bool]] | None = None
+        self._storing = asyncio.Lock()
+
+    # The settings in force
 
     async def settings(self) -> dict[str, TopicSettings]:
-        """The agreed settings of `default` and of each topic that any node declares; others are UNDECLARED.
-
-        A limit is 0 unless all nodes have the same value for it, and a topic is erasable only if it is on all of them.
-        A node that does not answer agrees to nothing. `default` is always erasable.
-        """
+        """The settings in force for `default` and for each topic that any host declares; others are UNDECLARED."""
         await self.ask_members()
         return self.known_settings()
 
@@ -75,10 +75,16 @@ class Agreement:
 
     def of_topic(self, topic: str) -> TopicSettings:
         """The `known_settings` of one topic. Use it to check a decision again just before it is appended."""
-        nodes = [self.topics, *self._of_peers().values()]
-        if self._unasked():
-            nodes.append({})
-        return agreed_settings(topic, [topics.get(topic, UNDECLARED) for topics in nodes])
+        hosts = [self.topics, *self._of_peers().values()]
+        if self._unasked():  # a member may have restarted with any settings
+            hosts.append({})
+        return settings_in_force(topic, [topics.get(topic, UNDECLARED) for topics in hosts])
+
+    def is_lone(self) -> bool:
+        """True if the cluster has no other host, or an operator has confirmed limits in the name of each."""
+        return all(peer in self._known and self._known[peer].is_confirmed for peer in self.peers)
+
+    # For the status
 
     def dissenters(self, topic: str) -> list[str]:
         """The addresses of the peers whose last answers differ from this node's settings of a topic."""
@@ -89,17 +95,75 @@ class Agreement:
         nodes = [topics.get(topic, UNDECLARED) for topics in (self.topics, *self._of_peers().values())]
         return [key for key in UNDECLARED.__struct_fields__ if len({getattr(node, key) for node in nodes}) > 1]
 
+    def absent_hosts(self, topic: str) -> list[AbsentHost]:
+        """The peers outside of the in-sync set, and the settings of a topic that count for each."""
+        members = self._members()
+        return [
+            AbsentHost(
+                address=address,
+                settings=topics.get(topic, UNDECLARED),
+                is_known=address in self._known,
+                is_confirmed=address in self._known and self._known[address].is_confirmed,
+            )
+            for address, topics in self._of_peers().items()
+            if address not in members
+        ]
+
+    # Requests
+
+    def answer(self, name: str) -> LookupResult:
+        """The answer to a Lookup of TOPIC_SETTINGS or HOST_SETTINGS."""
+        content: object = self.topics
+        if name != TOPIC_SETTINGS:
+            content = {OWN: KnownHost(self.topics, self._journal.opened.incarnation), **self._known_peers()}
+        return LookupResult(name=name, values=(msgspec.json.encode(content).decode(),))
+
+    async def confirm(self, request: ConfirmLimits) -> Failure | None:
+        """Let some limits count for a host that is down, until it answers again; returns a refusal, or None.
+
+        Raises:
+            StoreError: they could not be stored, and nothing has changed.
+        """
+        host = request.host
+        if host not in self._of_peers():
+            return failure(Code.FORBIDDEN, f"{host} is not another logging node of this cluster")
+        for limit in request.limits:
+            if limit.topic not in self.topics:
+                return failure(Code.FORBIDDEN, f"the topic {shown_name(limit.topic)} is not in its configuration")
+        is_running = failure(Code.FORBIDDEN, f"{host} is running: change its own configuration, and restart it")
+        if host in self._members() or await self._ask(Identity(host, 0)):
+            return is_running
+        async with self._storing:
+            before = self._known.get(host)
+            confirmed = (before or KnownHost(self._without_limits())).after_confirmation(request.limits)
+            await self._journal.store_peer_topics(known_hosts.to_stored(self._known_peers() | {host: confirmed}))
+            if self._known.get(host) is not before:  # it has answered meanwhile, and `run` stores that
+                return is_running
+            self._remember(host, confirmed)
+        limits = " ".join(map(spell_limit, request.limits))
+        log.warning("an operator has confirmed limits of retention for a host that is down", host=host, limits=limits)
+        return None
+
+    # Learning the settings of peers
+
+    async def inherit(self, path: Path) -> None:
+        """Take over the file EARLIER_LIMITS, if there is one. Its settings count for peers that have never answered."""
+        try:
+            earlier = known_hosts.from_stored(await asyncio.to_thread(path.read_text, "utf-8"))
+        except (OSError, ValueError):
+            return
+        self._known = {address: earlier[address] for address in self.peers if address in earlier} | self._known
+        if await self._store():
+            with contextlib.suppress(OSError):
+                await asyncio.to_thread(path.unlink)
+
     async def ask_members(self) -> None:
-        """Ask the members of the in-sync set that have not answered yet; it takes at most TIMEOUT_S."""
+        """Ask the members of the in-sync set that have not answered yet; it takes about TIMEOUT_S at most."""
         if self._asking is None or self._asking.done():  # all topics share one question
             self._asking = asyncio.gather(*map(self._ask, self._unasked()))
             # If the node stops, nobody awaits it any more, and asyncio would report its cancellation as an error.
             self._asking.add_done_callback(lambda asking: asking.cancelled() or asking.exception())
         await asyncio.shield(self._asking)
-
-    def answer(self) -> LookupResult:
-        """The answer to a peer that asks for the settings of this node."""
-        return LookupResult(name=TOPIC_SETTINGS, values=(msgspec.json.encode(self.topics).decode(),))
 
     async def run(self) -> None:
         """Ask each new member at once, so that it is remembered however soon it leaves; until cancelled."""
@@ -107,54 +171,96 @@ class Agreement:
             while True:
                 members = self._replicator.core.in_sync.members
                 # A node on a full disk may be unable to join, but its new limit must count, or nothing would make room.
-                for peer in (absent := sorted(set(self.peers) - {member.address for member in members})):
+                absent = sorted(set(self.peers) - self._members())
+                for peer in absent:
                     tasks.create_task(self._ask(Identity(peer, 0)))
                 await self.ask_members()
-                is_complete = await self._store_answers() and not (absent or self._unasked())
+                is_complete = await self._store() and not (absent or self._unasked())
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(None if is_complete else RETRY_S):
                         await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)  # noqa: B023
 
-    async def _store_answers(self) -> bool:
-        """Write the answers into the journal; False if that has failed."""
-        peers = {address: answer.topics for address, answer in self._answers.items() if address in self.peers}
-        text = msgspec.json.encode(peers, order="sorted").decode() if peers else ""
+    async def _ask(self, peer: Identity) -> bool:
+        """Ask a peer, whose incarnation is 0 if it is not a member; True if it has answered."""
         try:
-            if text != self._journal.peer_topics:
-                await self._journal.store_peer_topics(text)
-        except StoreError:  # the status reports a journal that cannot be written
+            hosts = await self._hosts_known_to(peer.address)
+        except PeerError:
             return False
+        if hosts is None:
+            return False
+        answer = hosts.pop(OWN, KnownHost({}))
+        if peer.incarnation:
+            self._answered[peer.address] = peer.incarnation
+            self._merge(hosts)
+        elif peer.address in self._members():  # it has joined meanwhile, perhaps as another process
+            return True
+        else:
+            self._answered.pop(peer.address, None)
+        before = self._known.get(peer.address)
+        self._remember(peer.address, before.after_answer(answer) if before else answer)
         return True
+
+    async def _hosts_known_to(self, peer: str) -> dict[str, KnownHost] | None:
+        """What a peer knows about itself and others; None if it cannot answer now. Raises PeerError."""
+        reply = await self._network.call(peer, Lookup(name=HOST_SETTINGS), timeout_s=TIMEOUT_S)
+        if isinstance(reply, LookupResult):
+            return known_hosts.decoded("".join(reply.values), dict[str, KnownHost])
+        if isinstance(reply, Failure) and reply.code is Code.INVALID:
+            topics = await previous_release.topic_settings_of(self._network, peer, TIMEOUT_S)
+            return None if topics is None else {OWN: KnownHost(topics)}
+        return None
+
+    def _merge(self, hosts: Mapping[str, KnownHost]) -> None:
+        """Learn what a member knows about absent hosts, so that all members apply the same limits.
+
+        This node may have been down, or not yet in the cluster, when such a host last changed its settings.
+        """
+        absent = set(self.peers) - self._members()
+        for address, reported in hosts.items():
+            if address in absent:
+                known = self._known.get(address)
+                self._remember(address, known.merged(reported) if known else reported)
+
+    def _remember(self, address: str, host: KnownHost) -> None:
+        has_changed = host != self._known.get(address)
+        self._known[address] = host
+        if has_changed:
+            self._journal.changes.note()  # wakes retention
+
+    async def _store(self) -> bool:
+        """Write what is known about the peers into the journal; False if that has failed."""
+        async with self._storing:
+            text = known_hosts.to_stored(self._known_peers())
+            try:
+                if text != self._journal.peer_topics:
+                    await self._journal.store_peer_topics(text)
+            except StoreError:  # the status reports a journal that cannot be written
+                return False
+            return True
+
+    def _members(self) -> set[str]:
+        return {member.address for member in self._replicator.core.in_sync.members}
 
     def _unasked(self) -> list[Identity]:
         """The other members of the in-sync set whose present processes have not answered."""
         core = self._replicator.core
-        answered = {Identity(address, answer.incarnation) for address, answer in self._answers.items()}
         others = (member.identity for member in core.in_sync.members if member.address != core.replica.own)
-        return [identity for identity in others if identity not in answered]
+        return [identity for identity in others if self._answered.get(identity.address) != identity.incarnation]
+
+    def _known_peers(self) -> dict[str, KnownHost]:
+        return {address: host for address, host in self._known.items() if address in self.peers}
 
     def _of_peers(self) -> dict[str, Declared]:
-        """The last settings of each peer that counts, by address."""
-        members = {member.address for member in self._replicator.core.in_sync.members}
+        """The settings of each peer that counts, by address."""
+        members = self._members()
         self._configured.update(self.peers)
         removed = self._configured.difference(self.peers, members)
-        answers = {address: answer.topics for address, answer in self._answers.items() if address not in removed}
-        for address in (address for address in self.peers if address not in answers and address not in members):
-            answers[address] = {topic: TopicSettings(erasable=own.erasable) for topic, own in self.topics.items()}
-        return answers
+        settings = {address: host.topics for address, host in self._known.items() if address not in removed}
+        for address in self.peers:
+            if address not in settings and address not in members:
+                settings[address] = self._without_limits()
+        return settings
 
-    async def _ask(self, peer: Identity) -> None:
-        with contextlib.suppress(PeerError):
-            reply = await self._network.call(peer.address, Lookup(name=TOPIC_SETTINGS), timeout_s=TIMEOUT_S)
-            has_joined = any(member.address == peer.address for member in self._replicator.core.in_sync.members)
-            if isinstance(reply, LookupResult) and (peer.incarnation or not has_joined):
-                topics = _decoded("".join(reply.values), dict[str, TopicSettings])
-                self._answers[peer.address] = Answer(peer.incarnation, topics)
-
-
-def _decoded(text: str, kind: type[dict[str, T]]) -> dict[str, T]:
-    """A JSON object; empty if there is no text, or if a later version has written it."""
-    try:
-        return msgspec.json.decode(text, type=kind)
-    except msgspec.DecodeError:
-        return {}
+    def _without_limits(self) -> Declared:
+        """What counts for a peer that has never answered. It keeps everything, but forbids no erasure."""
+        return {topic: TopicSettings(erasable=own.erasable) for topic, own in self.topics.items()}

@@ -2,11 +2,14 @@
 
 from msgspec import structs
 
+from common.config import TopicSettings
+from common.protocol.admin import TOPIC_SETTINGS
 from common.protocol.codec import Reply, Request
-from common.protocol.messages import Code, Failure
+from common.protocol.messages import Code, Failure, Lookup, LookupResult
 from common.protocol.replication import Bootstrap, Renew, Renewed
 from common.protocol.transfer import TakeSnapshot
-from common.rpc.client import AsyncTransport
+from common.rpc.client import AsyncTransport, Network
+from nodes import known_hosts
 
 
 def snapshot_request() -> TakeSnapshot:
@@ -32,3 +35,11 @@ class RegistryFallback:
         if isinstance(reply, Renewed) and self._refusing.setdefault(address, reply.registry) != reply.registry:
             del self._refusing[address]  # it has started again, perhaps upgraded
         return reply
+
+
+async def topic_settings_of(network: Network, peer: str, timeout_s: float) -> dict[str, TopicSettings] | None:
+    """The settings of a peer of 0.4.0, which refuses HOST_SETTINGS; None if it cannot answer now. Raises PeerError."""
+    reply = await network.call(peer, Lookup(name=TOPIC_SETTINGS), timeout_s=timeout_s)
+    if not isinstance(reply, LookupResult):
+        return None
+    return known_hosts.decoded("".join(reply.values), dict[str, TopicSettings])

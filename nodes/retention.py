@@ -1,4 +1,4 @@
-"""Retention: removes what every in-sync node finds to be too old or in excess, under limits on which all hosts agree.
+"""Retention: removes what every in-sync node finds to be too old or in excess, under the limits in force.
 
 A wrong removal loses the log, and a late one costs some room. So in doubt, everything is kept, and the status warns.
 """
@@ -12,10 +12,9 @@ from typing import TypeVar
 import structlog
 
 from common import ids
-from common.errors import PeerError, RefusedError, StoreError
+from common.errors import PeerError, StoreError
 from common.notifier import Notifier
 from common.protocol.admin import Excess, FindExcess
-from common.protocol.messages import Code
 from common.protocol.replication import Member, Record
 from common.rpc.client import Network, expected
 from common.telemetry import logs
@@ -31,7 +30,7 @@ log = structlog.get_logger()
 EXPIRE_S = 60.0  # longest pause between two rounds of a limit
 GROWTH_S = 0.25  # pause between two looks at the sizes, while the journal changes
 QUIET_S = 1.0  # the writes to a topic have paused if its size has not changed for so long
-RETRY_S = 5.0  # pause after a round has failed, or has found its size limit disputed
+RETRY_S = 5.0  # pause after a round has failed, or has found no size limit in force
 WAIT_S = 4.0  # limit on a batch's wait for a round, which takes seconds if times are unordered; about half of BATCH_S
 MEASURE_S = 120.0  # timeout for a peer that is asked for its excess
 SMALL_BYTES = 32_000  # fewer unsealed bytes are measured in memory, because their file would be mostly its footer
@@ -46,8 +45,9 @@ T = TypeVar("T")
 class _RoughSize:
     """The estimated size of a topic. It decides when the topic is measured, but never what is removed."""
 
-    def __init__(self, limit_gb: float) -> None:
-        self.limit_bytes, self.usage = max(int(limit_gb * GB), 1), totals.Usage(0, 0, 0)
+    def __init__(self) -> None:
+        self.limit_bytes = 0  # the limit in force; 0 for none
+        self.usage = totals.Usage(0, 0, 0)
         self.accepted_bytes = 0  # the size that the last round has left
         self.measuring, self._changed = asyncio.Lock(), Notifier()
 
@@ -64,7 +64,7 @@ class _RoughSize:
 
     @property
     def is_round_due(self) -> bool:
-        return self.new_bytes > self.step_bytes
+        return self.limit_bytes > 0 and self.new_bytes > self.step_bytes
 
     @property
     def is_behind(self) -> bool:
@@ -84,15 +84,29 @@ class _RoughSize:
             self.usage, self.accepted_bytes = usage, min(self.accepted_bytes, usage.stored_bytes)
             self._changed.notify()
 
+    def use_limit(self, limit_gb: float) -> None:
+        """Record the limit in force, and wake `grows_by_step` if it has changed."""
+        limit_bytes = max(int(limit_gb * GB), 1) if limit_gb else 0
+        if limit_bytes != self.limit_bytes:
+            self.limit_bytes = limit_bytes
+            self.accepted_bytes = 0
+            self._changed.notify()
+
     async def grows_by_step(self, timeout_s: float, *, was_exact: bool) -> bool:
-        """Wait until a round is due: True after a step, False after the timeout or if writes pause above the limit."""
+        """Wait until a round is due.
+
+        Returns: True after a step. False after the timeout, for a new limit, or if writes pause above the limit.
+        """
+        limit_bytes = self.limit_bytes
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while not self.is_round_due:
-                    over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - self.limit_bytes
-                    async with asyncio.timeout(QUIET_S if over_bytes > self.tolerance_bytes(exact=True) else None):
+                while self.limit_bytes == limit_bytes:
+                    if self.is_round_due:
+                        return True
+                    over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - limit_bytes
+                    is_over = limit_bytes > 0 and over_bytes > self.tolerance_bytes(exact=True)
+                    async with asyncio.timeout(QUIET_S if is_over else None):
                         await self._changed.wait()
-                return True
         return False
 
 
@@ -111,10 +125,11 @@ class RetentionJob:
     ) -> None:
         self._journal, self._replicator, self._network = journal, replicator, network
         self._agreement, self._gate = agreement, gate
-        self._clock, self._looked = AgreedClock(journal, network, agreement.peers, now_ms), Notifier()
-        topics = agreement.topics.items()
-        self._days = {topic: limits.retention_days for topic, limits in topics if limits.retention_days}
-        self._sizes = {topic: _RoughSize(limits.retention_gb) for topic, limits in topics if limits.retention_gb}
+        self._clock = AgreedClock(network, agreement.peers, agreement.is_lone, now_ms)
+        self._looked = Notifier()
+        # A limit that this node lacks is never in force, so it needs no task.
+        self._aging = [topic for topic, own in agreement.topics.items() if own.retention_days]
+        self._sizes = {topic: _RoughSize() for topic, own in agreement.topics.items() if own.retention_gb}
         self._problems: dict[tuple[str, str], str] = {}  # why the last round has failed, by topic and setting
 
     async def run(self, *, pause_s: float = EXPIRE_S) -> None:
@@ -123,18 +138,31 @@ class RetentionJob:
             tasks.create_task(self._watch_sizes())
             for topic in self._sizes:
                 tasks.create_task(self._limit_size(topic, pause_s))
-            for topic in self._days:
+            for topic in self._aging:
                 tasks.create_task(self._limit_age(topic, pause_s))
-            while self._sizes or self._days:
+            while self._sizes or self._aging:
                 await self._until_writable()
-                with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                    await self._journal.forget_keys(await self._clock.look() / 1_000)
+                await self._clock.look()
+                if steady_ms := self._clock.steady_ms:
+                    with contextlib.suppress(StoreError):  # the status reports a journal that fails
+                        await self._journal.forget_keys(steady_ms / 1_000)
                 self._looked.notify()
                 await asyncio.sleep(pause_s)
 
     def problem(self, topic: str) -> str:
         """Why a limit of a topic could not be applied; "" if all is well."""
-        return self._problems.get((topic, SIZE)) or self._problems.get((topic, AGE), "")
+        if problem := self._problems.get((topic, SIZE)) or self._problems.get((topic, AGE)):
+            return problem
+        if self._clock.jumped_ms > ids.AHEAD_MS and self._agreement.of_topic(topic).retention_days:
+            return (
+                f"its clock has jumped ahead by {self._clock.jumped_ms // 1_000:,} s, and the jump is ignored for a "
+                "day: correct the clock, or restart the host if the clock is right"
+            )
+        return ""
+
+    def needs_clock(self, topic: str) -> bool:
+        """True if the limit of age of a topic has to wait until a peer confirms the time."""
+        return topic in self._aging and self._clock.needs_peer
 
     def flooded(self, topics: Iterable[str]) -> tuple[str, ...]:
         """The topics that have grown enough for a round of retention, so that their next batches may have to wait."""
@@ -148,6 +176,7 @@ class RetentionJob:
                 while limited:
                     seen = self._journal.changes.count
                     await self._note_sizes()
+                    self._note_limits(limited)
                     if not any(self._sizes[name].is_behind and (name, SIZE) not in self._problems for name in limited):
                         return
                     await self._journal.changes.wait(seen)
@@ -156,18 +185,24 @@ class RetentionJob:
         """Seal a topic that may exceed its limit, and measure it; raises StoreError."""
         if not (size := self._sizes.get(request.topic)):
             return Excess()
+        await self._agreement.ask_members()
         async with size.measuring:  # all nodes ask at about the same time, and the later ones find it cached
             await self._note_sizes()
+            self._note_limits([request.topic])
+            if not (limit_bytes := size.limit_bytes):
+                return Excess()
+            tolerance_bytes = size.tolerance_bytes(exact=request.exact)
             least_bytes = min(SMALL_BYTES, size.step_bytes) if request.exact else size.step_bytes // 2
-            if size.usage.stored_bytes > size.limit_bytes and size.usage.unsealed_bytes > least_bytes:
+            if size.usage.stored_bytes > limit_bytes and size.usage.unsealed_bytes > least_bytes:
                 with contextlib.suppress(StoreError):  # on a full disk, they are measured in memory
                     await self._journal.sealer.hurry(request.topic)
-            bounds = size.limit_bytes, size.tolerance_bytes(exact=request.exact)
-            return Excess(until=await self._journal.find_excess(request.topic, *bounds, seals=not self._gate.is_off))
+            seals = not self._gate.is_off
+            until = await self._journal.find_excess(request.topic, limit_bytes, tolerance_bytes, seals=seals)
+            return Excess(until=until)
 
     async def _limit_age(self, topic: str, pause_s: float) -> None:
         async def find() -> str:
-            oldest_ms = self._clock.steady_ms - int(self._days[topic] * DAY_MS)
+            oldest_ms = self._clock.steady_ms - int(self._agreement.of_topic(topic).retention_days * DAY_MS)
             return ids.last_id(oldest_ms) if oldest_ms > 0 else ""
 
         while True:
@@ -177,35 +212,40 @@ class RetentionJob:
     async def _limit_size(self, topic: str, pause_s: float) -> None:
         size, exact = self._sizes[topic], True
         while True:
+            self._note_limits([topic])
+            limit_bytes = size.limit_bytes
             most_bytes = size.usage.stored_bytes
             find = partial(self._common_excess, FindExcess(topic=topic, exact=exact))
             if await self._round(topic, SIZE, find, pause_s):  # it covers only the oldest segments, so more may follow
-                most_bytes = size.limit_bytes + size.tolerance_bytes(exact=exact)
-            is_agreed = self._agreement.of_topic(topic).retention_gb > 0
-            if topic and is_agreed:  # the keys of a day's flood could fill the disk
+                most_bytes = limit_bytes + size.tolerance_bytes(exact=exact)
+            self._note_limits([topic])
+            if topic and size.limit_bytes:  # the keys of a day's flood could fill the disk
                 with contextlib.suppress(StoreError):  # the status reports a journal that fails
                     await self._journal.forget_removed_keys(topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES))
             await self._note_sizes()
+            if size.limit_bytes != limit_bytes:  # the round may have used the earlier limit
+                continue
             size.accepted_bytes = min(size.usage.stored_bytes, most_bytes)
             self._journal.changes.note()  # wakes the batches that wait
-            exact = not await size.grows_by_step(pause_s if is_agreed else min(RETRY_S, pause_s), was_exact=exact)
+            exact = not await size.grows_by_step(pause_s if limit_bytes else min(RETRY_S, pause_s), was_exact=exact)
 
     async def _round(self, topic: str, setting: str, find: Callable[[], Awaitable[str]], pause_s: float) -> bool:
-        """Remove the messages up to the id that `find` returns, if all hosts agree on a setting; True if any went.
+        """Remove the messages up to the id that `find` returns, if a limit is in force; True if any went.
 
-        It is repeated until it has succeeded without a change of the in-sync set.
+        It is repeated until it has succeeded without a change of the in-sync set or of the limit.
         """
         core, removed = self._replicator.core, False
 
         def is_valid() -> bool:
-            return core.in_sync.members == members and getattr(self._agreement.of_topic(topic), setting) > 0
+            return core.in_sync.members == members and getattr(self._agreement.of_topic(topic), setting) == limit
 
         while True:
             await self._until_writable()
             members = core.in_sync.members
             await self._agreement.ask_members()
+            limit = getattr(self._agreement.of_topic(topic), setting)
             try:
-                if is_valid() and (until := await find()):
+                if limit and is_valid() and (until := await find()):
                     removed |= await expire(self._journal, self._replicator, until, topic=topic, is_valid=is_valid)
             except (StoreError, PeerError) as error:
                 if str(error) != self._problems.get((topic, setting)):
@@ -216,7 +256,7 @@ class RetentionJob:
                     del self._problems[topic, setting]
             else:
                 self._problems.pop((topic, setting), None)
-                if core.in_sync.members == members:
+                if is_valid():
                     return removed
 
     async def _common_excess(self, request: FindExcess) -> str:
@@ -234,10 +274,7 @@ class RetentionJob:
         return await self._unless_changed(in_sync.members, lowest()) or ""
 
     async def _excess_at(self, peer: str, request: FindExcess) -> str:
-        try:
-            return expected(peer, await self._network.call(peer, request, timeout_s=MEASURE_S), Excess).until
-        except RefusedError as error:
-            raise StoreError(f"{peer} must be upgraded" if error.code == Code.INVALID else str(error)) from error
+        return expected(peer, await self._network.call(peer, request, timeout_s=MEASURE_S), Excess).until
 
     async def _unless_changed(self, members: Sequence[Member], work: Awaitable[T]) -> T | None:
         """Await `work`; returns None if the in-sync set changes first."""
@@ -255,6 +292,7 @@ class RetentionJob:
         while self._sizes:
             seen = self._journal.changes.count
             await self._note_sizes()
+            self._note_limits(self._sizes)
             await asyncio.sleep(GROWTH_S)
             await self._journal.changes.wait(seen)
 
@@ -262,6 +300,10 @@ class RetentionJob:
         with contextlib.suppress(StoreError):  # the last sizes stay, and a round is due after EXPIRE_S anyway
             for topic, usage in (await self._journal.usages(self._sizes)).items():
                 self._sizes[topic].note(usage)
+
+    def _note_limits(self, topics: Iterable[str]) -> None:
+        for topic in topics:
+            self._sizes[topic].use_limit(self._agreement.of_topic(topic).retention_gb)
 
     async def _until_writable(self) -> None:
         await self._replicator.until(lambda: not self._replicator.core.why_not_written())

@@ -10,9 +10,11 @@ from common import ids
 from common.errors import InvalidMessageError, RefusedError, StoreError
 from common.protocol.admin import (
     HEALTH,
+    HOST_SETTINGS,
     TOPIC_SETTINGS,
     Compact,
     Compacted,
+    ConfirmLimits,
     FindExcess,
     Health,
     Inspect,
@@ -144,6 +146,7 @@ class LoggingNode:
             FetchRecords: (anti_entropy.repair.answer, FETCH_S),
             FindExcess: (retention.find_excess, MEASURE_S),
             Compact: (self._compact, None),
+            ConfirmLimits: (self._confirm_limits, None),
         }
 
     def offer_snapshots(self, source: SnapshotSource) -> None:
@@ -218,6 +221,9 @@ class LoggingNode:
         await self._archiver.flush()
         return structs.replace(await self._gate.compact(request), before_bytes=compacted.before_bytes)
 
+    async def _confirm_limits(self, request: ConfirmLimits) -> Failure | Report:
+        return await self._agreement.confirm(request) or await self.report()
+
     # Status
 
     async def _ping(self, request: Ping) -> Status:
@@ -227,8 +233,8 @@ class LoggingNode:
         return Status(service="logging-service", state=self.state(), members=members)
 
     async def _look_up(self, request: Lookup) -> LookupResult:
-        if request.name == TOPIC_SETTINGS:
-            return self._agreement.answer()
+        if request.name in (TOPIC_SETTINGS, HOST_SETTINGS):
+            return self._agreement.answer(request.name)
         if request.name != HEALTH:
             raise InvalidMessageError("a logging node does not answer Lookup")
         return (await self.health()).result()
@@ -255,7 +261,7 @@ class LoggingNode:
             journal_bytes=size.bytes,
             key_bytes=self._journal.key_bytes,
             erasure_bytes=size.erasure_bytes,
-            retention_bytes=int(self._journal.retention.gb * GB),
+            retention_bytes=int(self._agreement.of_topic("").retention_gb * GB),
             segments=size.segments,
             sealed_messages=size.sealed_messages,
             sealed_bytes=size.sealed_bytes,

@@ -5,7 +5,7 @@ import shutil
 import sys
 import time
 from collections.abc import Callable
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +16,11 @@ from common import config, process
 from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.errors import FatalError
+from common.protocol.admin import ConfirmLimits
 from facade.status.collector import StatusCollector
+from facade.status.topics import cluster_command
 from scripts.export import connected
+from scripts.launcher import confirmation
 from scripts.launcher.cluster import ENGINES, Cluster, are_equal
 from scripts.prepare import prepare
 from scripts.shared import output
@@ -103,7 +106,8 @@ def _warnings(cluster: Cluster) -> list[str]:
     """The warnings of the cluster's status; empty if no registry answers."""
     with connected(cluster.settings, cluster.path.parent) as client:
         own = cluster.settings.facade.address  # it runs on this machine, and has its clock
-        return StatusCollector(client, own=own, answer_s=ANSWER_S).collect().warnings
+        command_of = partial(cluster_command, cluster.settings, cluster.path)
+        return StatusCollector(client, own=own, command_of=command_of, answer_s=ANSWER_S).collect().warnings
 
 
 @main.command()
@@ -165,6 +169,33 @@ def compact(cluster: Cluster) -> None:
     output.PlainConsole().print(table)
     if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in results}):
         click.echo(f"warning: no answer, so not compacted: {', '.join(silent)}", err=True)
+
+
+@main.command(
+    "confirm-retention",
+    epilog="\b\nExample:\n  threefold cluster confirm-retention 10.0.0.3 retention_gb=50 debug.retention_days=3",
+)
+@click.argument("address")
+@click.argument("limits", nargs=-1)
+@_with_cluster
+def confirm_retention(cluster: Cluster, address: str, limits: tuple[str, ...]) -> None:
+    """Confirm LIMITS of retention in the name of the host ADDRESS, which is down.
+
+    They count as its settings until it returns, so messages beyond them may be removed at once, for good. `threefold
+    status` prints the command when a host that is down keeps a limit from applying.
+    """
+    node = confirmation.node_named(address, cluster.logging_nodes())
+    request = ConfirmLimits(host=node, limits=confirmation.parse_limits(limits, cluster.settings.all_topics))
+    reports = cluster.confirm_limits(request)
+    stored = {address: report for address, report in reports.items() if report}
+    outdated = ", ".join(sorted(reports.keys() - stored.keys()))
+    if not stored:
+        raise FatalError(f"{outdated} cannot store a confirmation: upgrade a running host first")
+    click.echo(f"confirmed in the name of {node}, until it returns")
+    for line in confirmation.outcome(request, stored):
+        click.echo(line)
+    if outdated:
+        click.echo(f"warning: {outdated} cannot store a confirmation: repeat this after its upgrade", err=True)
 
 
 @main.command()

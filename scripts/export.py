@@ -37,6 +37,7 @@ from facade.client.client import Client
 from facade.client.posts import Outcome
 from facade.ingest.fields import fields_json
 from facade.scheduler import Scheduler
+from facade.status.collector import StatusCollector
 from scripts.shared import output
 
 POLICY = RetryPolicy(attempt_timeout_s=5.0, deadline_s=60.0)  # a person waits, and a node may be starting
@@ -46,6 +47,7 @@ KNOWN = (
     'expected a line of an export, like {"id": "01a20c21-40b9-743e-8cff-65c316df4a96", "msg": "hi"}; '
     "to store plain text, use `threefold send`"
 )
+STATUS_S = 1.0  # timeout for the nodes that are asked for the limits in force; the command connects to them first
 SENDERS = 4  # limit of requests in flight
 
 Report = Callable[[int], object]  # gets the number of messages that are done
@@ -74,17 +76,24 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
     settings = config.load(path, os.environ)
     if (topic := stored_name(name)) not in settings.all_topics or not name:
         raise click.UsageError(_undeclared(name, settings.all_topics))
-    oldest = {
-        declared: ids.first_id(max(ids.now_ms() - int(days * 86_400_000), 0)) if (days := limits.retention_days) else ""
-        for declared, limits in settings.all_topics.items()
-    }
     with (
         connected(settings, path.parent) as client,
         output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,
     ):
+        oldest = _oldest_kept(client, settings)
         lines = itertools.chain.from_iterable(arriving_lines(progress.chunks(sys.stdin.buffer), longest=LINE_BYTES))
         count = import_lines(client, lines, progress.count, topic=topic, declared=oldest)
     click.echo(f"imported {count} messages", err=True)
+
+
+def _oldest_kept(client: Client, settings: config.Config) -> dict[str, str]:
+    """The lowest id that the limit in force keeps of each declared topic; "" if it has no limit of age."""
+    oldest = dict.fromkeys(settings.all_topics, "")
+    collector = StatusCollector(client, answer_s=STATUS_S)
+    for topic, configured in settings.all_topics.items():
+        if configured.retention_days and (days := collector.retention_days(topic)):
+            oldest[topic] = ids.first_id(max(ids.now_ms() - int(days * 86_400_000), 0))
+    return oldest
 
 
 @contextmanager

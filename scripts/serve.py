@@ -124,6 +124,8 @@ def main(
         _warn_if_open(settings)
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
+        if stored:
+            host_files.keep_earlier_limits(folder, stored)
         _store_roster(folder, _enter(settings, folder, others, stored, key))
         data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)

@@ -8,19 +8,18 @@ from typing import NamedTuple
 import msgspec
 
 from common.config import Config, TopicSettings
+from common.protocol.admin import ConfirmedLimit, LimitKey
 
-RETENTION = ("[storage] retention_days", "[storage] retention_gb")
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
-TOPICS = "[topics]"  # the declared topics as JSON; sent only for hosts of 0.3.0, which compare it when they join
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 ROLES = "[roles]"  # a digest, because they may be long
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
+LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
 UNDECLARED = TopicSettings(erasable=False)  # nothing is removed from a topic that a node does not know
 
 # If one of these differs, the cluster is not safe; each has the reason.
 PROMISED = {
     ARCHIVE_URL: "not every host can read archived messages",
-    **dict.fromkeys(RETENTION, "a host of an earlier version deletes by its own limit on all hosts"),
     MIN_IN_SYNC: "some hosts acknowledge fewer copies",
     TOKENS: "some hosts let anyone read and write",
 }
@@ -52,7 +51,6 @@ def shared_settings(config: Config) -> dict[str, str]:
     storage = config.storage
     values: dict[str, object] = {
         ARCHIVE_URL: config.archive.url.rstrip("/"),
-        **dict(zip(RETENTION, (storage.retention_days, storage.retention_gb), strict=True)),
         MIN_IN_SYNC: storage.min_in_sync,
         **{f"[{table}] {key}": getattr(getattr(config, table), key) for table in ADVISED for key in ADVISED[table]},
     }
@@ -62,8 +60,6 @@ def shared_settings(config: Config) -> dict[str, str]:
         "[facade] tls_cert": config.facade.tls_cert,
         "[sso] secret_sha256": config.sso.secret_sha256,
     }
-    if config.topics:
-        texts[TOPICS] = msgspec.json.encode(config.topics).decode()
     if config.roles:
         texts[ROLES] = f"version {hashlib.sha256(msgspec.json.encode(config.roles, order='sorted')).hexdigest()[:8]}"
     texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
@@ -77,7 +73,7 @@ def as_written(value: object) -> str:
 
 def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Difference]:
     """The differences between the settings of some addresses. A key that a version does not report is skipped."""
-    for key in dict.fromkeys(key for values in settings.values() for key in values if key != TOPICS):
+    for key in dict.fromkeys(key for values in settings.values() for key in values):
         addresses: dict[str, list[str]] = {}
         for address, values in settings.items():
             if key in values:
@@ -86,14 +82,28 @@ def differences(settings: Mapping[str, Mapping[str, str]]) -> Iterator[Differenc
             yield Difference(key, addresses)
 
 
-def agreed_settings(topic: str, nodes: Sequence[TopicSettings]) -> TopicSettings:
-    """The settings in effect for a topic: a limit applies, and erasure is allowed, only if all nodes agree."""
-    days, gb = {node.retention_days for node in nodes}, {node.retention_gb for node in nodes}
+def settings_in_force(topic: str, hosts: Sequence[TopicSettings]) -> TopicSettings:
+    """The settings that apply to a topic, given those of each host. No other code decides that.
+
+    Each limit is the most generous one that any host has, so a typo on one host deletes nothing. Erasure is allowed
+    only if all hosts allow it, and always in `default`.
+    """
     return TopicSettings(
-        retention_days=days.pop() if len(days) == 1 else 0.0,
-        retention_gb=gb.pop() if len(gb) == 1 else 0.0,
-        erasable=not topic or all(node.erasable for node in nodes),
+        retention_days=_most_generous([host.retention_days for host in hosts]),
+        retention_gb=_most_generous([host.retention_gb for host in hosts]),
+        erasable=not topic or all(host.erasable for host in hosts),
     )
+
+
+def _most_generous(limits: Sequence[float]) -> float:
+    """The highest limit, where 0 means that there is none."""
+    return max(limits, default=0.0) if all(limits) else 0.0
+
+
+def spell_limit(limit: ConfirmedLimit) -> str:
+    """A limit as `threefold cluster confirm-retention` takes it: `retention_gb=50` or `debug.retention_days=3`."""
+    prefix = f"{limit.topic}." if limit.topic else ""
+    return f"{prefix}{limit.key}={as_written(limit.value)}"
 
 
 def why_not_join(own: Mapping[str, str], cluster: Sequence[Mapping[str, str]]) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from prometheus_client.core import Metric
 
+from common.cluster.settings import UNDECLARED
 from common.protocol.admin import TopicReport
 from common.telemetry.metrics import gauges
 from common.topics import shown_name
@@ -12,8 +13,8 @@ _GAUGES = {
     "threefold_topic_messages": "Messages in the topic",
     "threefold_topic_bytes": "Size of the topic, archive included",
     "threefold_topic_oldest_time_seconds": "Time of its oldest message; none if it is empty",
-    "threefold_topic_retention_seconds": "Its limit on the age of a message; 0: none",
-    "threefold_topic_retention_bytes": "Its limit on the size; 0: none",
+    "threefold_topic_retention_seconds": "The limit in force on the age of a message; 0: none",
+    "threefold_topic_retention_bytes": "The limit in force on the size; 0: none",
 }
 
 
@@ -23,6 +24,7 @@ def topic_metrics(topics: Sequence[TopicReport]) -> Iterator[Metric]:
         return
     rows = {}
     for report in topics:
-        limits = 86_400 * report.retention_days, 1e9 * report.retention_gb
+        in_force = report.in_force or UNDECLARED
+        limits = 86_400 * in_force.retention_days, 1e9 * in_force.retention_gb
         rows[shown_name(report.topic)] = report.messages, report.size_bytes, report.oldest_ms / 1_000 or None, *limits
     yield from gauges(_GAUGES, "topic", rows)

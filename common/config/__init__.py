@@ -32,13 +32,13 @@ from common.config.schema import (
     NotifySettings,
     ServiceIps,
     Storage,
-    TopicSettings,
     by_heading,
     certificate_copy,
     is_secret,
     metrics_of,
 )
 from common.config.validation import check, expanded, with_service_ips
+from common.topics import TopicSettings
 
 __all__ = [
     "ADDRESS",

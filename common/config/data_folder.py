@@ -13,6 +13,7 @@ from common.errors import ConfigError
 
 CONFIG = "serve.toml"  # the effective configuration of the host, rewritten at each start
 LOCK = "serve.lock"
+EARLIER_LIMITS = "earlier-limits.json"  # from `serve` for its logging node; see `host_files.keep_earlier_limits`
 LINKS = "data-folders"  # in the state folder: a symbolic link to each data folder, named after its configuration file
 STARTED_WITH = "# Digest of the path of that file: "  # a comment in CONFIG; earlier releases refuse a new key
 CONNECT_S = 1.0  # timeout of the test whether a registry listens

@@ -9,7 +9,7 @@ from msgspec.structs import fields
 
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
-from common.topics import MOST_TOPICS
+from common.topics import MOST_TOPICS, TopicSettings
 from common.topics import NAME as TOPIC_NAME
 
 PREFIX = "THREEFOLD_"  # of the environment variables that override keys
@@ -194,25 +194,6 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     assemble_s: Annotated[
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")
     ] = 10.0
-
-
-class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A topic: a part of the log with its own limits, files and readers. `default` has the limits of `[storage]`."""
-
-    retention_days: Annotated[
-        float, Meta(ge=0, le=36_500, description="days after which a message of the topic is deleted; 0: never")
-    ] = 0.0
-    retention_gb: Annotated[
-        float,
-        Meta(
-            ge=0,
-            le=1_000_000,
-            description="GB of the topic, archive included, above which its oldest messages are deleted; 0: off",
-        ),
-    ] = 0.0
-    erasable: Annotated[bool, Meta(description="false: no message of the topic can be erased, by id or by query")] = (
-        True
-    )
 
 
 class NotifySettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

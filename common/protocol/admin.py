@@ -2,16 +2,16 @@
 
 import enum
 from functools import cache
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 import psutil
-from msgspec import UNSET, Meta, Struct
+from msgspec import UNSET, Meta, Struct, convert
 
 from common import VERSION
 from common.protocol.content import Cursor
 from common.protocol.identity import Profile
 from common.protocol.messages import LookupResult, Name, Reason, State, Wire, WireMessage, WireReply
-from common.topics import Topic
+from common.topics import Topic, TopicSettings
 
 REPORTED_TOPICS = 1_000  # limit on the topics of a report; those that were declared once may still be stored
 Count = Annotated[int, Meta(ge=0)]
@@ -55,6 +55,29 @@ class Excess(WireReply, frozen=True, kw_only=True):
     """The id up to which a node finds the messages of a topic to be in excess; empty if none is."""
 
     until: Cursor = ""
+
+
+LimitKey = Literal["retention_days", "retention_gb"]
+
+
+class ConfirmedLimit(NamedTuple):
+    """The value of one limit of a topic; 0 for no limit."""
+
+    topic: Topic
+    key: LimitKey
+    value: Annotated[float, Meta(ge=0)]
+
+
+class ConfirmLimits(WireMessage, frozen=True, kw_only=True):
+    """Asks a logging node to let some limits count for the node `host`, which is down. Answered by Report."""
+
+    host: Name
+    limits: Annotated[tuple[ConfirmedLimit, ...], Meta(min_length=1, max_length=REPORTED_TOPICS)]
+
+    def __post_init__(self) -> None:
+        # A value that no configuration may have could not be read back from the journal.
+        for limit in self.limits:
+            convert({limit.key: limit.value}, TopicSettings)
 
 
 class Sealing(enum.StrEnum):
@@ -108,6 +131,20 @@ class ArchiveReport(Struct, frozen=True, kw_only=True):
     damaged_objects: Count = 0
 
 
+class AbsentHost(Struct, frozen=True, kw_only=True):
+    """A logging node outside of the in-sync set, and the settings of one topic that count for it.
+
+    Attributes:
+        is_known: False if it has never answered, so that it counts as having no limits.
+        is_confirmed: an operator has confirmed limits in its name.
+    """
+
+    address: Name
+    settings: TopicSettings
+    is_known: bool = True
+    is_confirmed: bool = False
+
+
 class TopicReport(Struct, frozen=True, kw_only=True):
     """What a logging node stores of a topic, and how its configuration declares it.
 
@@ -118,7 +155,10 @@ class TopicReport(Struct, frozen=True, kw_only=True):
         retention_days, retention_gb, erasable: the settings of this node.
         dissenters: host:port of the peers that had other settings when they last answered; some may be down.
         disputed: the names of the settings that differed at any of them.
-        problem: why the node cannot apply the limits, or ""; None from a version whose nodes decide on their own.
+        problem: why the node cannot apply the limits, or "".
+        in_force: the settings that the node applies, given those of all hosts; None from 0.4.0.
+        absent: the peers that are not in sync.
+        needs_clock: the limit of age waits, because no peer has confirmed the time since the node started.
     """
 
     topic: Topic
@@ -132,6 +172,9 @@ class TopicReport(Struct, frozen=True, kw_only=True):
     dissenters: Annotated[tuple[Name, ...], Meta(max_length=1_000)] = ()
     disputed: Annotated[tuple[Name, ...], Meta(max_length=100)] = ()
     problem: Reason | None = None
+    in_force: TopicSettings | None = None
+    absent: Annotated[tuple[AbsentHost, ...], Meta(max_length=1_000)] = ()
+    needs_clock: bool = False
 
 
 class Report(WireReply, frozen=True, kw_only=True):
@@ -153,7 +196,7 @@ class Report(WireReply, frozen=True, kw_only=True):
         unconfirmed: the number of records that it accepted and that some other replica has not confirmed.
         reason: why it is not ready or cannot write; empty if it is ready and can write.
         map: set by the node that feeds the Hazelcast map.
-        key_bytes, retention_bytes: the space that idempotency keys take in its journal, and its size limit (0: none).
+        key_bytes, retention_bytes: the space that idempotency keys take, and the size limit in force (0: none).
         erasure_bytes: the space that erasures take in its journal; None from other processes than logging nodes.
         segments, sealed_messages, sealed_bytes: its segments, and their share of `messages` and `journal_bytes`.
         damaged_segments: how many of them are damaged or missing.
@@ -235,6 +278,7 @@ class Health(NamedTuple):
 
 
 TOPIC_SETTINGS = "topic-settings"  # a logging node answers a Lookup of this name with its topic settings as JSON
+HOST_SETTINGS = "host-settings"  # the same, with what it knows about the settings of other hosts
 
 
 class LeaseInfo(NamedTuple):

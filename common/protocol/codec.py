@@ -20,7 +20,17 @@ from msgspec import UNSET
 from msgspec.structs import force_setattr, replace
 
 from common.errors import Cause, InvalidMessageError
-from common.protocol.admin import Compact, Compacted, Excess, FindExcess, Inspect, Leases, ListLeases, Report
+from common.protocol.admin import (
+    Compact,
+    Compacted,
+    ConfirmLimits,
+    Excess,
+    FindExcess,
+    Inspect,
+    Leases,
+    ListLeases,
+    Report,
+)
 from common.protocol.alerts import (
     AlertReport,
     FindErased,
@@ -115,6 +125,7 @@ Request = (
     | Verify
     | Compact
     | FindExcess
+    | ConfirmLimits
     | TakeSnapshot
     | ReadSnapshot
     | FetchRecords

@@ -9,7 +9,7 @@ then replaces it, provided that it has a usual name and an offset, and can be st
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import groupby
 from typing import Any
 
@@ -65,7 +65,10 @@ class LineReader:
     """
 
     def __init__(
-        self, timestamps: Timestamps | None = None, storable_ns: range = ANY_TIME, most_fields: int = Limits().fields
+        self,
+        timestamps: Timestamps | None = None,
+        storable_ns: Container[int] = ANY_TIME,
+        most_fields: int = Limits().fields,
     ) -> None:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields

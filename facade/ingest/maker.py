@@ -18,6 +18,7 @@ import msgpack
 import msgspec
 
 from common import ids, times
+from common.cluster.settings import settings_in_force
 from common.config import Limits, TopicSettings
 from common.errors import RequestError
 from common.formats.values import Numeral, merged
@@ -63,14 +64,51 @@ class UndatedRun(MessageRun):
     """Messages that have the time of their arrival, because their own was unreadable or in the future."""
 
 
+class StorableTimes:
+    """The times, in nanoseconds since 1970, that are neither older than the retention of a topic nor in the future.
+
+    The limit in force is never below the one in this server's configuration. So the cluster is asked for it only when
+    a time is older than that, and other posts never wait for the answer.
+
+    Attributes:
+        days: the limit; 0 for none.
+        start, stop: the earliest storable time, and the first one in the future.
+    """
+
+    def __init__(self, now_ms: int, configured_days: float, days_in_force: Callable[[], float] | None) -> None:
+        self._now_ms = now_ms
+        self._days_in_force = days_in_force
+        self.stop = (now_ms + FUTURE_MS + 1) * 1_000_000
+        self._use_days(configured_days)
+
+    def __contains__(self, time_ns: Any) -> bool:
+        if 0 < time_ns < self.start:
+            self.verify()
+        return bool(self.start <= time_ns < self.stop)
+
+    def verify(self) -> None:
+        """Raise the limit to the one in force. Call this before a time counts as too old."""
+        if self._days_in_force:
+            hosts = [TopicSettings(retention_days=days) for days in (self.days, self._days_in_force())]
+            self._use_days(settings_in_force("", hosts).retention_days)
+            self._days_in_force = None
+
+    def _use_days(self, days: float) -> None:
+        self.days = days
+        oldest_ns = (self._now_ms - int(days * DAY_MS) + MARGIN_MS) * 1_000_000 if days else 0
+        self.start = min(max(oldest_ns, 1), self.stop)
+
+
 class MessageMaker:
     """Makes the messages of a facade.
 
     Args:
         limits: the limits on their texts and fields.
         new_id: makes ids, which sort by the time at which they were made.
-        retention_days: days after which nodes remove messages of the topic `default`; 0: never.
-        topics: the settings of the other topics.
+        retention_days: the limit of the topic `default` in this server's configuration; 0: none.
+        topics: the settings of the other topics there.
+        days_in_force: returns the limit that the cluster applies to a topic, and may wait for that. None: the
+            configured limits are in force.
         now_ms: milliseconds since 1970.
     """
 
@@ -81,12 +119,14 @@ class MessageMaker:
         new_id: Callable[[], str] = ids.new_id,
         retention_days: float = 0.0,
         topics: Mapping[str, TopicSettings] | None = None,
+        days_in_force: Callable[[str], float] | None = None,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self.limits = limits or Limits()
         self._new_id = new_id
         self._retention_days = {name: topic.retention_days for name, topic in (topics or {}).items()}
         self._retention_days[""] = retention_days
+        self._days_in_force = days_in_force
         self._now_ms = now_ms
         self._record_ids = defaultdict[str, ids.RecordIds](ids.RecordIds)  # a shared counter would count other topics
 
@@ -131,31 +171,33 @@ class MessageMaker:
             else:
                 yield from group
 
-    def storable_ns(self, topic: str = "") -> range:
+    def storable_ns(self, topic: str = "") -> StorableTimes:
         """The times that are now neither older than the retention of a topic nor in the future."""
         return self._storable_ns(self._now_ms(), topic)
 
-    def _storable_ns(self, now_ms: int, topic: str) -> range:
-        retention_ms = int(self._retention_days.get(topic, 0) * DAY_MS)
-        future_ns = (now_ms + FUTURE_MS + 1) * 1_000_000
-        oldest_ns = (now_ms - retention_ms + MARGIN_MS) * 1_000_000 if retention_ms else 0
-        return range(min(max(oldest_ns, 1), future_ns), future_ns)
+    def _storable_ns(self, now_ms: int, topic: str) -> StorableTimes:
+        days_in_force = partial(self._days_in_force, topic) if self._days_in_force else None
+        return StorableTimes(now_ms, self._retention_days.get(topic, 0.0), days_in_force)
 
     def _of_records(
         self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
     ) -> Iterator[MessageRun | RequestError]:
         now_ms, times_ns = self._now_ms(), _times_ns(records.times)
         storable_ns = self._storable_ns(now_ms, topic)
+        earliest_ns = min(times_ns)
+        may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
+        if may_be_too_old and any(0 < time_ns < storable_ns.start for time_ns in times_ns):
+            storable_ns.verify()
         # The times fall into five ranges, and those of a run usually into the same one.
         range_of = partial(bisect, (0, 1, storable_ns.start, storable_ns.stop))
         end = 0
-        is_uniform = (lowest := range_of(min(times_ns))) == range_of(max(times_ns))
+        is_uniform = (lowest := range_of(earliest_ns)) == range_of(max(times_ns))
         for kind, group in [(lowest, times_ns)] if is_uniform else groupby(times_ns, range_of):
             times_of_run = list(group)
             count = len(times_of_run)
             run = records.between(end, end := end + count)
             if kind == _EXPIRED:
-                reason = f"the record is older than the {self._retention_days[topic]:g} days of retention"
+                reason = f"the record is older than the {storable_ns.days:g} days of retention"
                 yield from repeat(RequestError(reason), count)
                 continue
             members, run_type = run.fields, MessageRun

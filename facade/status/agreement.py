@@ -4,14 +4,14 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common.cluster.releases import is_outdated
-from common.cluster.settings import PROMISED, RETENTION, Difference, differences
+from common.cluster.settings import PROMISED, Difference, differences
 from common.cluster.token_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
 from common.protocol.identity import Profile
 from common.protocol.messages import OLDEST_PEER, UPGRADE_ADVICE
+from facade import previous_release
 from facade.status.judgement import MAY_DIE, describe_difference, words
-from facade.status.topics import removes_by_agreement
 
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
@@ -49,10 +49,9 @@ def agreement_warnings(
 
 
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
-    """The settings that differ. Retention limits are left to `topics`, unless an earlier release applies its own."""
-    is_agreed = removes_by_agreement(nodes)
+    """The settings that differ, except for those of topics, which `facade.status.topics` compares."""
     settings = {address: report.profile.settings for address, report in nodes.items() if report.profile}
-    return (difference for difference in differences(settings) if not (is_agreed and difference.key in RETENTION))
+    return filter(previous_release.is_compared, differences(settings))
 
 
 def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[str]:

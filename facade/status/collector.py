@@ -35,6 +35,7 @@ from facade.status.judgement import (
     clock_warnings,
     disk_warnings,
     feeder_warnings,
+    full_disk_advice,
     is_one_copy,
     map_warnings,
     member_warnings,
@@ -116,6 +117,7 @@ class StatusCollector:
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
+        command_of: spells a command of `threefold cluster` for a warning, so that it finds this cluster.
         answer_s: how long a collection waits for all registries, then for all others.
         clock: seconds from any start.
         now_ms: milliseconds since 1970.
@@ -133,11 +135,13 @@ class StatusCollector:
         warnings: Sequence[str] = (),
         auth_warnings: Callable[[], Sequence[str]] = list,
         is_single_host: Callable[[], bool] = lambda: False,
+        command_of: topics.CommandOf = topics.plain_command,
         answer_s: float = ANSWER_S,
         clock: Callable[[], float] = time.perf_counter,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
         self._is_single_host = is_single_host
+        self._command_of = command_of
         self._clock = clock
         self._now_ms = now_ms
         self.client = client
@@ -181,6 +185,11 @@ class StatusCollector:
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
         """The status with the latest events, at most `max_age_s` old; shared by the requests of a facade."""
         return self._shared.get(max_age=max_age_s)
+
+    def retention_days(self, topic: str) -> float:
+        """The limit of age that is in force for a topic now; 0 if there is none, or if no node reports it."""
+        self.status()
+        return next((report.retention_days for report in self.topics if report.topic == topic), 0.0)
 
     def _with_events(self) -> ClusterStatus:
         status = self.collect()
@@ -247,16 +256,17 @@ class StatusCollector:
                 for lease in self._of(MESSAGES)
             ],
             logging_nodes=nodes,
-            topics=[*map(topics.status_of, self.topics)] or msgspec.UNSET,
+            topics=topics.statuses(self.topics) or msgspec.UNSET,
             hazelcast=_hazelcast(reports, self._members),
             traffic=self.request_rate.last(),
             warnings=[
                 *self._warnings,
                 *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
-                *topics.topic_warnings(opened),
+                *topics.topic_warnings(opened, self._command_of),
                 *self._check_tokens(profiles, nodes),
                 *clock_warnings(nodes, self._own),
                 *disk_warnings(nodes),
+                *full_disk_advice(nodes, reports),
                 *sealing_warnings(reports),
                 *archive_warnings(reports),
                 *member_warnings(steady),

@@ -136,6 +136,16 @@ def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
                 yield f"the disk of {node.address} is almost full: {node.free_bytes / 1e6:.0f} MB are free"
 
 
+def full_disk_advice(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) -> Iterator[str]:
+    """How nodes with an archive make room. Retention removes the oldest messages, which only the bucket may have."""
+    archiving = [node for node in nodes if node.address in reports and reports[node.address].archive]
+    if short := [node.address for node in archiving if any(disk_warnings([node]))]:
+        yield (
+            f"to make room at {words(short)}, lower [archive] local_gb there and restart: "
+            "it limits the copies of archived messages on the disk, and lowering it loses no message"
+        )
+
+
 def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     """Nodes without their Hazelcast member, and the members of nodes that do not see each other.
 

@@ -96,7 +96,7 @@ class HazelcastStatus(Struct, frozen=True, kw_only=True):
 
 
 class TopicStatus(Struct, frozen=True, kw_only=True):
-    """A topic. Its settings are those in effect: a limit on which the hosts disagree is 0."""
+    """A topic. Its settings are those in force: each limit is the most generous one that any host has."""
 
     name: Annotated[str, Meta(description="Its name")]
     messages: Annotated[int, Meta(description="Number of its messages")]

@@ -39,6 +39,9 @@ async def of_journal(
             dissenters=tuple(agreement.dissenters(topic)),
             disputed=tuple(agreement.disputed(topic)),
             problem=retention.problem(topic)[:REASON_CHARACTERS],
+            in_force=agreement.of_topic(topic),
+            absent=tuple(agreement.absent_hosts(topic)),
+            needs_clock=retention.needs_clock(topic),
         )
 
     undeclared = [topic for topic in stored if topic in sizes and topic not in agreement.topics]

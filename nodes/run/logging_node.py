@@ -14,6 +14,7 @@ from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.releases import ReleaseCheckingNetwork
 from common.cluster.roster import Roster, RosterFile
+from common.config.data_folder import EARLIER_LIMITS
 from common.config.live import LiveConfig
 from common.errors import Cause, FatalError
 from common.hostport import is_loopback
@@ -136,6 +137,7 @@ async def _serve(
         anti_entropy = AntiEntropy(replicator, journal, network)
         sealing = SealingGate(replicator, journal, network, storage.seal)
         agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
+        await agreement.inherit(options.directory / EARLIER_LIMITS)
         retention = RetentionJob(journal, replicator, network, agreement, sealing)
         node = LoggingNode(
             options.address,

@@ -15,9 +15,9 @@ from common import config, hostport, ids, process
 from common.cluster.gate import BlockingGate
 from common.cluster.identity import IdFollower, profile_of
 from common.cluster.roster import Roster, RosterFile
-from common.errors import DisconnectedError, FatalError, PeerError, TimedOutError, UnreachableError
-from common.protocol.admin import Compact, Compacted
-from common.protocol.messages import Ping, State, Status
+from common.errors import DisconnectedError, FatalError, PeerError, RefusedError, TimedOutError, UnreachableError
+from common.protocol.admin import Compact, Compacted, ConfirmLimits, Report
+from common.protocol.messages import Code, Ping, State, Status
 from common.protocol.replication import Verified, Verify
 from common.rpc.client import SingleTransport, ask
 from common.security import keyring
@@ -36,6 +36,7 @@ BUSY_S = 5.0  # timeout of a ping that decides whether a node is left out
 # Timeouts for work that grows with the log. The connection's heartbeats notice a dead node much earlier.
 VERIFY_S = 3_600.0
 COMPACT_S = 86_400.0
+CONFIRM_S = 60.0  # timeout of a confirmation, which waits for one commit
 VERIFIED_AGE_MS = 30_000  # minimum age of messages that are compared: younger ones may be in flight
 _STOP_ORDER = ("facade", "nodes logging", "nodes messages", "registry")
 
@@ -208,6 +209,28 @@ class Cluster:
             return [ask(gate, node.address, Compact(), Compacted, timeout_s=COMPACT_S) for node in nodes]
         except PeerError as error:
             raise FatalError(f"{error.address} was not compacted: {error.reason}") from error
+
+    def confirm_limits(self, request: ConfirmLimits) -> dict[str, Report | None]:
+        """Let each logging node that answers store limits in the name of one that is down.
+
+        Returns: the report of each afterwards, by address; None for a node that is too old to know the request.
+
+        Raises:
+            FatalError: that node is running, no other one answers, or one refuses or fails.
+        """
+        gate, nodes = self._own_nodes()
+        if any(node.address == request.host for node in nodes):
+            raise FatalError(f"{request.host} is running: change its own configuration, and restart it")
+        reports: dict[str, Report | None] = {}
+        for node in nodes:
+            try:
+                reports[node.address] = ask(gate, node.address, request, Report, timeout_s=CONFIRM_S)
+            except PeerError as error:
+                if not (isinstance(error, RefusedError) and error.code == Code.INVALID):
+                    reason = f"{node.address} has not stored the confirmation: {error.reason}"
+                    raise FatalError(f"{reason}; the command is safe to repeat") from error
+                reports[node.address] = None
+        return reports
 
     def is_ready(self, number: int) -> bool:
         """True if a logging node serves, whoever started it."""

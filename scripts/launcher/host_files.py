@@ -9,9 +9,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import msgspec
+import tomli
 
 from common import config
-from common.config.data_folder import CONFIG, LOCK, started_with_line
+from common.cluster.roster import Roster, ports_of
+from common.cluster.settings import LIMIT_KEYS
+from common.config.data_folder import CONFIG, EARLIER_LIMITS, LOCK, STARTED_WITH, started_with_line
 from common.config.live import IGNORED_EDIT
 from common.errors import FatalError
 from common.files import read_text, write_private
@@ -43,6 +46,25 @@ def locked(folder: Path) -> Iterator[None]:
         if not wait_until(try_lock, LOCK_S):
             raise FatalError(f"another `threefold serve` uses {folder}: stop it, or use --data")
         yield
+
+
+def keep_earlier_limits(folder: Path, roster: Roster) -> None:
+    """If 0.3.0 or an earlier release last used a folder, pass the limits that it applied on to the logging node.
+
+    Those releases did not always store the settings of other hosts, because each host applied its own limits to the
+    whole cluster. So the limits in the old configuration were in force, and can count for the other hosts until these
+    answer. Call this before `write_config` replaces that file. If it fails, the status asks for a confirmation instead.
+    """
+    with contextlib.suppress(OSError, ValueError, KeyError, FatalError):
+        text = (folder / CONFIG).read_text("utf-8")
+        tables = tomli.loads(text)
+        storage = tables["storage"]
+        if STARTED_WITH in text or "hot_messages" not in storage:  # only those releases wrote every default
+            return
+        default = {key: storage[key] for key in LIMIT_KEYS}
+        topics = {"": default, **tables.get("topics", {})}
+        if peers := [node for node in roster.nodes if node != ports_of(roster.own).node]:
+            write_private(folder / EARLIER_LIMITS, json.dumps(dict.fromkeys(peers, topics)))
 
 
 def write_config(

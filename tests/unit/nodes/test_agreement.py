@@ -3,28 +3,34 @@
 import asyncio
 import contextlib
 import random
+from itertools import starmap
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 
-from common import ids
+from common import config, ids
+from common.cluster.roster import Roster
+from common.cluster.topic_metrics import topic_metrics
 from common.config import TopicSettings
+from common.config.data_folder import CONFIG, EARLIER_LIMITS
 from common.errors import StoreError, TimedOutError
-from common.protocol.admin import HEALTH, Excess, FindExcess, Health
+from common.protocol.admin import HEALTH, TOPIC_SETTINGS, ConfirmedLimit, ConfirmLimits, Excess, FindExcess, Health
 from common.protocol.content import Message
+from common.protocol.hosts import HostEntry
 from common.protocol.messages import Code, failure
 from common.protocol.replication import InSyncSet, Member
 from nodes import agreement, retention
 from nodes.agreement import UNDECLARED, Agreement
 from nodes.handlers import erasure, topic_reports
 from nodes.storage.values import SegmentLimits
+from scripts.launcher import host_files
 from tests.support.nodes.journals import commit_own, range_of
 from tests.support.nodes.replicas import new_journal
 from tests.support.virtual_time import in_virtual_time
 
 DEFAULT, AUDIT = TopicSettings(retention_days=7), TopicSettings(retention_days=400, retention_gb=5)
 OWN = {"": DEFAULT, "audit": AUDIT}
-OLDER = failure(Code.INVALID, "findexcess is no type of message here")
 KEEP = TopicSettings()
 
 
@@ -32,6 +38,7 @@ class Cluster:
     """The node `a:1` and what it sees of its peer `b:1`; it stands in for the replicator, network and sealing gate."""
 
     sealing_peers = frozenset()
+    is_previous_release = False  # of the peer
 
     def __init__(self, own, peer):
         self.peers, self.calls, self.journal = ["b:1"], 0, new_journal()
@@ -54,6 +61,17 @@ class Cluster:
     def stop_peer(self):
         self.core.in_sync = InSyncSet(2, self.core.in_sync.members[:1])
 
+    def kill_peer(self):
+        self._answer = None
+        self.stop_peer()
+
+    def restart(self, own):
+        """Start the node again with other settings."""
+        self.agreement = Agreement(own, self, self, self.peers, self.journal)
+
+    async def confirm(self, *limits, host="b:1"):
+        return await self.agreement.confirm(ConfirmLimits(host=host, limits=tuple(starmap(ConfirmedLimit, limits))))
+
     async def call(self, address, request, **_timeout):
         if isinstance(request, FindExcess):
             await asyncio.sleep(self.measuring_s)
@@ -63,11 +81,11 @@ class Cluster:
         self.calls += 1
         if self._answer is None:
             raise TimedOutError(address, "no answer")
-        return (
-            Agreement(self._answer, self, self, [], self.journal).answer()
-            if isinstance(self._answer, dict)
-            else self._answer
-        )
+        if not isinstance(self._answer, dict):
+            return self._answer
+        if self.is_previous_release and request.name != TOPIC_SETTINGS:
+            return failure(Code.INVALID, "a logging node does not answer Lookup")
+        return Agreement(self._answer, self, self, [], self.journal).answer(request.name)
 
     async def until(self, condition):
         while not condition():
@@ -106,7 +124,12 @@ class Cluster:
     ("peer", "default", "audit"),
     [
         (OWN, DEFAULT, AUDIT),
-        ({"": KEEP, "audit": TopicSettings(retention_days=3, retention_gb=5)}, KEEP, TopicSettings(retention_gb=5)),
+        ({"": KEEP, "audit": TopicSettings(retention_days=3, retention_gb=5)}, KEEP, AUDIT),
+        (
+            {"": TopicSettings(retention_days=30, retention_gb=1), "audit": TopicSettings(retention_gb=9)},
+            TopicSettings(retention_days=30),
+            TopicSettings(retention_gb=9),
+        ),
         (
             OWN | {"audit": TopicSettings(retention_days=400, erasable=False)},
             DEFAULT,
@@ -117,9 +140,13 @@ class Cluster:
         (failure(Code.OVERLOADED, "busy"), KEEP, UNDECLARED),
     ],
 )
-async def test_only_what_every_member_says_applies(peer, default, audit):
-    """A peer that lacks the topic or does not answer agrees to nothing."""
-    assert {"": default, "audit": audit} == await Cluster(OWN, peer).agreement.settings()
+@pytest.mark.parametrize("is_previous_release", [False, True])
+async def test_the_most_generous_limit_applies(peer, default, audit, is_previous_release):
+    """No limit is the most generous one. A peer that lacks the topic or does not answer allows nothing."""
+    cluster = Cluster(OWN, peer)
+    cluster.is_previous_release = is_previous_release
+
+    assert {"": default, "audit": audit} == await cluster.agreement.settings()
 
 
 @pytest.mark.parametrize(("peer", "default"), [({"": DEFAULT}, DEFAULT), ({"": KEEP}, KEEP)])
@@ -180,14 +207,136 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
 
     assert right == await Agreement(right, cluster, cluster, cluster.peers, cluster.journal).settings()
     restarted = Agreement(wrong, cluster, cluster, cluster.peers, cluster.journal)
-    assert (UNDECLARED, ["b:1"]) == ((await restarted.settings())["audit"], restarted.dissenters("audit"))
+    assert (right["audit"], ["b:1"]) == ((await restarted.settings())["audit"], restarted.dissenters("audit"))
     assert ["retention_days", "erasable"] == restarted.disputed("audit")
     cluster.start_peer(wrong)
     assert wrong == await restarted.settings()
 
 
+async def beside_a_dead_peer(own, peer):
+    """A node that has restarted with the settings `own`. Its peer had `peer`, or with None has never answered."""
+    cluster = Cluster(peer or own, peer)
+    if peer:
+        asking = asyncio.create_task(cluster.agreement.run())
+        async with asyncio.timeout(30):
+            await cluster.until(lambda: cluster.journal.peer_topics)
+        asking.cancel()
+    cluster.kill_peer()
+    cluster.restart(own)
+    return cluster
+
+
+LOWER = {"": TopicSettings(retention_days=2), "audit": TopicSettings(retention_days=40, retention_gb=1)}
+
+
+@pytest.mark.parametrize(("peer", "unconfirmed_days"), [(OWN, 400), (None, 0)])
+async def test_a_confirmation_lasts_until_the_host_returns(peer, unconfirmed_days):
+    """It covers only the limits that it names, outlasts a restart, and does not excuse a later typo."""
+    cluster = await beside_a_dead_peer(LOWER, peer)
+    assert await cluster.confirm(("", "retention_days", 2), ("audit", "retention_gb", 1)) is None
+    confirmed = {"": LOWER[""], "audit": TopicSettings(retention_days=unconfirmed_days, retention_gb=1)}
+    assert confirmed == await cluster.agreement.settings()
+
+    cluster.restart(LOWER | {"": TopicSettings(retention_days=0.2)})
+    assert confirmed == await cluster.agreement.settings()
+    assert cluster.agreement.is_lone()
+
+    cluster.start_peer(OWN)
+    await cluster.agreement.settings()
+    cluster.kill_peer()
+    assert OWN == await cluster.agreement.settings()
+    assert not cluster.agreement.is_lone()
+
+
+async def test_a_confirmation_allows_no_erasure():
+    protected = OWN | {"audit": TopicSettings(retention_days=400, erasable=False)}
+    cluster = await beside_a_dead_peer(LOWER, protected)
+    await cluster.confirm(("audit", "retention_days", 40))
+
+    assert TopicSettings(retention_days=40, erasable=False) == cluster.agreement.of_topic("audit")
+
+
+async def test_nobody_confirms_for_a_running_host_a_stranger_or_an_unknown_topic():
+    """A host counts as running if it answers, also while it is not in sync."""
+    cluster, limit = Cluster(LOWER, OWN), ("", "retention_days", 2)
+    await cluster.agreement.settings()
+    assert "is running" in (await cluster.confirm(limit)).reason
+    cluster.stop_peer()
+    assert "is running" in (await cluster.confirm(limit)).reason
+    cluster.kill_peer()
+    assert "not another logging node" in (await cluster.confirm(limit, host="c:1")).reason
+    assert "debug is not in its configuration" in (await cluster.confirm(limit, ("debug", "retention_gb", 1))).reason
+
+    assert OWN == await cluster.agreement.settings()
+
+
+async def test_a_confirmation_that_cannot_be_stored_has_no_effect():
+    cluster = await beside_a_dead_peer(LOWER, OWN)
+
+    async def fail(_text):
+        raise StoreError("the disk is full")
+
+    cluster.journal.store_peer_topics = fail
+    with pytest.raises(StoreError):
+        await cluster.confirm(("", "retention_days", 2))
+
+    assert OWN == await cluster.agreement.settings()
+
+
+async def test_the_limits_that_release_0_3_0_applied_count_for_a_host_that_is_down(tmp_path):
+    """That release stored no settings of peers. A typo that comes with the upgrade still deletes nothing."""
+    storage = "retention_days = 7.0\nretention_gb = 0.0\nhot_messages = 50000"
+    audit = "retention_days = 400.0\nretention_gb = 5.0\nerasable = true"
+    (tmp_path / CONFIG).write_text(f"[storage]\n{storage}\n[topics.audit]\n{audit}\n")
+    host_files.keep_earlier_limits(tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))))
+    cluster = await beside_a_dead_peer(LOWER, None)
+    cluster.peers[:] = ["b:5002"]
+    await cluster.agreement.inherit(tmp_path / EARLIER_LIMITS)
+    cluster.restart(LOWER)
+
+    assert OWN == await cluster.agreement.settings()
+    assert not (tmp_path / EARLIER_LIMITS).exists()
+
+
+def test_the_configuration_of_a_later_release_says_nothing_about_other_hosts(tmp_path):
+    """Since 0.4.0, the limits of one host may never have been in force."""
+    settings = config.check({"storage": {"retention_days": 1, "retention_gb": 1, "hot_messages": 2_000}})
+    host_files.write_config(tmp_path, settings, tmp_path / "config.toml")
+    host_files.keep_earlier_limits(tmp_path, Roster("a:5000", (HostEntry("a:5000", 0), HostEntry("b:5000", 0))))
+
+    assert not (tmp_path / EARLIER_LIMITS).exists()
+
+
+async def test_the_previous_release_reads_a_confirmation_as_the_settings_of_that_host():
+    """It expects an object with the topics of each address."""
+    cluster = await beside_a_dead_peer(LOWER, OWN)
+    await cluster.confirm(("", "retention_days", 2))
+    stored = msgspec.json.decode(cluster.journal.peer_topics, type=dict[str, dict[str, TopicSettings]])
+
+    assert OWN | {"": LOWER[""]} == stored["b:1"]
+
+
 @in_virtual_time
-async def test_a_growing_topic_is_trimmed_at_once_unless_its_limit_is_disputed():
+async def test_a_confirmed_size_limit_applies_at_once():
+    """Until then, the limit of the dead host does, also in the report and its metrics."""
+    own = {"": KEEP, "debug": TopicSettings(retention_gb=1e-5)}
+    cluster = await beside_a_dead_peer(own, {"": KEEP, "debug": TopicSettings(retention_gb=5e-5)})
+    await cluster.store("debug", 100)
+    async with cluster.running():
+        await asyncio.sleep(10)
+        assert 50 == cluster.count("debug")
+        size = await cluster.journal.size()
+        reports = await topic_reports.of_journal(cluster.journal, size, cluster.agreement, cluster.retention)
+        gauges = {gauge.name: gauge.samples[-1].value for gauge in topic_metrics(reports) if gauge.samples}
+        assert pytest.approx(50_000) == gauges["threefold_topic_retention_bytes"]
+
+        await cluster.confirm(("debug", "retention_gb", 1e-5))
+        await asyncio.sleep(1)
+        assert 10 == cluster.count("debug")
+
+
+@in_virtual_time
+async def test_a_growing_topic_is_trimmed_at_once_unless_a_host_has_no_limit():
     """Its messages are young, and no minute passes. Another topic fails meanwhile."""
     small = TopicSettings(retention_gb=1e-5)
     own = {"": KEEP, "broken": small, "disputed": small, "debug": small}
@@ -230,6 +379,7 @@ async def test_a_batch_waits_while_its_topic_outgrows_retention():
         await job.wait_if_behind([topic])
         return clock() - began_s
 
+    await cluster.agreement.settings()
     stalled = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
     assert pytest.approx([retention.WAIT_S, 0]) == [await waited_s(stalled, topic) for topic in ("debug", "")]
     assert ("debug",) == stalled.flooded(["debug", ""])
@@ -295,19 +445,16 @@ async def test_the_node_that_finds_least_decides():
     assert 70 == cluster.count("debug")
 
 
-@pytest.mark.parametrize(
-    ("answer", "problem"), [(OLDER, "b:1 must be upgraded"), (failure(Code.OVERLOADED, "busy"), "busy")]
-)
-async def test_a_peer_that_cannot_measure_keeps_everything(answer, problem):
+async def test_a_peer_that_cannot_measure_keeps_everything():
     """The report says why."""
     cluster = await overfull(10_000)
-    cluster.peer_excess = answer
+    cluster.peer_excess = failure(Code.OVERLOADED, "busy")
     async with cluster.running():
         await cluster.until(lambda: cluster.retention.problem("debug"))
     size = await cluster.journal.size()
     _, report = await topic_reports.of_journal(cluster.journal, size, cluster.agreement, cluster.retention)
 
-    assert (100, True) == (report.messages, problem in report.problem)
+    assert (100, True) == (report.messages, "busy" in report.problem)
 
 
 @pytest.mark.parametrize(

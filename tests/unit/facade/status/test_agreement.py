@@ -22,8 +22,6 @@ def report(tables=None, problem=None):
 @pytest.mark.parametrize(
     ("table", "key", "value", "is_safe"),
     [
-        ("storage", "retention_days", 7, False),
-        ("storage", "retention_gb", 0.5, False),
         ("storage", "min_in_sync", 2, False),
         ("archive", "url", "s3://logs", False),
         ("security", "tokens", "tokens.toml", False),

@@ -1,18 +1,25 @@
 """Tests of the topics in the status, in its metrics and in `threefold status`."""
 
+import shlex
+
 import msgspec
 import pytest
 
-from common import config
-from common.cluster.identity import profile_of
-from common.protocol.admin import Report, TopicReport
+from common.cluster.settings import UNDECLARED, settings_in_force
+from common.config import TopicSettings
+from common.protocol.admin import AbsentHost, Report, TopicReport
 from common.protocol.messages import State
+from facade.status.judgement import full_disk_advice
 from facade.status.metrics import FacadeMetrics
+from scripts.launcher.confirmation import parse_limits
 from scripts.shared import output
+from tests.support.servers import metric_values
+from tests.unit.facade.status.test_agreement import report
 from tests.unit.facade.status.test_collector import NODES, MemoryCluster
 
 DEFAULT = TopicReport(topic="", messages=5, size_bytes=500, oldest_ms=1_000)
 AUDIT = TopicReport(topic="audit", messages=2, size_bytes=200, oldest_ms=2_000, retention_days=400.0)
+AUDIT_SECONDS = 'threefold_topic_retention_seconds{topic="audit"}'
 
 
 def changed(report, **values):
@@ -20,23 +27,37 @@ def changed(report, **values):
     return msgspec.structs.replace(report, **values)
 
 
-def collected(*topics, last_storage=None):
-    """The collector of three nodes that report these topics, and its status as JSON."""
+def absent(address="gone:1", *, is_known=True, is_confirmed=False, **settings):
+    return AbsentHost(address=address, settings=TopicSettings(**settings), is_known=is_known, is_confirmed=is_confirmed)
+
+
+def collected(*topics, is_upgraded=True):
+    """The collector of three nodes that report these topics and have asked each other, and its status as JSON."""
     cluster = MemoryCluster()
-    for address, own, storage in zip(NODES, topics, [{}, {}, last_storage or {}], strict=True):
-        profile = profile_of(config.check({"storage": storage}))
-        cluster.reports[address] = changed(cluster.reports[address], topics=own, profile=profile, messages=7)
+
+    def with_in_force(report):
+        found = [next((other for other in own if other.topic == report.topic), None) for own in topics]
+        hosts = [settings_of(other) if other and other.declared else UNDECLARED for other in found]
+        hosts += [host.settings for host in report.absent]
+        return changed(report, in_force=settings_in_force(report.topic, hosts)) if is_upgraded else report
+
+    for address, own in zip(NODES, topics, strict=True):
+        cluster.reports[address] = changed(cluster.reports[address], topics=(*map(with_in_force, own),), messages=7)
     return cluster.collector, msgspec.to_builtins(cluster.collector.status())
 
 
-def test_a_node_that_copies_files_is_not_taken_for_an_earlier_version():
-    """It reports no topics either."""
+def settings_of(report):
+    return msgspec.convert(report, TopicSettings, from_attributes=True)
+
+
+def test_a_node_that_copies_files_does_not_switch_limits_off():
+    """It reports no topics."""
     cluster = MemoryCluster()
     cluster.reports |= {address: changed(cluster.reports[address], topics=(DEFAULT, AUDIT)) for address in NODES}
     cluster.reports[NODES[2]] = Report(service="logging-service", state=State.JOINING, reason="it is copying")
     status = cluster.collector.status()
 
-    assert "upgraded" not in str(status.warnings)
+    assert [] == status.warnings
     assert [0, 400] == [topic.retention_days for topic in status.topics]
 
 
@@ -52,12 +73,11 @@ def test_the_status_and_the_metrics_show_each_topic(capsys):
 
 
 def test_without_topics_nothing_is_added():
-    """Limits that differ are not safe while nodes of 0.3.0 run."""
-    collector, status = collected(*3 * [(DEFAULT,)], last_storage={"retention_days": 1})
+    collector, status = collected(*3 * [(changed(DEFAULT, retention_days=30.0),)])
 
-    assert ("topics" not in status, False) == (True, status["safe"])
-    assert "an earlier version deletes" in status["reason"]
+    assert "topics" not in status
     assert b"threefold_topic" not in FacadeMetrics(collector).text()
+    assert 30 == collector.retention_days("")
 
 
 @pytest.mark.parametrize(
@@ -65,43 +85,90 @@ def test_without_topics_nothing_is_added():
     [
         ((DEFAULT,), f"audit is missing from the configuration of {NODES[2]}: its messages are kept", 0),
         ((DEFAULT, changed(AUDIT, declared=False)), f"audit is missing from the configuration of {NODES[2]}", 0),
-        ((DEFAULT, changed(AUDIT, retention_days=3.0)), f"but 3 at {NODES[2]}: nothing is removed by age", 0),
+        ((DEFAULT, changed(AUDIT, retention_days=3.0)), f"3 at {NODES[2]}: the most generous limit, 400,", 400),
+        ((DEFAULT, changed(AUDIT, retention_days=500.0)), "the most generous limit, 500, is in force", 500),
+        ((DEFAULT, changed(AUDIT, retention_days=0.0)), f"but 0 at {NODES[2]}: nothing is removed by age", 0),
         ((DEFAULT, changed(AUDIT, erasable=False)), "[topics.audit] erasable is true at", 400),
-        ((DEFAULT, changed(AUDIT, dissenters=("gone:1",), disputed=("retention_days",))), "settings at gone:1", 0),
-        ((DEFAULT, changed(AUDIT, dissenters=("gone:1",), disputed=("retention_gb",))), "settings at gone:1", 400),
+        ((DEFAULT, changed(AUDIT, absent=(absent(retention_days=500),))), "of audit is 500, not 400", 500),
+        ((DEFAULT, changed(AUDIT, absent=(absent(is_known=False),))), "unknown, so retention_days of audit is off", 0),
+        ((DEFAULT, changed(AUDIT, absent=(absent(retention_days=3, erasable=False),))), "allow no erasure", 400),
         ((DEFAULT, AUDIT, *(TopicReport(topic=f"t{n}") for n in range(99))), "t3, t4 and 94 more are missing", 400),
         ((DEFAULT, AUDIT, TopicReport(topic="old", declared=False)), "old is stored, but missing from", 400),
     ],
 )
 def test_a_difference_is_a_warning_and_the_status_shows_the_limit_in_effect(last, words, days):
     """No message is at risk, so the cluster stays safe."""
-    _, status = collected((DEFAULT, AUDIT), (DEFAULT, AUDIT), last)
+    collector, status = collected((DEFAULT, AUDIT), (DEFAULT, AUDIT), last)
     (warning,) = status["warnings"]
 
     assert words in warning
     assert (True, days) == (status["safe"], status["topics"][1]["retention_days"])
-
-
-def test_with_topics_a_stricter_limit_of_default_deletes_nothing():
-    """The warning says so."""
-    stricter = (changed(DEFAULT, retention_days=1.0), AUDIT)
-    _, status = collected((DEFAULT, AUDIT), (DEFAULT, AUDIT), stricter, last_storage={"retention_days": 1})
-    (warning,) = status["warnings"]
-
-    assert (True, True, True) == (
-        status["safe"],
-        "[storage] retention_days" in warning,
-        "nothing is removed" in warning,
-    )
+    assert days == collector.retention_days("audit")
+    assert days * 86_400 == metric_values(FacadeMetrics(collector).text().decode())[AUDIT_SECONDS]
 
 
 def test_limits_that_differ_are_only_a_warning_without_topics():
     """So a rolling restart that waits for a safe cluster can change them."""
-    usual = changed(DEFAULT, problem="")
-    _, status = collected((usual,), (usual,), (changed(usual, retention_gb=1.0),), last_storage={"retention_gb": 1})
+    _, status = collected((DEFAULT,), (DEFAULT,), (changed(DEFAULT, retention_gb=1.0),))
     (warning,) = status["warnings"]
 
-    assert (True, True) == (status["safe"], f"but 1 at {NODES[2]}: nothing is removed by size" in warning)
+    assert status["safe"]
+    assert warning.startswith("[storage] retention_gb")
+    assert f"but 1 at {NODES[2]}: nothing is removed by size" in warning
+
+
+def test_one_command_confirms_all_limits_that_wait_for_a_dead_host():
+    """It leaves out the limits that apply anyway, and `threefold cluster` understands it."""
+    default = changed(DEFAULT, retention_days=30.0, retention_gb=1e-05, absent=(absent(retention_days=30),))
+    audit = changed(AUDIT, absent=(absent(retention_days=500, retention_gb=5),))
+    _, status = collected(*3 * [(default, audit)])
+    (warning,) = status["warnings"]
+    *program, host, first, second = shlex.split(warning.split("`")[1])
+
+    assert (["threefold", "cluster", "confirm-retention"], "gone:1") == (program, host)
+    assert (("", "retention_gb", 1e-05), ("audit", "retention_days", 400)) == parse_limits(
+        [first, second], ["", "audit"]
+    )
+
+
+@pytest.mark.parametrize(
+    ("needs_clock", "is_confirmed", "commands"),
+    [
+        (True, False, ["threefold cluster confirm-retention gone:1 retention_days=30"]),
+        (True, True, []),
+        (False, False, []),
+    ],
+)
+def test_a_dead_host_with_the_same_limit_matters_only_while_the_time_is_unconfirmed(
+    needs_clock, is_confirmed, commands
+):
+    dead = absent(retention_days=30, is_confirmed=is_confirmed)
+    _, status = collected(*3 * [(changed(DEFAULT, retention_days=30.0, absent=(dead,), needs_clock=needs_clock),)])
+
+    assert commands == [warning.split("`")[1] for warning in status["warnings"]]
+
+
+def test_nodes_of_the_previous_release_apply_no_disputed_limit():
+    """Once one node is upgraded, it applies the most generous one to the whole cluster."""
+    usual = changed(AUDIT, dissenters=(NODES[2],), disputed=("retention_days",))
+    lower = changed(usual, retention_days=3.0, dissenters=NODES[:2])
+    upgraded = changed(lower, in_force=TopicSettings(retention_days=400))
+
+    for last, days in ((lower, 0), (upgraded, 400)):
+        collector, _ = collected((DEFAULT, usual), (DEFAULT, usual), (DEFAULT, last), is_upgraded=False)
+        assert days == collector.retention_days("audit")
+
+
+@pytest.mark.parametrize("has_archive", [False, True])
+def test_with_an_archive_the_advice_for_a_full_disk_names_local_gb(has_archive):
+    """Retention would remove the oldest messages, which may take no room on the disk."""
+    cluster = MemoryCluster()
+    full, roomy, _ = cluster.collector.status().logging_nodes
+    nodes = [changed(full, free_bytes=0), changed(roomy, free_bytes=10**12)]
+    reports = dict.fromkeys(NODES, report(problem="" if has_archive else None))
+    advice = [f"at {full.address}, lower [archive] local_gb" in text for text in full_disk_advice(nodes, reports)]
+
+    assert [True] * has_archive == advice
 
 
 def test_retention_that_waits_is_a_warning():

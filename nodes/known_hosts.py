@@ -1,0 +1,87 @@
+"""What a node remembers about the settings of other hosts, so that a host that is down still counts."""
+
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+import msgspec
+from msgspec import Struct, structs
+
+from common.cluster.settings import UNDECLARED, settings_in_force
+from common.config import TopicSettings
+from common.protocol.admin import ConfirmedLimit
+
+T = TypeVar("T")
+Declared = Mapping[str, TopicSettings]  # by the name in records
+
+
+class KnownHost(Struct, frozen=True):
+    """The settings that count for one host.
+
+    Attributes:
+        topics: its last answer, with the limits that an operator has confirmed in its name since then.
+        run: identifies the process that gave that answer; 0 if it is unknown.
+        version: grows with each confirmation, and when one ends. It orders what nodes know about the same run.
+        is_confirmed: an operator has confirmed limits for the host, and it has not answered since.
+    """
+
+    topics: Declared
+    run: int = 0
+    version: int = 0
+    is_confirmed: bool = False
+
+    def after_answer(self, answer: "KnownHost") -> "KnownHost":
+        """What is known after the host itself has answered, which ends any confirmation."""
+        if answer.run != self.run:
+            return answer
+        version = self.version + 1 if self.is_confirmed else self.version
+        return KnownHost(answer.topics, answer.run, version)
+
+    def after_confirmation(self, limits: Iterable[ConfirmedLimit]) -> "KnownHost":
+        """What is known after an operator has confirmed some limits. All other settings stay."""
+        topics = dict(self.topics)
+        for topic, key, value in limits:
+            topics[topic] = structs.replace(topics.get(topic, UNDECLARED), **{key: value})
+        return KnownHost(topics, self.run, self.version + 1, is_confirmed=True)
+
+    def merged(self, other: "KnownHost") -> "KnownHost":
+        """Combine what two nodes know about a host. If it is not certain which is newer, both count."""
+        if self.run == other.run and self.version != other.version:
+            return self if self.version > other.version else other
+        topics = {
+            topic: settings_in_force(topic, [self.topics.get(topic, UNDECLARED), other.topics.get(topic, UNDECLARED)])
+            for topic in {**self.topics, **other.topics}
+        }
+        is_confirmed = self.is_confirmed and other.is_confirmed
+        return KnownHost(topics, max(self.run, other.run), max(self.version, other.version), is_confirmed)
+
+
+def to_stored(hosts: Mapping[str, KnownHost]) -> str:
+    """The text for the journal: a JSON object with the topics of each address.
+
+    The other attributes are in a further key, "ADDRESS RUN VERSION CONFIRMED". An earlier release drops that key, so it
+    is never out of date after a rollback.
+    """
+    stored: dict[str, Declared] = {}
+    for address, host in hosts.items():
+        stored[address] = host.topics
+        stored[f"{address} {host.run} {host.version} {int(host.is_confirmed)}"] = {}
+    return msgspec.json.encode(stored, order="sorted").decode() if stored else ""
+
+
+def from_stored(text: str) -> dict[str, KnownHost]:
+    """The hosts in a text of `to_stored`, by address."""
+    stored = decoded(text, dict[str, Declared])
+    hosts = {key: KnownHost(topics) for key, topics in stored.items() if " " not in key}
+    for key in stored:
+        match key.split():
+            case [address, run, version, confirmed] if address in hosts:
+                hosts[address] = KnownHost(stored[address], int(run), int(version), confirmed == "1")
+    return hosts
+
+
+def decoded(text: str, kind: type[dict[str, T]]) -> dict[str, T]:
+    """A JSON object; empty if there is no text, or if a later version has written it."""
+    try:
+        return msgspec.json.decode(text, type=kind)
+    except msgspec.DecodeError:
+        return {}

@@ -1,0 +1,68 @@
+"""The arguments and the output of `threefold cluster confirm-retention`."""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+import msgspec
+
+from common import hostport
+from common.cluster.roster import host_of_node
+from common.cluster.settings import LIMIT_KEYS, as_written
+from common.config import TopicSettings
+from common.errors import FatalError
+from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Report
+from common.topics import shown_name, stored_name
+from facade.status import topics
+
+EXAMPLE = "such as retention_gb=50 for the topic default, or debug.retention_days=3 for the topic debug"
+RANGES = {"retention_days": "0 to 36500", "retention_gb": "0 to 1000000"}
+
+
+def node_named(name: str, nodes: Sequence[str]) -> str:
+    """The logging node that has a host:port, or runs on a host; raises FatalError if there is none, or several."""
+    if name in nodes:
+        return name
+    matches = [node for node in nodes if name in (hostport.split(node)[0], host_of_node(node))]
+    if len(matches) > 1:
+        raise FatalError(f"{name} has several logging nodes: name one of {', '.join(matches)}")
+    if not matches:
+        raise FatalError(f"{name[:80]} is not a host of this cluster; its logging nodes are {', '.join(nodes)}")
+    return matches[0]
+
+
+def parse_limits(texts: Sequence[str], declared: Collection[str]) -> tuple[ConfirmedLimit, ...]:
+    """The limits in arguments such as `debug.retention_days=3`; raises FatalError for none, or for an invalid one."""
+    if not texts:
+        raise FatalError(f"name the limits to confirm, {EXAMPLE}; `threefold status` prints those that are needed")
+    limits: dict[tuple[str, str], ConfirmedLimit] = {}
+    for text in texts:
+        limit = _parse_limit(text, declared)
+        if limits.setdefault((limit.topic, limit.key), limit) != limit:
+            raise FatalError(f"{limit.key} of the topic {shown_name(limit.topic)} has two values: give it only one")
+    return tuple(limits.values())
+
+
+def _parse_limit(text: str, declared: Collection[str]) -> ConfirmedLimit:
+    name, _, number = text.partition("=")
+    topic, _, given_key = name.rpartition(".")
+    key = next((key for key in LIMIT_KEYS if key == given_key), None)
+    if key is None:
+        raise FatalError(f"{text[:80]!r} is not a limit, {EXAMPLE}")
+    if stored_name(topic) not in declared:
+        names = ", ".join(map(shown_name, declared))
+        raise FatalError(f"the topic {topic[:80]!r} is not in the configuration, which has {names}")
+    try:
+        value = float(number)
+        msgspec.convert({key: value}, TopicSettings)
+    except ValueError as error:
+        reason = f"{key} must be a number from {RANGES[key]}, not {number[:80]!r}"
+        raise FatalError(f"{reason}: write it like {name}=30, or 0 for no limit") from error
+    return ConfirmedLimit(stored_name(topic), key, value)
+
+
+def outcome(request: ConfirmLimits, reports: Mapping[str, Report]) -> Iterator[str]:
+    """A line for each confirmed limit, which says what is in force now."""
+    in_force = {report.topic: report for report in topics.combined(reports)}
+    for topic, key, value in request.limits:
+        applied = getattr(in_force[topic], key)
+        line = f"{key} of the topic {shown_name(topic)} is now {as_written(applied) if applied else 'off'}"
+        yield line if applied == value else f"{line}, because another host keeps more: see `threefold status`"
