@@ -111,7 +111,7 @@ tests:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
               summary: "The disk of a will be full in about 9.0 days"
-              description: "This forecast uses the last day's write rate. Free disk space, or set `[storage] retention_days` or `retention_gb`."
+              description: "This forecast uses the last day's write rate. Free disk space, or set `[storage] retention_days` or `retention_gb`. With an archive, lower `[archive] local_gb` instead."
   - name: alert rules raise one alert for all facades, and none for a takeover or a healthy rule
     interval: 1m
     input_series:

@@ -91,7 +91,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in about {{ printf \"%.1f\" $value }} days"
-          description: "This forecast uses the last day's write rate. Free disk space, or set `[storage] retention_days` or `retention_gb`."
+          description: "This forecast uses the last day's write rate. Free disk space, or set `[storage] retention_days` or `retention_gb`. With an archive, lower `[archive] local_gb` instead."
       - alert: ThreefoldAlertsNotEvaluated
         expr: max(threefold_alert_evaluators) == 0
         for: 2m

@@ -3,8 +3,10 @@
 import contextlib
 import json
 import os
+import re
 import shutil
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -166,6 +168,54 @@ def test_a_host_starts_on_a_full_disk_and_frees_space(hosts, disk):
     eventually(lambda: post(address, "there is room again")[0] == 201, timeout_s=LONGEST_S)
     assert 404 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     assert "kept" in hosts.read(1)
+
+
+def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
+    """The status prints the command. The confirmation outlasts a restart, and ends when that host returns."""
+    address, _ = facades = hosts.facades(1, 2)
+    lines = {number: f"threefold serve --host 10.0.0.{number} --peers 10.0.0.1,10.0.0.2 {DATA}" for number in (1, 2)}
+
+    def warnings():
+        return " ".join((status_of(address) or {}).get("warnings", ()))
+
+    def ship(age_days):
+        return call(address, "POST", "/v1/ingest", [{"msg": "late", "time": time.time() - age_days * 86_400}])
+
+    configure(hosts, "retention_gb = 1\nretention_days = 30\n")
+    for number, line in lines.items():
+        hosts.start(number, line)
+    wait_until_in_sync(*facades)
+    old = [ids.first_id(ids.now_ms() - 3_600_000 + number) for number in range(2_000)]
+    export = "".join(json.dumps({"id": one, "msg": os.urandom(2_000).hex()}) + "\n" for one in old)
+    (hosts.home(1) / "old.ndjson").write_text(export)
+    hosts.run(1, f"threefold import {DATA} < old.ndjson")
+    hosts.running[2].kill()
+    (hosts.home(1) / "config.toml").write_text(f"{SETTINGS}retention_gb = 0.001\nretention_days = 3\n")
+    assert 0 == hosts.running[1].stop()
+    hosts.start(1, lines[1]).wait_for("ready")
+    eventually(lambda: ship(10) == (200, {"stored": 1}))  # the dead host's 30 days are in force
+    assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
+
+    def is_full():
+        fill(disk)
+        post(address, "a write notices the full disk")
+        return says_disk_full(address)
+
+    eventually(is_full, timeout_s=LONGEST_S)
+    (command,) = eventually(lambda: re.findall("`(threefold cluster .*?)`", warnings()))
+    assert "retention_gb of the topic default is now 0.001" in hosts.run(1, command)
+    eventually(lambda: post(address, "there is room again")[0] == 201, timeout_s=LONGEST_S)
+    assert 404 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
+
+    (disk / "other").unlink()
+    hosts.running[1].kill()
+    hosts.start(1, lines[1]).wait_for("ready")
+    eventually(lambda: "older than the 3 days" in str(ship(10)))
+    assert "confirm-retention" not in warnings()
+
+    hosts.start(2, lines[2]).wait_for("ready")
+    eventually(lambda: ship(10) == (200, {"stored": 1}))
+    assert "is running" in hosts.attempt(1, command).stderr
 
 
 def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):

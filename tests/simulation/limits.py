@@ -1,14 +1,16 @@
-"""Runs that check one promise: retention removes what the size limits require, and no more.
+"""Runs that check one promise: retention removes what the most generous size limit requires, and no more.
 
 The judge knows only what the client has sent. Each text has a known number of random bytes, which bounds the space that
 it can take from both sides.
 """
 
 import base64
+import math
 import random
 from typing import NamedTuple
 
 from common.config import TopicSettings
+from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Report
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased
 from nodes.storage.archive.archiver import ArchiveLimits
@@ -27,6 +29,8 @@ STEPS = (
     "restart_with_typo",
     "rejoin_without_sealing",
     "lose_two",
+    "flood_beside_typo",
+    "lose_generous_host",
 )
 HOUR_MS = 3_600_000
 
@@ -51,6 +55,7 @@ class LimitRun:
         rows = self._chance.choice((100, 5_000))
         simulation.sizes = simulation.sizes._replace(segment_rows=rows, group_rows=1_000, step_rows=500, block_rows=50)
         self._topics, self._nodes = ("", DEBUG) if has_topics else ("",), list(simulation.nodes.values())
+        self._limit_bytes = LIMIT_BYTES  # in force
         self._sent, self._dispensable, self._age_ms = {}, set(), 1_000 * HOUR_MS
         for node in self._nodes:
             node.topics = self._settings(LIMIT_BYTES)
@@ -115,6 +120,42 @@ class LimitRun:
         self._await_limits()
         self._restart(dead)
 
+    def flood_beside_typo(self, topic):
+        """One host has a hundredth of the limit, and that of the others still applies."""
+        odd = self._chance.choice(self._nodes)
+        odd.topics = self._settings(LIMIT_BYTES // 100)
+        self._restart([odd])
+        self.flood(topic)
+        self._await_limits()
+        odd.topics = self._settings(LIMIT_BYTES)
+        self._restart([odd])
+
+    def lose_generous_host(self, topic):
+        """One host has twice the limit, or none, and dies. That counts until the usual limit is confirmed for it."""
+        dead, *others = self._chance.sample(self._nodes, 3)
+        self._await_limits()
+        self._pass_time(4.0)  # a removal that has begun under the usual limit ends
+        generous_bytes = self._chance.choice((2 * LIMIT_BYTES, 0))
+        dead.topics = self._settings(generous_bytes)
+        self._restart([dead])
+        self._pass_time(1.0)
+        dead.kill()
+        self._limit_bytes = generous_bytes or math.inf
+        self._dispensable.clear()
+        self.flood(topic)
+        self._pass_time(4.0)
+        self._await_limits()
+
+        self._limit_bytes = LIMIT_BYTES
+        self._note_excess()
+        limits = tuple(ConfirmedLimit(name, "retention_gb", LIMIT_BYTES / 1e9) for name in self._topics)
+        for node in others:
+            reply = self._simulation.reply_of(node.address, ConfirmLimits(host=dead.address, limits=limits))
+            assert isinstance(reply, Report), reply
+        self._await_limits()
+        dead.topics = self._settings(LIMIT_BYTES)
+        self._restart([dead])
+
     def _with_odd_node(self, **changes):
         odd, *others = self._chance.sample(self._nodes, 3)
         odd.kill()
@@ -169,7 +210,7 @@ class LimitRun:
             files = f"SELECT name FROM segments WHERE topic = '{topic}' AND messages AND tier <> 'block'"  # noqa: S608
             size = FILE_BYTES * (2 + max((len(disk.query(files)) for disk in self._disks()), default=0))
             for message_id, sent in sorted(self._sent.items(), reverse=True):
-                if sent.topic == topic and (size := size + sent.most_bytes) > LIMIT_BYTES:
+                if sent.topic == topic and (size := size + sent.most_bytes) > self._limit_bytes:
                     self._dispensable.add(message_id)
 
     def _pass_time(self, seconds):
@@ -185,7 +226,7 @@ class LimitRun:
         for _ in range(15):
             self._pass_time(2.0)
             sizes = (sum(sent.least_bytes for sent in self._sent.values() if sent.topic == t) for t in self._topics)
-            if (largest := max(sizes)) <= 1.01 * LIMIT_BYTES:
+            if (largest := max(sizes)) <= 1.01 * self._limit_bytes:
                 return
         self.result.problems.append(f"a topic keeps {largest} bytes, over its limit")
 

@@ -5,11 +5,14 @@ import shutil
 import subprocess
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import psutil
 
 from common import ids
+from common.errors import PeerError
+from common.protocol.admin import Inspect, Report
+from common.rpc.client import ask
 from common.topics import shown_name
 from scripts.launcher import processes
 from tests.chaos import convergence
@@ -24,6 +27,7 @@ PUBLISH_S = 2.0  # until the bucket has the last erasure
 HOLD_S = 2.0  # for which the bucket may delay a request; less than a node waits for it
 DRAIN_S, COMMIT_S = 0.2, 1.0  # wait for the posts in flight; for the next commit of a node
 RECENT_MS = 30_000  # the part of the log that is read from a node after its restart
+LIMIT_S = 30.0  # within which a node that is in sync must know the limit in force
 ARCHIVER_S = 60.0  # within which the archiver must write to a working bucket
 
 
@@ -55,12 +59,14 @@ class Faults:
             self._stage.cluster.kill(victims)
 
     def mistype(self):
-        """Run one node for some seconds with a hundredth of `retention_gb`."""
+        """Run one node for some seconds with a hundredth of `retention_gb`. The limit of the others stays in force."""
         stage, victims = self._stage, [self._chance.choice(NODES)]
         for overrides in ([f"THREEFOLD_STORAGE__RETENTION_GB={LIMIT_BYTES / 1e11:f}"], []):
             with self._restarting(victims):
                 stage.cluster.kill(victims)
                 stage.overrides = overrides
+            if not processes.wait_until(lambda: self._limit_at(victims[0]) == LIMIT_BYTES, LIMIT_S):
+                self._ledger.violate("mislimited", f"node {victims[0]} applies {self._limit_at(victims[0])} bytes")
             time.sleep(self._chance.uniform(*DEAD_S))
 
     def kill_in_outage(self):
@@ -117,6 +123,13 @@ class Faults:
             message_ids.update(entry.id for entry in page.entries)
             after = page.next
         return message_ids
+
+    def _limit_at(self, number):
+        """The size limit of `default` that a node reports as the one in force; None if it does not answer."""
+        with suppress(PeerError):
+            node = self._stage.node(number).address
+            return ask(self._stage.cluster.transport, node, Inspect(), Report, timeout_s=LIMIT_S).retention_bytes
+        return None
 
     def _ambush(self, victim, is_trigger, timeout_s):
         """Wait until a request of a node to the bucket is a trigger, and kill the node at the commit that follows."""

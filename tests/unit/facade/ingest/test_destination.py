@@ -7,6 +7,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from common import ids
 from common.config import TopicSettings
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
@@ -183,6 +184,45 @@ def test_a_record_may_be_as_old_as_the_retention_of_its_topic(system):
         body = "".join(f'{{"index":{{"_index":"{index}"}}}}\n{document}\n' for index in ("audit", "debug", "logs"))
         items = http.simulate_post("/elastic/_bulk", body=body).json["items"]
         assert statuses == [item["index"]["status"] for item in items]
+
+
+def dated_write(kind, time_s):
+    """The path and the body of a shipper's request with one record of some time."""
+    time_ns = str(int(time_s * 1e9))
+    document = {"message": "a", "@timestamp": time_s}
+    record = {"timeUnixNano": time_ns, "body": {"stringValue": "a"}}
+    return {
+        "ingest": ("/v1/ingest", [document]),
+        "line": ("/v1/ingest", f"{ids.text_of_ms(int(1_000 * time_s))} a\n"),
+        "otlp": ("/v1/logs", {"resourceLogs": [{"scopeLogs": [{"logRecords": [record]}]}]}),
+        "loki": ("/loki/api/v1/push", {"streams": [{"stream": {"app": "web"}, "values": [[time_ns, "a"]]}]}),
+        "bulk": ("/elastic/_bulk", f'{{"index":{{"_index":"logs"}}}}\n{json.dumps(document)}\n'),
+        "document": ("/elastic/logs/_doc/1", document),
+    }[kind]
+
+
+@pytest.mark.parametrize("kind", ["ingest", "line", "otlp", "loki", "bulk", "document"])
+def test_only_the_limit_in_force_rejects_a_record(system, kind):
+    """This server has a typo, 3 days for 30. It asks the cluster only about records that are older than that."""
+    topics, in_force, asked = {"debug": TopicSettings(retention_days=3)}, {"debug": 30}, []
+
+    def days_in_force(topic):
+        asked.append(topic)
+        return in_force[topic]
+
+    http = system.http(topics=topics, maker=MessageMaker(topics=topics, days_in_force=days_in_force))
+
+    def is_stored(age_days):
+        path, body = dated_write(kind, time.time() - age_days * 86_400)
+        http.simulate_post(path, query_string="topic=debug", **{"body" if isinstance(body, str) else "json": body})
+        return topics_of(system) == {"debug"}
+
+    assert is_stored(2)
+    assert [] == asked
+    assert is_stored(10)
+    assert not is_stored(40)
+    in_force["debug"] = 0  # some host has no limit
+    assert is_stored(40)
 
 
 def test_concurrent_writes_keep_their_topics(system):
