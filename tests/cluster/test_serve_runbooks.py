@@ -189,19 +189,18 @@ def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     export = "".join(json.dumps({"id": one, "msg": os.urandom(2_000).hex()}) + "\n" for one in old)
     (hosts.home(1) / "old.ndjson").write_text(export)
     hosts.run(1, f"threefold import {DATA} < old.ndjson")
+    hosts.post(1, "kept")  # retention spares the minute before the newest message
     hosts.running[2].kill()
     (hosts.home(1) / "config.toml").write_text(f"{SETTINGS}retention_gb = 0.001\nretention_days = 3\n")
-    assert 0 == hosts.running[1].stop()
-    hosts.start(1, lines[1]).wait_for("ready")
-    eventually(lambda: ship(10) == (200, {"stored": 1}))  # the dead host's 30 days are in force
-    assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
 
-    def is_full():
+    def restarts_full():
+        hosts.running[1].kill()
         fill(disk)
-        post(address, "a write notices the full disk")
-        return says_disk_full(address)
+        hosts.start(1, lines[1]).wait_for("ready")
+        return "disk full" in str(status_of(address))  # its first reason is the dead host
 
-    eventually(is_full, timeout_s=LONGEST_S)
+    eventually(restarts_full, timeout_s=LONGEST_S)
+    assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     (command,) = eventually(lambda: re.findall("`(threefold cluster .*?)`", warnings()))
     assert "retention_gb of the topic default is now 0.001" in hosts.run(1, command)
     eventually(lambda: post(address, "there is room again")[0] == 201, timeout_s=LONGEST_S)
@@ -214,7 +213,7 @@ def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     assert "confirm-retention" not in warnings()
 
     hosts.start(2, lines[2]).wait_for("ready")
-    eventually(lambda: ship(10) == (200, {"stored": 1}))
+    eventually(lambda: ship(10) == (200, {"stored": 1}))  # its 30 days are in force again
     assert "is running" in hosts.attempt(1, command).stderr
 
 

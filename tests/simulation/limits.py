@@ -136,7 +136,7 @@ class LimitRun:
         self._await_limits()
         self._pass_time(4.0)  # a removal that has begun under the usual limit ends
         generous_bytes = self._chance.choice((2 * LIMIT_BYTES, 0))
-        dead.topics = self._settings(generous_bytes)
+        dead.topics = self._settings(generous_bytes, retention_days=36_500)  # a simulated node needs some limit
         self._restart([dead])
         self._pass_time(1.0)
         dead.kill()
@@ -178,8 +178,8 @@ class LimitRun:
             node.start()
         assert self._simulation.becomes_safe(60.0), self._simulation.describe()
 
-    def _settings(self, limit_bytes):
-        return {topic: TopicSettings(retention_gb=limit_bytes / 1e9) for topic in self._topics}
+    def _settings(self, limit_bytes, **more):
+        return {topic: TopicSettings(retention_gb=limit_bytes / 1e9, **more) for topic in self._topics}
 
     def _store(self, topic, sizes, *, padding=0, spread_ms=0):
         entries = []

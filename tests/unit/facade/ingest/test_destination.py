@@ -203,7 +203,7 @@ def dated_write(kind, time_s):
 
 @pytest.mark.parametrize("kind", ["ingest", "line", "otlp", "loki", "bulk", "document"])
 def test_only_the_limit_in_force_rejects_a_record(system, kind):
-    """This server has a typo, 3 days for 30. It asks the cluster only about records that are older than that."""
+    """The server has a typo, 3 days for 30. It asks the cluster only about records that are older than that."""
     topics, in_force, asked = {"debug": TopicSettings(retention_days=3)}, {"debug": 30}, []
 
     def days_in_force(topic):
