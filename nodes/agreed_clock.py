@@ -74,7 +74,12 @@ class AgreedClock:
             return 0
         if self._is_lone():
             return min(look.lone_ms for look in self._looks)
-        return min(look.confirmed_ms for look in self._looks)
+        return self.confirmed_ms
+
+    @property
+    def confirmed_ms(self) -> int:
+        """The earliest time of the looks so far for which a peer vouches; 0 if one look had no such time."""
+        return min((look.confirmed_ms for look in self._looks), default=0)
 
     @property
     def needs_peer(self) -> bool:

@@ -143,9 +143,9 @@ class RetentionJob:
             while self._sizes or self._aging:
                 await self._until_writable()
                 await self._clock.look()
-                if steady_ms := self._clock.steady_ms:
+                if trusted_ms := self._clock.steady_ms or self._clock.confirmed_ms:
                     with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                        await self._journal.forget_keys(steady_ms / 1_000)
+                        await self._journal.forget_keys(trusted_ms / 1_000)
                 self._looked.notify()
                 await asyncio.sleep(pause_s)
 
