@@ -452,7 +452,9 @@ class Client:
     def find_table(self, query: Parameters, *, timeout_s: float = TABLE_TIMEOUT_S) -> dict[str, Any]:
         """As `table`, with the parameters and the JSON of `/v1/table`."""
         body, headers = json.dumps(dict(query)).encode(), {"Content-Type": "application/json"}
-        return self._connection.answer("POST", self._path("table"), body, headers, timeout_s=timeout_s)[0]
+        return self._connection.answer(
+            "POST", self._path("table"), body, headers, timeout_s=timeout_s, is_patient=False
+        )[0]
 
     def find_fields(self, query: Parameters) -> dict[str, Any]:
         """As `fields`, with the parameters and the JSON of `GET /v1/fields`."""

@@ -13,6 +13,7 @@ import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes, urlsplit
@@ -20,11 +21,13 @@ from urllib.parse import unquote_to_bytes, urlsplit
 import urllib3
 from urllib3 import exceptions
 
+from . import patience
 from .errors import BrokenStreamError, Error, HttpsRequiredError, RefusedError, UnavailableError
 
 __all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
 
-ANSWER_S = 15.0  # timeout of one attempt; a server answers within 10 s
+ANSWER_S = 15.0  # timeout of one attempt; a server answers within 10 s unless it is slow, which a health check tells
+HEALTH_S = 5.0  # timeout of that check
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0  # between two rounds of attempts; doubled each time
 AGAIN = (408, 429, 500, 502, 503, 504)  # statuses that are worth a retry
 NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the response names messages
@@ -103,13 +106,15 @@ class Connection:
         may_repeat: bool = True,
         retry_s: float | None = None,
         timeout_s: float = ANSWER_S,
+        is_patient: bool = True,
         meanwhile: Callable[[], object] | None = None,
     ) -> tuple[dict[str, Any], Mapping[str, str]]:
         """The JSON object and the headers of a response.
 
         Unless it `may_repeat`, a request is not retried once a server may have received it. `retry_s` overrides that of
-        the connection. `timeout_s` limits the wait for one response. `meanwhile` may be called in each attempt, between
-        sending the body and reading the response, and must not raise.
+        the connection. `timeout_s` limits the wait for one response; if it `is_patient`, only that for a server which
+        fails a health check. `meanwhile` may be called in each attempt, between sending the body and reading the
+        response, and must not raise.
 
         Raises:
             RefusedError: the server refuses the request.
@@ -120,7 +125,8 @@ class Connection:
             sent, more = (
                 (_then(body, meanwhile), {"Content-Length": str(len(body))}) if body and meanwhile else (body, {})
             )
-            response = self._request(endpoint, method, path, sent, {**(headers or {}), **more}, timeout_s=timeout_s)
+            with patience.waiting_while(partial(self._is_alive, endpoint) if is_patient else None):
+                response = self._request(endpoint, method, path, sent, {**(headers or {}), **more}, timeout_s=timeout_s)
             return _document(response, self.parse_float), response.headers
 
         retry_s = self._retry_s if retry_s is None else retry_s
@@ -146,7 +152,10 @@ class Connection:
         method = "GET" if body is None else "POST"
 
         def send(endpoint: Endpoint) -> urllib3.BaseHTTPResponse:
-            response = self._request(endpoint, method, path, body, headers, preload_content=False, timeout_s=timeout_s)
+            with patience.waiting_while(partial(self._is_alive, endpoint)):
+                response = self._request(
+                    endpoint, method, path, body, headers, preload_content=False, timeout_s=timeout_s
+                )
             is_stream = response.headers.get("Content-Type", "").startswith((EVENTS, LINES))
             if response.status != HTTPStatus.OK or not is_stream:
                 with response:
@@ -218,6 +227,12 @@ class Connection:
             self._sleep(next_s - now_s)
             now_s, pause_s = next_s, min(2 * pause_s, LONGEST_PAUSE_S)
 
+    def _is_alive(self, endpoint: Endpoint) -> bool:
+        """True if a server answers a health check, which it does under any load."""
+        with patience.waiting_while(None), contextlib.suppress(exceptions.HTTPError):
+            return self._request(endpoint, "GET", "/livez", None, {}, timeout_s=HEALTH_S).status == HTTPStatus.OK
+        return False
+
     def _request(
         self,
         endpoint: Endpoint,
@@ -270,6 +285,7 @@ class Connection:
                 pool = urllib3.ProxyManager(url, proxy_headers=headers, **options)
             else:
                 pool = urllib3.PoolManager(**options)
+            pool.pool_classes_by_scheme = patience.POOLS_BY_SCHEME
             self._pools[key] = pool
         return pool
 

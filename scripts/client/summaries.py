@@ -9,7 +9,7 @@ from typing import Any, Self
 from .connection import Connection
 from .search import OnProgress, Parameters, following, path_of, time_of
 
-COUNT_TIMEOUT_S = 60.0  # a server may need 50 s for the percentiles of one step
+COUNT_TIMEOUT_S = 60.0  # the percentiles of one step need a scan of all its messages
 WHOLE_RANGE = "all"  # as a step
 GROUPS, VALUES = 20, 10  # default numbers of the most frequent groups of a count, and values of a field
 PATTERNS = 50  # by default

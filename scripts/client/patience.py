@@ -1,0 +1,73 @@
+"""Connections that keep waiting for a response while its server is alive, so that a slow server fails no request.
+
+urllib3 closes a connection at its timeout, and a retry would only give an overloaded server the same work again.
+"""
+
+import contextlib
+import http.client
+import socket
+from collections.abc import Callable, Iterator
+from contextvars import ContextVar
+from typing import Any
+
+import urllib3
+from urllib3.connection import HTTPConnection, HTTPSConnection
+
+# Limit on the timeouts that one request may outlast. A connection can be lost without notice while its server lives.
+TIMEOUTS = 20
+
+_is_server_alive: ContextVar[Callable[[], bool] | None] = ContextVar("is_server_alive", default=None)
+
+
+@contextlib.contextmanager
+def waiting_while(is_server_alive: Callable[[], bool] | None) -> Iterator[None]:
+    """In this block, a response may begin after its timeout if the function says that its server is alive."""
+    token = _is_server_alive.set(is_server_alive)
+    try:
+        yield
+    finally:
+        _is_server_alive.reset(token)
+
+
+class _Response(http.client.HTTPResponse):
+    def __init__(self, connection: socket.socket, *arguments: Any, **options: Any) -> None:
+        super().__init__(connection, *arguments, **options)
+        self._connection = connection
+
+    def begin(self) -> None:
+        if is_server_alive := _is_server_alive.get():
+            self._await_first_byte(is_server_alive)
+        super().begin()
+
+    def _await_first_byte(self, is_server_alive: Callable[[], bool]) -> None:
+        for _ in range(TIMEOUTS):
+            try:
+                self.fp.peek(1)
+            except TimeoutError:
+                if not is_server_alive():
+                    raise
+            else:
+                return
+            # The file of a socket refuses every read after a timeout. It has received nothing, so nothing is lost.
+            timed_out = self.fp
+            self.fp = self._connection.makefile("rb")
+            timed_out.close()
+
+
+class _Connection(HTTPConnection):
+    response_class = _Response
+
+
+class _SecureConnection(HTTPSConnection):
+    response_class = _Response
+
+
+class _Pool(urllib3.HTTPConnectionPool):
+    ConnectionCls = _Connection
+
+
+class _SecurePool(urllib3.HTTPSConnectionPool):
+    ConnectionCls = _SecureConnection
+
+
+POOLS_BY_SCHEME = {"http": _Pool, "https": _SecurePool}
