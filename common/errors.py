@@ -13,6 +13,7 @@ ThreefoldError
 │   └── AttemptUnknownError     the request was sent; it is unknown whether it was carried out
 │       ├── TimedOutError       no reply within the attempt's timeout
 │       ├── DisconnectedError   the connection broke before the reply
+│       │   └── UnlistedError   the client has stopped waiting, because the registry no longer lists the peer
 │       └── FailedError         the peer failed while it handled the request
 ├── StoreError                  the local store failed, or did not finish in time
 │   ├── ChangedError            a segment has changed under a background job (nodes.storage.log.writer)
@@ -47,11 +48,13 @@ import re
 
 
 class Cause(enum.StrEnum):
-    """Why a request was invalid, where its sender reacts in a special way. Branch on this, never on the reason."""
+    """Why a node has sent a Failure, where the client reacts in a special way. Branch on this, never on the reason."""
 
     COSTLY_SEARCH = "costly-search"  # the search exceeds its time budget, as it would on any node
     NOT_ERASABLE = "not-erasable"  # the topic of a message does not allow erasure
     OUTDATED_PEER = "outdated-peer"  # the peer runs an outdated release
+
+    PROGRESS = "progress"  # with PENDING: the node is only slow, so the client's deadline begins again
 
 
 class ThreefoldError(Exception):
@@ -129,6 +132,15 @@ class TimedOutError(AttemptUnknownError):
 
 class DisconnectedError(AttemptUnknownError):
     """Raised when the connection broke between request and reply."""
+
+
+class UnlistedError(DisconnectedError):
+    """Raised when the client stops waiting for a peer that is no longer listed. That peer may well be alive."""
+
+    @property
+    def kind(self) -> str:
+        """Metrics count it as a broken connection."""
+        return "disconnected"
 
 
 class FailedError(AttemptUnknownError):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 
-from common import config, hostport
+from common import config, hostport, memory
 from common.client import token_copy
 from common.client.log import RetryPolicy
 from common.cluster.gate import PROFILE_S, BlockingGate, Gate
@@ -80,6 +80,7 @@ class Assembly:
             BlockingGate(identity, transport, scheduler.all, PROFILE_S),
             settings.registry.addresses,
             policy,
+            memory_bytes=memory.shares(settings).server,
             reset_after_s=settings.storage.assemble_s,
             abandon=pools.abandon,
         )

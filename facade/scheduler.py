@@ -87,6 +87,7 @@ class Semaphore:
         self._scheduler = scheduler
         self._queue = queue
         self._free = limit
+        self._turns = 0  # how many have been passed on
         self._waiting: deque[Event] = deque()
 
     @contextmanager
@@ -100,19 +101,24 @@ class Semaphore:
             self.release()
 
     def acquire(self, timeout_s: float) -> bool:
-        """Wait for a turn. Returns False after `timeout_s`, or at once if the queue is full."""
+        """Wait for a turn. Returns False if the queue is full, or has not moved for `timeout_s`."""
         if self._free:
             self._free -= 1
             return True
         if len(self._waiting) == self._queue:
             return False
         self._waiting.append(turn := self._scheduler.event())
-        if not turn.wait(timeout_s):
-            self._waiting.remove(turn)
-        return turn.is_set()
+        turns = self._turns
+        while not turn.wait(timeout_s):
+            if self._turns == turns:
+                self._waiting.remove(turn)
+                return False
+            turns = self._turns
+        return True
 
     def release(self) -> None:
         if self._waiting:
+            self._turns += 1
             self._waiting.popleft().set()
         else:
             self._free += 1

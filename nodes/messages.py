@@ -29,7 +29,7 @@ from common.query.steps import ALL_MS
 from nodes.alerts.service import AlertService
 
 # A facade waits for half a second, and then asks another way.
-PROXY_POLICY = RetryPolicy(attempt_timeout_s=0.4, deadline_s=5.0, rounds=1)
+PROXY_POLICY = RetryPolicy(attempt_timeout_s=0.4, deadline_s=5.0, rounds=1, is_optional=True)
 _UNITS = ((86_400, "day"), (3_600, "hour"), (60, "minute"))
 
 

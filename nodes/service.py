@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, get_args
 
 from msgspec import structs
@@ -25,9 +26,8 @@ from common.protocol.alert_rules import TOPIC as ALERTS_TOPIC
 from common.protocol.alerts import FindErased, Forget, Match
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import (
-    BATCH_S,
+    HOLD_S,
     REASON_CHARACTERS,
-    TAIL_S,
     Append,
     BaseScan,
     Code,
@@ -45,15 +45,16 @@ from common.protocol.messages import (
     failure,
 )
 from common.protocol.replication import Digest, ListEntries, ListErasures, Verify
-from common.protocol.tables import Tabulate
+from common.protocol.tables import Tabulate, Tabulated
 from common.protocol.transfer import FetchRecords, ReadSnapshot, TakeSnapshot
 from common.rpc.server import IN_FLIGHT
 from nodes.agreement import Agreement
 from nodes.handlers import forecast, topic_reports
-from nodes.handlers.appends import STEP_S, AppendHandler
+from nodes.handlers.appends import AppendHandler
 from nodes.handlers.consistency import ReadBarrier
 from nodes.handlers.erasure import ErasureHandler
 from nodes.handlers.reads import ReadHandler
+from nodes.handlers.resumable import ResumableRequests
 from nodes.replication.anti_entropy import ANSWER_S, AntiEntropy
 from nodes.replication.core.state import Phase
 from nodes.replication.repair import FETCH_S, damage_of
@@ -125,20 +126,22 @@ class LoggingNode:
         self._reads = ReadHandler(journal, replicator, barrier)
         erasures = ErasureHandler(journal, replicator, barrier, agreement)
         self.reads = self._reads.counts
+        self._resumable = ResumableRequests(journal, replicator)
+        # The handler of each request, and its time limit if it has no ticket.
         self._answers: dict[type[Request], tuple[Callable[[Any], Awaitable[Reply]], float | None]] = {
-            Append: (self._appends.append, STEP_S),
-            Erase: (erasures.erase, STEP_S),
-            **dict.fromkeys(get_args(ScanRequest), (self._reads.scan, STEP_S)),
-            Read: (self._reads.read, STEP_S),  # a scan only if it has a search
-            Tabulate: (self._reads.tabulate, STEP_S),
-            ReadSince: (self._reads.read_since, STEP_S),
-            Match: (self._reads.match, STEP_S),
-            Forget: (erasures.forget, STEP_S),
-            FindErased: (erasures.find_erased, STEP_S),
-            Tail: (self._reads.tail, TAIL_S + STEP_S),
-            Ping: (self._ping, STEP_S),
-            Inspect: (lambda _: self.report(), STEP_S),
-            Lookup: (self._look_up, STEP_S),
+            Append: (self._appends.append, HOLD_S),
+            Erase: (erasures.erase, HOLD_S),
+            **dict.fromkeys(get_args(ScanRequest), (self._reads.scan, HOLD_S)),
+            Read: (self._reads.read, HOLD_S),  # a scan only if it has a search
+            Tabulate: (self._reads.tabulate, HOLD_S),
+            ReadSince: (self._reads.read_since, HOLD_S),
+            Match: (self._reads.match, HOLD_S),
+            Forget: (erasures.forget, HOLD_S),
+            FindErased: (erasures.find_erased, HOLD_S),
+            Tail: (self._reads.tail, HOLD_S),
+            Ping: (self._ping, HOLD_S),
+            Inspect: (lambda _: self.report(), HOLD_S),
+            Lookup: (self._look_up, HOLD_S),
             Digest: (anti_entropy.handle, ANSWER_S),
             ListEntries: (anti_entropy.handle, ANSWER_S),
             ListErasures: (anti_entropy.handle, ANSWER_S),
@@ -183,26 +186,44 @@ class LoggingNode:
         """
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
-        answer, limit_s = self._answers[type(request)]
-        if (isinstance(request, Append) and request.is_batch) or (isinstance(request, Erase) and request.is_bulk):
-            limit_s = BATCH_S
         is_client = isinstance(request, ClientRequest)
         if is_client and (refusal := self._refusal()):
             return refusal
         self._serving += is_client
         try:
-            async with asyncio.timeout(limit_s):
-                reply = await answer(request)
+            reply = await self._answer(request)
         except RefusedError as error:
             return failure(Code(error.code), error.reason)
-        except (StoreError, TimeoutError) as error:
+        except StoreError:
             self._failed += is_client
-            if isinstance(error, StoreError):
-                raise
-            raise StoreError(f"{type(request).__name__.lower()} took over {limit_s} s") from error
+            raise
         finally:
             self._serving -= is_client
-        self._served += is_client and not isinstance(request, Tail)  # a follower repeats Tail
+        is_repeated = isinstance(request, Tail) or _is_pending(reply)
+        self._served += is_client and not is_repeated
+        return reply
+
+    async def _answer(self, request: Request) -> Reply:
+        """Run the handler of a request. With a ticket it may take any time, because its client keeps asking."""
+        handler, limit_s = self._answers[type(request)]
+        if isinstance(request, Tabulate):
+            return await self._answer_table(request, partial(handler, request))
+        if ticket := getattr(request, "ticket", 0):
+            is_read = not isinstance(request, Append | Erase)
+            return await self._resumable.answer((type(request), ticket), partial(handler, request), is_read=is_read)
+        try:
+            async with asyncio.timeout(limit_s):
+                return await handler(request)
+        except TimeoutError as error:
+            raise StoreError(f"{type(request).__name__.lower()} took over {limit_s} s") from error
+
+    async def _answer_table(self, request: Tabulate, start: Callable[[], Awaitable[Reply]]) -> Reply:
+        """A table is always resumable, by its `job`. Not every client expects PENDING for it."""
+        ticket = (Tabulate, request.job, request.run, request.page)
+        reply = await self._resumable.answer(ticket, start, is_read=True)
+        expects_pending = request.ticket and request.ticket == request.job
+        if _is_pending(reply) and not expects_pending:
+            return Tabulated(rows=b"[]", run=request.run, pages=0, node=self._address)
         return reply
 
     def _refusal(self) -> Failure | None:
@@ -291,3 +312,7 @@ class LoggingNode:
         if state is State.JOINING and not core.replica.read_only:
             return core.membership.why_joining()[:REASON_CHARACTERS]
         return core.why_not_written()[:REASON_CHARACTERS] if state is not State.LEAVING else ""
+
+
+def _is_pending(reply: Reply) -> bool:
+    return isinstance(reply, Failure) and reply.code is Code.PENDING

@@ -16,7 +16,7 @@ import click
 import msgspec
 import structlog
 
-from common import config, hostport, process, processor
+from common import config, hostport, memory, process, processor
 from common.cluster.ids import NO_ID, ClusterId
 from common.cluster.roster import (
     FILE,
@@ -57,6 +57,7 @@ HAND_OVER_S = 60.0  # how long a removed host waits until another one has all it
 KEYS_PAUSE_S = 2.0  # before keys that could not be written are tried again
 # Set by this command, from the roster.
 ADDRESS_KEYS = (("service_ips", "messages-service"), ("service_ips", "logging-service"), ("registry", "addresses"))
+WITHOUT_MAP = "running the embedded engine: everything works except the Hazelcast map"
 
 _folder = click.Path(file_okay=False, path_type=Path)
 
@@ -122,6 +123,8 @@ def main(
         settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
         _check_listeners(settings)
         _warn_if_open(settings)
+        if shortage := memory.why_too_small(settings):
+            log.warning("this host has too little memory, so its processes may be killed", reason=shortage)
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
         if stored:
@@ -142,7 +145,10 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     hosts, settings = RosterFile(cluster.folder), cluster.settings
     keyed: Roster | None = None  # the roster whose keys are written
     is_starting = True
-    log.info("starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder))
+    budget_mb = memory.budget_bytes(settings) // memory.MIB
+    log.info(
+        "starting", hosts=hosts.roster.active, engine=cluster.engine, data=str(cluster.folder), budget_mb=budget_mb
+    )
     watch = RemovalWatch(hosts, cluster.hosts_client)
     signal.signal(UNSTORED_SIGNAL, lambda *_: watch.doubt())
     try:
@@ -350,14 +356,24 @@ def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -
     engine = chosen or settings.storage.engine
     if engine == "embedded" or not settings.hazelcast.launch:
         return engine
+    if not is_chosen and (shortage := memory.why_too_small(_with_member(settings, own))):
+        log.warning(WITHOUT_MAP, reason=shortage)
+        return "embedded"
     try:
         _prepare_member(hostport.split(own)[0])
     except FatalError as error:
         if is_chosen:
             raise
-        log.warning("running the embedded engine: everything works except the Hazelcast map", reason=str(error))
+        log.warning(WITHOUT_MAP, reason=str(error))
         return "embedded"
     return engine
+
+
+def _with_member(settings: config.Config, own: str) -> config.Config:
+    """The settings of this host if its one logging node had a Hazelcast member."""
+    service_ips = msgspec.structs.replace(settings.service_ips, logging_service=(ports_of(own).node,))
+    storage = msgspec.structs.replace(settings.storage, engine="hazelcast")
+    return msgspec.structs.replace(settings, service_ips=service_ips, storage=storage)
 
 
 def _prepare_member(host: str) -> None:

@@ -3,6 +3,9 @@
 `LogClient.ask` is the only loop that sends a request again. In each round it asks a registry for the addresses, and
 tries them in random order, each with a timeout. It is a coroutine that waits only through the functions it is given, so
 the same code runs in a facade's greenlets, in the messages node and in the simulator.
+
+Slow is no failure. The timeout of an attempt exists to leave a hung node for a healthy one, so it does not apply to the
+only node. A slow node answers PENDING in time, and the deadline begins again whenever that reply reports progress.
 """
 
 import asyncio
@@ -13,19 +16,25 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Generic
 
 import structlog
-from msgspec import Struct, structs
+from msgspec import Struct, field, structs
 
 from common import ids
 from common.client.discovery import LOGGING, Discovery, ReplyType
+from common.client.progress import Progress
+from common.client.quarantine import Quarantine
 from common.client.session import Session
 from common.errors import (
+    AttemptUnknownError,
     Cause,
     CostlyQueryError,
+    DisconnectedError,
     FailedError,
     NotErasableError,
     PeerError,
     RefusedError,
+    TimedOutError,
     UnavailableError,
+    UnlistedError,
     UnreachableError,
 )
 from common.protocol.codec import Request
@@ -40,7 +49,7 @@ log = structlog.get_logger()
 
 FIRST_PAUSE_S = 0.05  # after the first round in which every address failed ...
 LONGEST_PAUSE_S = 0.4  # ... doubled after each further round, up to this
-RESUME_S = 1.5 * PENDING_S  # a pending read is not resumed in less time: a timeout would make its node a suspect
+RESUME_S = 1.5 * PENDING_S  # a request is not resumed in less time: a timeout would make its node a suspect
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks
 REFUSAL_S = 10.0  # an AHEAD refusal is remembered this long, so that load balancers notice it
 
@@ -50,17 +59,19 @@ class RetryPolicy(Struct, frozen=True):
 
     Attributes:
         attempt_timeout_s: seconds for one attempt at one address.
-        deadline_s: seconds for all attempts together.
+        deadline_s: seconds for all attempts together, from the start or from the last progress of a node.
         rounds: how often each address is tried at most.
         is_sticky: the node that answered last is tried first, before any lookup.
-        pending_s: a node that has answered PENDING for this long has failed, and the next one is tried.
+        stalled_s: a node that has answered PENDING without progress for this long has failed, and the next is tried.
+        is_optional: the caller can do without the answer, so even the only node gets just `attempt_timeout_s`.
     """
 
     attempt_timeout_s: float
     deadline_s: float
     rounds: int = 1_000  # practically no limit: the pauses allow about 30 in 10 s
     is_sticky: bool = False
-    pending_s: float = math.inf
+    stalled_s: float = math.inf
+    is_optional: bool = False
 
     def pauses(self) -> Iterator[float]:
         """Yield the seconds to wait before each round."""
@@ -79,15 +90,28 @@ class AheadError(UnavailableError):
 
 
 class _Exchange(Struct, Generic[ReplyType]):
-    """What the attempts of one request share."""
+    """What the attempts of one request share.
+
+    Attributes:
+        began_s, ends_s: when the request began, and its present deadline.
+        timeout_s: of the next attempt.
+        first: the address that is tried first.
+        died: the nodes that have died while they worked on the request.
+    """
 
     service: str
     request: Request
     expect: type[ReplyType]
     policy: RetryPolicy
+    began_s: float
     ends_s: float
+    timeout_s: float
+    first: str
     failures: list[PeerError]
     timing: Timing
+    progress: Progress | None
+    must_end: Callable[[], bool]
+    died: list[str] = field(default_factory=list)
 
 
 def in_random_order(addresses: Sequence[str]) -> Sequence[str]:
@@ -107,7 +131,7 @@ class LogClient:
         session: what this client has seen. Without one it is a proxy, which sends each request as it is.
         clock, sleep: seconds from any start, and a wait for some seconds.
         shuffled: returns addresses in random order.
-        new_ticket: returns a random number that names a slow read, so that it can be resumed.
+        new_ticket: returns a random number that names a request, so that it can be resumed.
         is_abandoned: True if nobody waits for the current request any more. A search is then not sent again.
     """
 
@@ -130,6 +154,7 @@ class LogClient:
         self._clock, self._sleep = clock, sleep
         self._new_ticket = new_ticket
         self._is_abandoned = is_abandoned
+        self._quarantine = Quarantine(clock)
         self._last_nodes: dict[str, str] = {}  # by service: the node that answered the last attempt
         self._refused_ends_s: dict[str, float] = {}  # by node: until when it is the last to be asked to store messages
 
@@ -143,6 +168,9 @@ class LogClient:
         first: str = "",
         failures: list[PeerError] | None = None,
         timing: Timing | None = None,
+        progress: Progress | None = None,
+        waited_s: float = 0.0,
+        must_end: Callable[[], bool] = lambda: False,
     ) -> ReplyType:
         """The first good reply from any node of a service.
 
@@ -154,17 +182,34 @@ class LogClient:
             first: an address that is tried before the others, if it is listed.
             failures: a list to which failed attempts are appended, about 10 per second.
             timing: records the durations of this request.
+            progress: is told when a node reports progress, and when the request succeeds.
+            waited_s: the part of the deadline that the request has already spent in a queue.
+            must_end: returns True if the caller no longer wants to wait for a slow node.
 
         Raises:
             AheadError: all nodes refused the request in one round, because a message is ahead of their clocks.
             CostlyQueryError, NotErasableError: a node has refused the request, as any other would.
-            UnavailableError: no node gave a good reply, or one was still reading at the deadline.
+            UnavailableError: no node gave a good reply or made progress before the deadline, or see `Quarantine`.
         """
-        policy, failures = policy or self._policy, [] if failures is None else failures
-        if self._session and hasattr(request, "ticket") and not getattr(request, "fresh", False):
+        policy = policy or self._policy
+        failures = [] if failures is None else failures
+        if self._session and getattr(request, "ticket", None) == 0:
             request = structs.replace(request, ticket=self._new_ticket())
-        ends_s = self._clock() + policy.deadline_s
-        exchange = _Exchange(service, request, expect, policy, ends_s, failures, timing or Timing())
+        began_s = self._clock()
+        exchange = _Exchange(
+            service,
+            request,
+            expect,
+            policy,
+            began_s=began_s,
+            ends_s=began_s + policy.deadline_s - waited_s,
+            timeout_s=policy.attempt_timeout_s,
+            first=first,
+            failures=failures,
+            timing=timing or Timing(),
+            progress=progress,
+            must_end=must_end,
+        )
         for pause_s in policy.pauses():
             if pause_s:
                 if not self._may_continue(exchange, pause_s):
@@ -174,14 +219,12 @@ class LogClient:
             last_node = self._last_nodes.get(service) if policy.is_sticky else None
             if last_node and (reply := await self._attempt(last_node, exchange)):
                 return reply
-            for address in await self._candidates(exchange, first):
+            for address in await self._candidates(exchange):
                 if not self._may_continue(exchange):
                     raise _unavailable(exchange)
                 if address != last_node and (reply := await self._attempt(address, exchange)):
                     return reply
-            _raise_if_all_refuse(exchange, failures[round_begins:])
-            if self._session:
-                self._session.note_failed_round(failures[round_begins:])
+            self._end_round(exchange, failures[round_begins:])
         raise _unavailable(exchange)
 
     async def messages(self, message_ids: Sequence[str], topics: Topics) -> list[Message]:
@@ -192,6 +235,14 @@ class LogClient:
             messages += (await self.ask(request, Page)).entries
         return messages
 
+    def _end_round(self, exchange: _Exchange[ReplyType], failures: Sequence[PeerError]) -> None:
+        """Draw the conclusions from a round in which every address has failed. Raises as `ask`."""
+        _raise_if_all_refuse(exchange, failures)
+        if self._session:
+            self._session.note_failed_round(failures)
+        if failures and all(isinstance(error, TimedOutError) for error in failures):
+            exchange.timeout_s *= 2  # there is no healthy node to leave for, so they are rather slow than hung
+
     def _may_continue(self, exchange: _Exchange[ReplyType], needs_s: float = 0.0) -> bool:
         has_time = exchange.ends_s - self._clock() > needs_s
         return has_time and not (exchange.failures and self._is_unwanted(exchange.request))
@@ -200,7 +251,7 @@ class LogClient:
         """True for a read whose result nobody waits for any more. A node cancels what nobody resumes."""
         return hasattr(request, "search") and self._is_abandoned()
 
-    async def _candidates(self, exchange: _Exchange[ReplyType], first: str) -> Sequence[str]:
+    async def _candidates(self, exchange: _Exchange[ReplyType]) -> Sequence[str]:
         """The addresses in the order in which they are tried: `first`, and last those that are likely to fail."""
         began_s = exchange.timing.clock()
         try:
@@ -210,13 +261,15 @@ class LogClient:
         if self._refused_ends_s and isinstance(exchange.request, Append):
             now_s = self._clock()
             order = sorted(order, key=lambda address: self._refused_ends_s.get(address, 0.0) > now_s)
-        if first:
-            order = sorted(order, key=lambda address: address != first)
+        if exchange.first:
+            order = sorted(order, key=lambda address: address != exchange.first)
         return self._discovery.detector.suspects_last(order)
 
     async def _attempt(self, address: str, exchange: _Exchange[ReplyType]) -> ReplyType | None:
         """Try one node, and update the statistics and the session. Returns None if the next node should be tried."""
         request, timing, session, discovery = exchange.request, exchange.timing, self._session, self._discovery
+        if refusal := self._quarantine.refusal(request):
+            raise UnavailableError(exchange.service, refusal)
         if session and hasattr(request, "session"):  # set for each attempt, because it may have been reset
             request = structs.replace(request, session=session.vector)
         began_s = timing.clock()
@@ -240,6 +293,8 @@ class LogClient:
         finally:
             timing.add("node", took_s := timing.clock() - began_s)
         self._last_nodes[exchange.service] = address
+        if exchange.progress:
+            exchange.progress.note()
         if not isinstance(request, Tail):  # the wait of a long poll is not latency
             discovery.statistics.record(address, took_s)
         timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
@@ -251,20 +306,68 @@ class LogClient:
 
     async def _call_while_pending(self, address: str, request: Request, exchange: _Exchange[ReplyType]) -> ReplyType:
         """Ask one node, and again at once while it answers PENDING. Raises PeerError, or as `ask`."""
-        fails_s = self._clock() + exchange.policy.pending_s
+        has_begun = False
+        progress_s = self._clock()
         while True:
-            timeout_s = min(exchange.policy.attempt_timeout_s, exchange.ends_s - self._clock())
+            request = self._without_outdated_claim(request, exchange)
             try:
-                return await self._discovery.call(address, request, exchange.expect, timeout_s)
-            except RefusedError as error:
-                if error.cause == Cause.COSTLY_SEARCH:
-                    raise CostlyQueryError(TOO_COSTLY) from error
-                if error.cause == Cause.NOT_ERASABLE:
-                    raise NotErasableError(error.explanation) from error
-                if error.code != Code.PENDING or self._clock() > fails_s:
-                    raise
-                if exchange.ends_s - self._clock() < RESUME_S or self._is_unwanted(request):
-                    raise UnavailableError(exchange.service, error.reason) from error  # others would take as long
+                return await self._discovery.call(address, request, exchange.expect, self._timeout_s(exchange))
+            except PeerError as error:
+                failure = error
+            _raise_if_final(failure)
+            if not (isinstance(failure, RefusedError) and failure.code == Code.PENDING):
+                raise self._interrupted(failure, exchange) if has_begun else failure
+            has_begun = True
+            exchange.first = address  # it keeps its work for a while, even if this attempt fails
+            if failure.cause == Cause.PROGRESS:
+                progress_s = self._clock()
+                self._renew_deadline(exchange)
+            elif self._clock() - progress_s > exchange.policy.stalled_s:
+                raise self._interrupted(failure, exchange)
+            is_over = exchange.ends_s - self._clock() < RESUME_S and failure.cause != Cause.PROGRESS
+            if is_over or exchange.must_end() or self._is_unwanted(request):
+                exchange.failures.append(self._interrupted(failure, exchange))
+                raise UnavailableError(exchange.service, failure.reason) from failure  # others would take as long
+
+    def _timeout_s(self, exchange: _Exchange[ReplyType]) -> float:
+        left_s = exchange.ends_s - self._clock()
+        if self._discovery.has_single_address(exchange.service) and not exchange.policy.is_optional:
+            return left_s
+        return min(exchange.timeout_s, left_s)
+
+    def _without_outdated_claim(self, request: Request, exchange: _Exchange[ReplyType]) -> Request:
+        """Stop calling the ids of an Append fresh once it has outlasted its first deadline.
+
+        Nodes look for a fresh id only among recent arrivals, and an earlier attempt may be older than those by now.
+        """
+        is_late = self._clock() - exchange.began_s > exchange.policy.deadline_s
+        if is_late and isinstance(request, Append) and request.fresh:
+            return structs.replace(request, fresh=False)
+        return request
+
+    def _renew_deadline(self, exchange: _Exchange[ReplyType]) -> None:
+        exchange.ends_s = self._clock() + exchange.policy.deadline_s
+        if exchange.progress:
+            exchange.progress.note()
+
+    def _interrupted(self, error: PeerError, exchange: _Exchange[ReplyType]) -> PeerError:
+        """The failure of an attempt whose node has begun the work."""
+        if isinstance(error, DisconnectedError | UnreachableError) and not isinstance(error, UnlistedError):
+            exchange.died.append(error.address)
+            self._quarantine.note_deaths(exchange.request, exchange.died)
+        if isinstance(exchange.request, Append) and not isinstance(error, AttemptUnknownError):
+            return FailedError(error.address, error.reason)  # the messages may be stored
+        return error
+
+
+def _raise_if_final(error: PeerError) -> None:
+    """End a request that one node has refused as any other would."""
+    if not isinstance(error, RefusedError):
+        return
+    if error.cause == Cause.COSTLY_SEARCH:
+        raise CostlyQueryError(TOO_COSTLY) from error
+    if error.cause == Cause.NOT_ERASABLE:
+        raise NotErasableError(error.explanation) from error
 
 
 def _raise_if_all_refuse(exchange: _Exchange[ReplyType], failures: Sequence[PeerError]) -> None:

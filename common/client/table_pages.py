@@ -1,5 +1,7 @@
 """Collects the pages of a table from the replies of logging nodes. No I/O."""
 
+import secrets
+
 from msgspec.structs import replace
 
 from common.client.discovery import LOGGING
@@ -13,7 +15,8 @@ class TablePages:
     """The caller sends `request`, and passes each reply to `add`, until the table `is_complete`."""
 
     def __init__(self, request: Tabulate) -> None:
-        self.request = request
+        job = secrets.randbits(63)
+        self.request = replace(request, job=job, ticket=job)
         self.pages: list[Tabulated] = []
         self._runs = 0
 

@@ -133,9 +133,11 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(min_length=1, max_length=16, description="the fields that Loki's API shows as labels of streams"),
     ] = LOKI_LABELS
     attempt_timeout_s: Annotated[
-        Seconds, Meta(description="seconds for one attempt at one node, except with a batch; then the next is tried")
+        Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")
     ] = 1.0
-    deadline_s: Annotated[Seconds, Meta(description="seconds for all attempts of one request; then 503")] = 10.0
+    deadline_s: Annotated[Seconds, Meta(description="seconds for which a request may make no progress; then 503")] = (
+        10.0
+    )
 
     @property
     def has_tls(self) -> bool:
@@ -261,6 +263,19 @@ class Archive(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     interval_minutes: Annotated[
         float, Meta(gt=0, le=10_080, description="minutes between uploads while too few messages arrive for a segment")
     ] = 60.0
+
+
+class Memory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The [memory](../../docs/small-hosts.md) of this host."""
+
+    budget_mb: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=16_777_216,
+            description="MiB for all its processes; 0: 80 % of its container's limit, or 60 % of the machine",
+        ),
+    ] = 0
 
 
 class Metrics(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename="kebab"):
@@ -389,6 +404,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     facade: Facade = Facade()
     storage: Storage = Storage()
     archive: Archive = Archive()
+    memory: Memory = Memory()
     metrics: Metrics = Metrics()
     logs: Logs = Logs()
     limits: Limits = Limits()

@@ -46,8 +46,8 @@ LEASE_S = 3.0  # three renewals: one may be late, and a dead process is listed n
 
 MEMBERS = 100  # limit on the replicas in an in-sync set
 PAGE_MESSAGES = 1_000  # limit on the messages of one page; facades serve other requests after each page
-BATCH_S = 7.5  # time limit of a node for a batch; just below the time that a facade waits for it by default
-PENDING_S = 0.6  # a node answers PENDING after this wait for a read with a ticket; well within a facade's attempt
+HOLD_S = 30.0  # time limit of a node for a request without a ticket, whose client may have left long ago
+PENDING_S = 0.6  # a node answers PENDING after this wait for a request with a ticket; well within a facade's attempt
 TAIL_S = 1.0  # duration of the long poll of a Tail when there are no new messages
 COUNTED_VALUES = 20  # limit on the values that are counted for each step; levels have ten
 SCANNERS = 8  # limit on the nodes for which one scan is cut
@@ -148,7 +148,7 @@ class Append(WireMessage, frozen=True, kw_only=True):
         packed, keys: a batch instead of `entries`, and the key of each of its messages if they have keys.
         owners: in a forwarded request, the listed replicas among which the sender has found the owner of the keys.
         fresh: the sender has made all ids itself, so only its own retry can repeat them. Other ids are looked up.
-        ticket: as in BaseScan, for that lookup.
+        ticket: as in BaseScan.
         topic: of the packed batch. Each of the `entries` has its own.
         runs: instead of `topic`, for a packed batch of several topics; see Packed.
     """
@@ -239,7 +239,7 @@ class BaseScan(WireMessage, frozen=True, kw_only=True):
         after, before: exclusive bounds of the ids; "" for no bound.
         search: only messages that match.
         session: the session vector of the client; a logging node that lacks any of it answers BEHIND.
-        ticket: lets a node answer PENDING to a slow read; the same request then waits for the same read again.
+        ticket: lets a slow node answer PENDING; the same request then waits for the same work again.
         scanners: the number of nodes among which the client would divide the scan. If it is not 0, a scan that ends at
             its deadline suggests `cuts`.
         brief: the request is a probe: it has an early deadline, so that the client gets its cuts soon.
@@ -666,7 +666,7 @@ class Status(WireReply, frozen=True, kw_only=True):
 
 
 class Code(enum.StrEnum):
-    """The reason of a Failure; for all codes except FAILED, the request was not carried out."""
+    """The reason of a Failure; for all codes except FAILED and PENDING, the request was not carried out."""
 
     INVALID = "invalid"  # not a valid request for this server; sending it again cannot help
     UNKNOWN_NAME = "unknown-name"  # the registry has no values under this name
@@ -676,7 +676,7 @@ class Code(enum.StrEnum):
     FORBIDDEN = "forbidden"  # the sender's key belongs to another address than the request names, or was removed
     FOREIGN = "foreign"  # the request has the id of another cluster
     AHEAD = "ahead"  # the time in an id is too far ahead of the node's clock
-    PENDING = "pending"  # the node is still reading for a request with a ticket: send it the same request again
+    PENDING = "pending"  # the node is still working on a request with a ticket: send it the same request again
     FAILED = "failed"  # an error while the request was handled; it may have been carried out
 
 

@@ -14,7 +14,6 @@ from common.query.table.plan import COLUMNS, Name, Plan
 from common.query.tree import ValueKind
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
-POLL_S = 0.4  # how long a node holds a request while it computes; below PENDING_S
 SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
 EXAMPLE_CHARACTERS = 100  # the example of a skipped value is truncated to this length
 PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade each hold a whole answer
@@ -30,6 +29,7 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
     Attributes:
         plan: see `encoded_plan`.
         job: a random number that all requests for one table share. A node that does not know it starts to compute.
+        ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
         run, page: the `run` of the last reply, and the page wanted of it. Another run answers with its first page.
     """
 

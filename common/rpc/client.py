@@ -9,7 +9,7 @@ from functools import cached_property, partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from common import hostport
-from common.errors import DisconnectedError, FailedError, InvalidMessageError, PeerError, RefusedError, UnreachableError
+from common.errors import FailedError, InvalidMessageError, PeerError, RefusedError, UnlistedError, UnreachableError
 from common.protocol import codec, messages
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Failure
@@ -136,7 +136,7 @@ class LoopTransport(ABC, Generic[LinkType]):
     def abandon(self, address: str) -> None:
         """Fail the unanswered requests to an address that is no longer listed; they may have been carried out."""
         if address in self._links:
-            self._links[address].fail(DisconnectedError(address, "it is no longer listed"))
+            self._links[address].fail(UnlistedError(address, "it is no longer listed"))
 
     def close(self) -> None:
         for link in self._links.values():

@@ -367,7 +367,7 @@ class ClientLimits(Limits, frozen=True, kw_only=True):
     page_messages: Annotated[int, Meta(description="Maximum of the parameter `limit`")]
     idempotency_key_characters: Annotated[int, Meta(description="Maximum length of an `Idempotency-Key`")]
     request_id_characters: Annotated[int, Meta(description="Maximum length of `X-Request-ID`; longer ones are ignored")]
-    deadline_s: Annotated[float, Meta(description="Seconds after which a request is answered with 503")]
+    deadline_s: Annotated[float, Meta(description="Seconds without progress after which a request gets 503")]
     streams: Annotated[int, Meta(description="Maximum number of open streams; one more gets 503")]
 
 

@@ -12,6 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 from msgspec import Struct, field
 
 from common.client.discovery import LOGGING
+from common.client.progress import Progress
 from common.errors import UnavailableError
 from common.protocol.messages import LIST_BYTES
 from common.telemetry import request_context
@@ -64,6 +65,7 @@ class Batcher(Generic[Item, Result]):
         send: stores a batch within its own deadline, and returns a result for each submission, in their order.
         limits: when a batch leaves.
         clock: seconds from any start.
+        progress: of the batches in flight. The timeout of a submission counts from their last progress.
     """
 
     def __init__(
@@ -72,7 +74,9 @@ class Batcher(Generic[Item, Result]):
         send: Callable[[Sequence[Submission[Item]], Timing], Iterable[Result]],
         limits: BatchLimits,
         clock: Callable[[], float],
+        progress: Progress | None = None,
     ) -> None:
+        self._progress = progress or Progress(clock)
         self._scheduler, self._send, self._limits, self._clock = scheduler, send, limits, clock
         self._queue: deque[_SharedBatch[Item, Result]] = deque()  # the last one is filling
         # A batch that leaves early displaces the oldest one, so a hung node does not make every later batch wait.
@@ -97,7 +101,7 @@ class Batcher(Generic[Item, Result]):
             self._send_early()
         self._send_when_idle()
         try:
-            results = self._scheduler.wait(batch.results, timeout_s)
+            results = self._results(batch, submission.began_s, timeout_s)
         except TimeoutError as error:
             if batch not in self._queue:
                 raise
@@ -108,6 +112,19 @@ class Batcher(Generic[Item, Result]):
         timing.add("queue", batch.sent_s - submission.began_s)
         timing.include(batch.timing)
         return results[submission]
+
+    def _results(
+        self, batch: _SharedBatch[Item, Result], began_s: float, timeout_s: float | None
+    ) -> dict[Submission[Item], Result]:
+        """Wait for a batch. Raises TimeoutError after `timeout_s` without progress."""
+        left_s = timeout_s
+        while True:
+            try:
+                return self._scheduler.wait(batch.results, left_s)
+            except TimeoutError:
+                left_s = (timeout_s or 0.0) - self._progress.stalled_s(began_s)
+                if left_s <= 0 or batch.results.done():
+                    raise
 
     def _batch_with_room(self, messages: int, size_bytes: int) -> _SharedBatch[Item, Result]:
         if self._queue:

@@ -15,6 +15,7 @@ from common.client.discovery import LOGGING, MESSAGES, ReplyType
 from common.client.log import RetryPolicy, in_random_order
 from common.client.session import RESET_AFTER_S, Session
 from common.errors import OverloadError, UnavailableError
+from common.memory import ROOMY
 from common.protocol.codec import Request
 from common.protocol.content import Message
 from common.protocol.messages import (
@@ -39,12 +40,13 @@ from common.telemetry.metrics import Timing
 from common.topics import Topics, intersection
 from facade.client.connection import ClusterConnection
 from facade.client.posts import BATCH_SHARE, Posts
+from facade.memory import MemoryPool, ServerMemory
 from facade.scheduler import Scheduler, Semaphore
 
 TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
 COMPARISONS, WAITING_COMPARISONS = 2, 16  # each running one holds a sample in memory
 FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
-ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1)  # for answers that a client can do without
+ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1, is_optional=True)
 
 
 @dataclass(slots=True)
@@ -77,6 +79,7 @@ class Client:
     Args:
         registries: host:port of each registry; one of them is asked before every access.
         policy: the time limits of one request.
+        memory_bytes: this facade's share of the host's memory.
         reset_after_s: see `Session`.
         abandon: called with an address that is no longer listed, so that no request waits for its answer.
         clock: seconds from any start.
@@ -87,6 +90,8 @@ class Client:
         detector, statistics: which addresses are suspected, and the counts of attempts.
         scan_load: what the scans of this facade occupy.
         session: the session vector of this facade.
+        memory: the limits on the memory for uploads and answers.
+        answers: the memory that the answers of tables hold now.
         posts: stores messages.
         append, append_all: see `Posts`.
         topics: the only topics that its reads and erasures cover; see `within`.
@@ -99,6 +104,7 @@ class Client:
         registries: Sequence[str],
         policy: RetryPolicy,
         *,
+        memory_bytes: int = ROOMY.server,
         reset_after_s: float = RESET_AFTER_S,
         abandon: Callable[[str], None] = lambda _address: None,
         clock: Callable[[], float] = time.monotonic,
@@ -108,6 +114,8 @@ class Client:
         self.scheduler = scheduler
         self.topics: Topics = None
         self.scan_load = ScanLoad()
+        self.memory = ServerMemory.of(memory_bytes)
+        self.answers = MemoryPool(scheduler, self.memory.answer_bytes)
         self.session = Session(reset_after_s=reset_after_s, clock=clock)
         self.connection = connection = ClusterConnection(
             scheduler,
@@ -223,8 +231,11 @@ class Client:
         policy: RetryPolicy | None = None,
         first: str = "",
         timing: Timing | None = None,
+        must_end: Callable[[], bool] = lambda: False,
     ) -> ReplyType:
         """Like `LogClient.ask`, but a request that reads or erases covers no other topics than this client's."""
         if self.topics is not None and hasattr(request, "topics"):
             request = structs.replace(request, topics=intersection(request.topics, self.topics))
-        return self.connection.ask(request, expect, service=service, policy=policy, first=first, timing=timing)
+        return self.connection.ask(
+            request, expect, service=service, policy=policy, first=first, timing=timing, must_end=must_end
+        )

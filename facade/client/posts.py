@@ -18,6 +18,7 @@ from msgspec import Struct, structs
 from common import ids
 from common.client.discovery import LOGGING
 from common.client.log import AHEAD_S, REFUSAL_S, AheadError, RetryPolicy
+from common.client.progress import Progress
 from common.errors import (
     AttemptUnknownError,
     KeyConflictError,
@@ -111,7 +112,8 @@ class Posts:
         self._now_ms = now_ms
         self._refusal, self._refusal_ends_s = "", 0.0
         self._last_single_s = float("-inf")
-        self._single_posts = Batcher(scheduler, self._store_single_posts, SINGLE_POSTS, clock)
+        self._single_progress = Progress(clock)
+        self._single_posts = Batcher(scheduler, self._store_single_posts, SINGLE_POSTS, clock, self._single_progress)
         self._small_batches: dict[tuple[str, bool] | None, Batcher[Packed, Iterable[Outcome]]] = {}
         self._throttle = Throttle(scheduler, policy.deadline_s, clock)
         self._flood_throttle = Throttle(scheduler, policy.deadline_s, clock)
@@ -275,22 +277,31 @@ class Posts:
 
         Failed attempts are appended to `failures`. Raises as `LogClient.ask`.
         """
-        attempt_s, rounds = self._policy.attempt_timeout_s, self._policy.rounds
-        left_s = began_s + self._policy.deadline_s - self._clock()
+
+        def ask(attempt_timeout_s: float, progress: Progress) -> Appended:
+            longest_wait_s = self._policy.deadline_s - self._policy.attempt_timeout_s
+            return self._ask(
+                request,
+                Appended,
+                policy=structs.replace(self._policy, attempt_timeout_s=attempt_timeout_s),
+                waited_s=min(progress.stalled_s(began_s), longest_wait_s),
+                progress=progress,
+                failures=failures,
+                timing=timing,
+            )
+
         if request.is_batch:
             # A slow node keeps a batch, because the next node would repeat the same work. A node that hangs or is cut
             # off loses it long before this timeout: its connection breaks, or it is no longer listed.
-            timeout_s = max(attempt_s, BATCH_SHARE * self._policy.deadline_s)
+            timeout_s = max(self._policy.attempt_timeout_s, BATCH_SHARE * self._policy.deadline_s)
             throttle = self._flood_throttle if any(map(self.is_flooded, request.topics_written)) else self._throttle
             try:
-                with throttle.turn(_fullness(request)) as stalled_s:
-                    policy = RetryPolicy(timeout_s, max(left_s - stalled_s, attempt_s), rounds)
-                    appended = self._ask(request, Appended, policy=policy, failures=failures, timing=timing)
+                with throttle.turn(_fullness(request)):
+                    appended = ask(timeout_s, throttle.progress)
             except TimeoutError as error:
                 raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
         else:
-            policy = RetryPolicy(attempt_s, max(left_s, attempt_s), rounds)
-            appended = self._ask(request, Appended, policy=policy, failures=failures, timing=timing)
+            appended = ask(self._policy.attempt_timeout_s, self._single_progress)
         for topic in appended.flooded:
             self._flood_ends_s[topic] = self._clock() + FLOOD_S
         if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(request.messages))) < CLOCKS_MS:

@@ -1,9 +1,7 @@
-"""Asks one node for a whole table: polls until it is computed, and fetches its pages."""
+"""Asks one node for a whole table, and fetches its pages."""
 
-import secrets
-from collections.abc import Callable
-
-from msgspec.structs import replace
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 
 from common.client.discovery import LOGGING
 from common.client.table_pages import TablePages
@@ -13,34 +11,45 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 
 
-def tabulate(client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool]) -> list[Tabulated]:
+@contextmanager
+def tabulate(
+    client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool]
+) -> Iterator[list[Tabulated]]:
     """All pages of one computation, however long it takes. If its node fails, another one starts over.
 
+    The memory for the pages is reserved until the block ends.
+
     Raises:
-        TableLimitError, CostlyQueryError: every node would refuse the table.
+        TableLimitError, CostlyQueryError: every node would refuse the table, or this facade cannot hold it.
+        OverloadError: other answers do not release their memory.
         UnavailableError: no node has finished it, or it `must_end`.
     """
     load = client.scan_load
     node = next(iter(load.idle(client.listed_nodes())), "")
-    load.running[node] += 1
-    try:
-        pages = _poll(client, replace(request, job=secrets.randbits(63)), node, timing, must_end)
-    finally:
-        load.running[node] -= 1
-    if pages[0].node != node:
-        load.prefer_last(node)
-    return pages
+    with ExitStack() as memory:
+        load.running[node] += 1
+        try:
+            pages = _fetch(client, request, node, timing, must_end, memory=memory)
+        finally:
+            load.running[node] -= 1
+        if pages[0].node != node:
+            load.prefer_last(node)
+        yield pages
 
 
-def _poll(
-    client: Client, request: Tabulate, node: str, timing: Timing, must_end: Callable[[], bool]
+def _fetch(
+    client: Client, request: Tabulate, node: str, timing: Timing, must_end: Callable[[], bool], *, memory: ExitStack
 ) -> list[Tabulated]:
     table = TablePages(request)
+    has_memory = False
     while True:
-        reply = client.ask(LOGGING, table.request, Tabulated, timing=timing, first=node)
+        reply = client.ask(LOGGING, table.request, Tabulated, timing=timing, first=node, must_end=must_end)
         table.add(reply)
         if table.is_complete:
             return table.pages
         if must_end():
             raise UnavailableError(LOGGING, "the request was ended before the table was complete")
+        if reply.pages and not has_memory:  # the other pages have about the size of the first
+            memory.enter_context(client.answers.reserved(reply.pages * len(reply.rows)))
+            has_memory = True
         node = reply.node

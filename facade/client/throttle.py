@@ -6,8 +6,10 @@ A queue at a node would delay single posts and the node's answers to its peers, 
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 
+from common.client.progress import Progress
 from facade.scheduler import Event, Scheduler
 
 SMALLEST_WINDOW, LARGEST_WINDOW = 1.0, 4.0  # in full lists of messages; four keep three nodes and a facade busy
@@ -24,8 +26,11 @@ class Throttle:
     """A congestion window over the batches that a facade has in flight. Batches are admitted in order of arrival.
 
     Args:
-        patience_s: a queued batch gives up when the nodes have stored no batch for this long.
+        patience_s: a queued batch gives up when those in flight have made no progress for this long.
         clock: seconds from any start.
+
+    Attributes:
+        progress: of the batches in flight; whoever sends one reports to it.
     """
 
     def __init__(self, scheduler: Scheduler, patience_s: float, clock: Callable[[], float]) -> None:
@@ -35,26 +40,20 @@ class Throttle:
         self._window = LARGEST_WINDOW
         self._in_flight: list[float] = []
         self._queue: deque[_QueuedBatch] = deque()
-        self._progress_s = float("-inf")
+        self.progress = Progress(clock)
 
     @contextmanager
-    def turn(self, size: float) -> Iterator[float]:
+    def turn(self, size: float) -> Iterator[None]:
         """Run the block, which stores a batch or raises, when the window has room.
 
         Args:
             size: the size of the batch, as a multiple of a full list of messages; a packed batch may be larger.
 
-        Yields:
-            The seconds that the batch has waited while the nodes made no progress. Only these count for its deadline.
-
         Raises:
             TimeoutError: the nodes made no progress for `patience_s`.
         """
         queued_s, batch = self._clock(), _QueuedBatch(size, self._scheduler.event())
-
-        def stalled_s() -> float:
-            return self._clock() - max(queued_s, self._progress_s)
-
+        stalled_s = partial(self.progress.stalled_s, queued_s)
         self._queue.append(batch)
         self._admit()
         while not batch.admitted.wait(max(self._patience_s - stalled_s(), 0.0)):
@@ -63,8 +62,7 @@ class Throttle:
                 raise TimeoutError
         sent_s = self._clock()
         try:
-            yield stalled_s()
-            self._progress_s = self._clock()
+            yield
         finally:
             window = self._window / 2 if self._clock() - sent_s > SLOW_S else self._window + GROWTH * size
             self._window = min(max(window, SMALLEST_WINDOW), LARGEST_WINDOW)

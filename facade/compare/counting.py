@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.client.discovery import LOGGING
+from common.client.progress import LONGEST_QUESTION_S
 from common.errors import UnavailableError
 from common.protocol.messages import Sample, Sampled, Survey, Surveyed
 from common.protocol.search import NO_SEARCH, Search, staged_of
@@ -38,10 +39,10 @@ from facade.scheduler import PACE_S
 
 SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
 INDEX_S = 1.0  # a field list that takes longer does not come from indexes
-DEADLINE_S = 60.0  # of a whole comparison
+DEADLINE_S = LONGEST_QUESTION_S  # of a whole comparison
 MOST_MESSAGES = 10_000_000  # of a period, roughly
 SAMPLE_MESSAGES, SAMPLE_CELLS = 120_000, 4_000_000  # limits on a sample; a message has a cell for each dimension
-SAMPLE_BYTES, CELL_BYTES, TEXT_BYTES = 100_000_000, 8, 300  # limit on the memory for a period; what counts towards it
+CELL_BYTES, TEXT_BYTES = 8, 300  # the memory for a cell of a sample, and for each different text
 MOST_FORMS = 5_000
 STEPS, EARLIER_STEPS = 30, 120  # of time in the range, and at most before it
 LISTED_NAMES = 8  # in a note
@@ -110,7 +111,7 @@ class ClusterSource:
         names = tuple(dict.fromkeys(self._dimensions(against)))
         shares = self.shares(len(names))
         spellings = {name: dict[str, str]() for name in (plan.TIME, *names)}
-        mergers = [_SampleMerger(spellings, self.paced) for _ in range(2)]
+        mergers = [_SampleMerger(spellings, self.paced, self._client.memory.sample_bytes) for _ in range(2)]
 
         def draw(period: Period, merger: _SampleMerger) -> Period:
             request = Sample(
@@ -174,8 +175,8 @@ class ClusterSource:
         conditions = enumerate(map(self.terms.condition, groups))
         stats = plan.Stats(tuple(plan.Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
         request = Tabulate(search=search, plan=encoded_plan(plan.Plan((stats,))), **period.bounds)
-        (page,) = tabulate(self._client, request, self._timing, self._must_end)
-        return msgspec.json.decode(page.json_rows(), type=list[list[int]])[0]
+        with tabulate(self._client, request, self._timing, self._must_end) as (page,):
+            return msgspec.json.decode(page.json_rows(), type=list[list[int]])[0]
 
     def _survey(self) -> FieldMerger:
         """The fields of the matches in the range; or those of all its messages, if indexes list them quickly."""
@@ -251,9 +252,11 @@ class _SampleMerger(Merger[Sampled]):
     Args:
         spellings: for each dimension, the one spelling of the values that `=` does not tell apart. Periods share it.
         paced: lets other requests run.
+        limit_bytes: the sample ends when it takes this much memory.
     """
 
-    def __init__(self, spellings: dict[str, dict[str, str]], paced: templates.Paced) -> None:
+    def __init__(self, spellings: dict[str, dict[str, str]], paced: templates.Paced, limit_bytes: int) -> None:
+        self._limit_bytes = limit_bytes
         self.matches: Columns = {name: [] for name in spellings}
         self.others: Columns = {name: [] for name in spellings}
         self._spellings, self._paced, self._size_bytes = spellings, paced, 0
@@ -269,7 +272,7 @@ class _SampleMerger(Merger[Sampled]):
                 self._size_bytes += CELL_BYTES * len(indices) + TEXT_BYTES * (len(known) - size)
 
     def is_done(self) -> bool:
-        return self._size_bytes > SAMPLE_BYTES
+        return self._size_bytes > self._limit_bytes
 
 
 def _counts(cells: Sequence[float]) -> MatchCounts:

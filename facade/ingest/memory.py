@@ -5,17 +5,18 @@ only large slot. Slots are always taken in this order, so requests cannot deadlo
 """
 
 from common.errors import OverloadError, TooLargeError
+from facade.memory import ServerMemory
 from facade.scheduler import Scheduler, Semaphore
 
 SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
 EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_bytes`
-MEDIUM_SLOTS = 16
+FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run
-WAIT_S = 30.0  # for one slot
+WAIT_S = 30.0  # for any request to release a slot
 
 
-class MemoryBudget:
+class UploadSlots:
     """The slots of a facade.
 
     Attributes:
@@ -23,18 +24,19 @@ class MemoryBudget:
         limit_bytes: the limit for one request.
     """
 
-    def __init__(self, scheduler: Scheduler, batch_bytes: int) -> None:
+    def __init__(self, scheduler: Scheduler, batch_bytes: int, memory: ServerMemory) -> None:
+        slots = min(max(memory.batch_bytes // MEDIUM_BYTES, FEWEST_SLOTS), MEDIUM_SLOTS)
         self.tiers = (
-            (SMALL_BYTES, Semaphore(scheduler, MEDIUM_SLOTS, queue=MEDIUM_QUEUE)),
+            (SMALL_BYTES, Semaphore(scheduler, slots, queue=MEDIUM_QUEUE)),
             (MEDIUM_BYTES, Semaphore(scheduler, 1, queue=LARGE_QUEUE)),
         )
-        self.limit_bytes = max(LARGE_BYTES, EXPANSION * batch_bytes)
+        self.limit_bytes = int(min(max(LARGE_BYTES, EXPANSION * batch_bytes), memory.upload_bytes))
 
 
 class Reservation:
     """The slots of one request."""
 
-    def __init__(self, budget: MemoryBudget) -> None:
+    def __init__(self, budget: UploadSlots) -> None:
         self._budget = budget
         self._held: list[Semaphore] = []
 
@@ -43,7 +45,7 @@ class Reservation:
 
         Raises:
             TooLargeError: no request may.
-            OverloadError: too many requests wait, or no slot became free within WAIT_S.
+            OverloadError: too many requests wait, or no slot has become free for WAIT_S.
         """
         if total_bytes > self._budget.limit_bytes:
             raise TooLargeError(

@@ -34,7 +34,7 @@ from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageMaker, UndatedRun
-from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, MemoryBudget, Reservation
+from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
 from facade.ingest.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
@@ -87,7 +87,7 @@ class Sink:
 
     def __init__(self, client: Client, maker: MessageMaker) -> None:
         self._client, self._maker = client, maker
-        self._budget = MemoryBudget(client.scheduler, maker.limits.batch_bytes)
+        self._budget = UploadSlots(client.scheduler, maker.limits.batch_bytes, client.memory)
         self._repeats = Repeats(client.scheduler)
 
     def store(

@@ -40,8 +40,9 @@ class LogSource:
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         if len(request.plan) > PLAN_CHARACTERS:
             raise RequestError(TOO_LONG)
-        for page in tabulate(self._client, request, self._timing, self._must_end):
-            yield from self.paced(_decode_rows(page.json_rows()))
+        with tabulate(self._client, request, self._timing, self._must_end) as pages:
+            for page in pages:
+                yield from self.paced(_decode_rows(page.json_rows()))
 
     def pages(self, request: Read, wanted: float) -> Generator[Page, None, None]:
         """The pages of a scan, whose caller stops after about `wanted` messages."""

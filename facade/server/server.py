@@ -15,6 +15,7 @@ import structlog
 
 from common.config import Limits
 from common.errors import FatalError
+from common.security.tokens import Scope
 from facade.api.routes import ROUTES
 from facade.scheduler import Event, Scheduler
 from facade.server.connection import Connection
@@ -28,6 +29,10 @@ BACKLOG = 2_048  # connections that the kernel holds until they are accepted
 SPARE = 32  # connections above the limit, only for health and status requests
 UNREAD_BYTES = 67_108_864  # of responses that their clients do not read; above it, their requests count as running
 EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)  # health and status
+QUERY_PATHS = frozenset(
+    path for path, route in ROUTES.items() if route.scope("post") is Scope.READ
+)  # read by POST, too
+READ_SHARE = 4  # one in so many of the running requests may always be a read, so that writers cannot keep readers out
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
 CHECK_S = 0.1  # between two checks for clients that are too slow
@@ -80,6 +85,8 @@ class HttpServer:
         self._tls = tls
         self._listening = listening
         self._free = requests
+        self._reads = 0  # that are running
+        self._reserved_reads = requests // READ_SHARE
         self._limits = limits
         self._connecting: set[asyncio.Task[None]] = set()
         self._next_check: asyncio.TimerHandle | None = None
@@ -158,6 +165,9 @@ class HttpServer:
         request = connection.requests[0]
         if (request.error or request.path in EXEMPT_PATHS) and not connection.unread:
             self.scheduler.spawn(connection.answer)
+        elif not self._free and not connection.spare and self._has_reserve_for(connection):
+            self._reads += 1
+            self.scheduler.spawn(self._serve_from_reserve, connection)
         elif connection.spare or len(self.queue) >= self._limits.queued:
             self.refused += 1
             if connection.unread:
@@ -169,19 +179,34 @@ class HttpServer:
                 self.scheduler.spawn(connection.answer)
         elif self._free:
             self._free -= 1
-            self.scheduler.spawn(self._serve, connection)
+            self._spawn(connection)
         else:
             self.queue.append(connection)
 
-    def _serve(self, connection: Connection) -> None:
+    def _has_reserve_for(self, connection: Connection) -> bool:
+        return self._reads < self._reserved_reads and _is_read(connection) and not connection.unread
+
+    def _spawn(self, connection: Connection) -> None:
+        is_read = _is_read(connection)
+        self._reads += is_read
+        self.scheduler.spawn(self._serve, connection, is_read)
+
+    def _serve(self, connection: Connection, is_read: bool) -> None:
         """Answer a request, then start the next one that waits."""
         try:
             connection.answer()
         finally:
+            self._reads -= is_read
             if self.queue:
-                self.scheduler.spawn(self._serve, self.queue.popleft())
+                self._spawn(self.queue.popleft())
             else:
                 self._free += 1
+
+    def _serve_from_reserve(self, connection: Connection) -> None:
+        try:
+            connection.answer()
+        finally:
+            self._reads -= 1
 
     # Life
 
@@ -201,6 +226,14 @@ class HttpServer:
         for connection in tuple(self.connections):
             connection.close()
         self.scheduler.sleep(0.0)  # in which they are closed
+
+
+def _is_read(connection: Connection) -> bool:
+    """True if the first request of a connection asks a question; False also if its client has left."""
+    if not connection.requests or connection.requests[0].error:
+        return False
+    request = connection.requests[0]
+    return request.command in ("GET", "HEAD") or request.path in QUERY_PATHS
 
 
 def refuse_untested(installed: str) -> None:

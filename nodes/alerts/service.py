@@ -26,9 +26,9 @@ from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
 
-# A node holds a Tail for 1 s, and a request may stay pending for long. The evaluator repeats a whole round after a
-# failure. It keeps its node, because Tail follows the journal of one node.
-POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=math.inf, rounds=1, is_sticky=True, pending_s=30.0)
+# A node holds a Tail for 1 s. The evaluator repeats a whole round after a failure. It keeps its node, because Tail
+# follows the journal of one node.
+POLICY = RetryPolicy(attempt_timeout_s=2.5, deadline_s=60.0, rounds=1, is_sticky=True, stalled_s=30.0)
 ELECTION_S = 2.0  # between two looks at the other nodes
 RETRY_S = 0.25  # after a round that no logging node has served, and while waiting for a handover
 PROBLEM_RETRY_S = 1.0  # after such a round, once the failures have lasted

@@ -1,6 +1,5 @@
 """Handles an Append: validates it, leaves out the ids that are known, and replicates the other messages."""
 
-import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
@@ -12,7 +11,7 @@ from common import ids
 from common.errors import RefusedError, StoreError
 from common.protocol.codec import Reply
 from common.protocol.content import Message, Vector, VectorEntry, check_fields
-from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
+from common.protocol.messages import Append, Appended, Code, Failure, failure
 from common.protocol.packed import ids_of, wire_fields
 from common.telemetry import logs
 from common.telemetry.metrics import ms_since
@@ -28,8 +27,7 @@ if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
 
 log = structlog.get_logger()
-STEP_S = 0.9  # limit of one request; below the facade's attempt timeout (1 s), so that the reply says what was slow
-REPLY_S = 0.1  # a lookup of ids ends this long before the limit of its request, so that it is refused as not stored
+PROMPT_S = 0.45  # an append that has taken longer does not wait for the map, whose feeder puts its messages anyway
 LOGGED_CHARACTERS = 200  # logged characters of each text: enough to recognise it
 
 
@@ -84,17 +82,16 @@ class AppendHandler:
         Commits do not search old history, so only this lookup keeps an old id from being stored twice.
 
         Raises:
-            RefusedError: the lookup failed, or is pending.
+            RefusedError: the lookup failed.
         """
         message_ids = ids_of(request.messages)
         # A client of the wire need not say `fresh`, and its new posts must not wait for a lookup.
         if not message_ids or (not request.ticket and min(message_ids) > self._journal.segments.last_id):
             return set(), ()
         try:
-            async with asyncio.timeout((BATCH_S if request.is_batch else STEP_S) - REPLY_S):
-                return await self._barrier.read(request, lambda: self._journal.known_ids(message_ids))
-        except (StoreError, TimeoutError) as error:
-            reason = f"old ids cannot be checked for duplicates: {str(error) or 'the lookup took too long'}"
+            return await self._barrier.read(request, lambda: self._journal.known_ids(message_ids))
+        except StoreError as error:
+            reason = f"old ids cannot be checked for duplicates: {error}"
             raise RefusedError(self._address, reason, Code.STARTING) from error
 
     async def _store(self, request: Append, began_s: float) -> Appended | Failure:
@@ -116,7 +113,7 @@ class AppendHandler:
         if logs.shows_writes():
             self._log_stored(request, reply)
         # A forwarded message is put by the node that forwarded it. After a slow append there is no time to wait.
-        if self.map and not request.forwarded and time.perf_counter() - began_s < STEP_S / 2:
+        if self.map and not request.forwarded and time.perf_counter() - began_s < PROMPT_S:
             if reply.stored_as:  # the original of a replayed message may have left the log
                 places = stored_places(request, reply)
                 entries = tuple([entries[place] for place in places if entries[place].id == reply.stored_as[place]])

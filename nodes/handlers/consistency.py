@@ -8,7 +8,6 @@ from common.errors import RefusedError
 from common.protocol.codec import Request
 from common.protocol.content import Vector
 from common.protocol.messages import Code
-from nodes.handlers.resumable import ResumableReads
 from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
 from nodes.storage.values import covers
@@ -23,7 +22,6 @@ class ReadBarrier:
 
     def __init__(self, replicator: Replicator) -> None:
         self._address, self._replicator = replicator.core.replica.own, replicator
-        self._resumable = ResumableReads(self._address)
 
     async def read(self, request: Request, read: Callable[[], Awaitable[T]]) -> tuple[T, Vector]:
         """Run a read of the journal for a client.
@@ -31,22 +29,18 @@ class ReadBarrier:
         The read starts when the journal covers the session. Its result is returned when all records that it may have
         seen are on the disks of a whole in-sync set, together with the vector to add to the session.
 
-        With a ticket, a slow read continues for the next attempt. The waits for peers do not, so that a client leaves a
-        node that is cut off.
-
         Raises:
-            RefusedError: this node is behind the session, was fenced meanwhile, or is still reading.
+            RefusedError: this node is behind the session, or was fenced meanwhile.
         """
-        replica, ticket = self._replicator.core.replica, getattr(request, "ticket", 0)
-        key = (type(request), ticket)
-        seen = {} if key in self._resumable else dict(getattr(request, "session", ()))  # checked when the read began
+        replica = self._replicator.core.replica
+        seen = dict(getattr(request, "session", ()))
         try:
             async with asyncio.timeout(BEHIND_S):
                 await self._replicator.until(lambda: covers(replica.vector, seen))
         except TimeoutError:
             reason = f"{self._address} has less than this session has seen"
             raise RefusedError(self._address, reason, Code.BEHIND) from None
-        result = await (self._resumable.result(key, read) if ticket else read())
+        result = await read()
         heads = dict(replica.pending)
         await self._replicator.may_be_shown(heads)
         if replica.phase is Phase.JOINING:

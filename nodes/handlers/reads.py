@@ -27,7 +27,7 @@ from common.protocol.tables import Tabulate, Tabulated
 from common.telemetry.metrics import ms_since
 from nodes.handlers.consistency import ReadBarrier
 from nodes.query.scanner import Scanner
-from nodes.query.table.jobs import TableJobs
+from nodes.query.table.pages import TablePager
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 
@@ -46,7 +46,7 @@ class ReadHandler:
         self._address = replicator.core.replica.own
         self._journal, self._replicator, self._barrier = journal, replicator, barrier
         self._scanner = Scanner(journal)
-        self._tables = TableJobs(self._address, self._scanner.table)
+        self._tables = TablePager(self._address, self._scanner.table, self._scanner.memory.answer_bytes)
         self.counts = {"map": 0, "disk": 0}
         self.map: MessageMap | None = None
 

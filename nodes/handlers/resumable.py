@@ -1,56 +1,106 @@
-"""Reads of the journal that outlast their request, so that a client can wait for them over several requests."""
+"""Lets the work for a request outlast an attempt, so that a slow node fails no request and repeats no work.
+
+A client names its request with a ticket. If the work is not done after PENDING_S, the node answers PENDING and goes on.
+The client sends the same request again, and waits for the same work. Each PENDING says whether the node makes progress,
+because a client waits without a deadline only while it does.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
-from typing import Any, TypeVar
+from dataclasses import dataclass
 
-from common.errors import RefusedError
-from common.protocol.messages import PENDING_S, Code
+from common.errors import Cause, StoreError
+from common.protocol.codec import Reply
+from common.protocol.messages import PENDING_S, Code, failure
+from nodes.replication.runtime import Replicator
+from nodes.storage.journal import SqliteJournal
 
-ABANDONED_S = 2.0  # a pending read is cancelled if no request asks for it within this time
+# Work is cancelled if no request asks for it within this time. The client of long work gets longer, up to the second
+# value, because more would be lost, and the client may be as slow as the node.
+ABANDONED_S, LONGEST_ABANDONED_S = 2.0, 10.0
 PENDING_READS = 64  # limit on pending reads, so that their clients leave most of a node's requests in flight to others
 
-T = TypeVar("T")
+
+@dataclass(slots=True)
+class _Work:
+    task: "asyncio.Future[Reply]"
+    began_s: float
+    expiry: asyncio.TimerHandle | None = None
 
 
-class ResumableReads:
-    """The running reads of the node at `address` (host:port), by their tickets."""
+class ResumableRequests:
+    """The running requests of one node, by their tickets."""
 
-    def __init__(self, address: str) -> None:
-        self._address = address
-        self._reads: dict[Hashable, tuple[asyncio.Future[Any], asyncio.TimerHandle]] = {}
-        self._pending: set[Hashable] = set()  # only slow reads are limited, so that they never block quick ones
+    def __init__(self, journal: SqliteJournal, replicator: Replicator) -> None:
+        self._journal, self._core = journal, replicator.core
+        self._address = replicator.core.replica.own
+        self._running: dict[Hashable, _Work] = {}
+        self._pending_reads: set[Hashable] = set()  # only slow reads are limited, so that they never block quick ones
 
-    def __contains__(self, ticket: Hashable) -> bool:
-        """True if a read with this ticket has started, and nobody has taken its result."""
-        return ticket in self._reads
-
-    async def result(self, ticket: Hashable, read: Callable[[], Awaitable[T]]) -> T:
-        """Start a read unless one with this ticket is running, and wait at most PENDING_S for its result.
+    async def answer(self, ticket: Hashable, start: Callable[[], Awaitable[Reply]], *, is_read: bool) -> Reply:
+        """Start the work for a ticket unless it is running. Returns its reply, or PENDING after PENDING_S.
 
         Raises:
-            RefusedError: PENDING if the read continues; OVERLOADED if it was cancelled, because too many are pending.
+            StoreError: another node should be asked, because this one is stuck. The work goes on nevertheless.
+            ThreefoldError: the work has raised it.
         """
-        task: asyncio.Future[T]
-        if ticket in self._reads:
-            task, expiry = self._reads[ticket]
-            expiry.cancel()
-        else:
-            task = asyncio.ensure_future(read())
-        self._reads[ticket] = task, asyncio.get_running_loop().call_later(PENDING_S + ABANDONED_S, self._end, ticket)
-        await asyncio.wait([task], timeout=PENDING_S)
-        has_room = ticket in self._pending or len(self._pending) < PENDING_READS
-        if not task.done() and has_room and ticket in self._reads:
-            self._pending.add(ticket)
-            raise RefusedError(self._address, f"{self._address} is still reading its journal", Code.PENDING)
-        self._end(ticket)
-        if not task.done() or task.cancelled():
-            reason = f"{PENDING_READS} slow reads are running at {self._address}"
-            raise RefusedError(self._address, reason, Code.OVERLOADED)
-        return task.result()
+        loop = asyncio.get_running_loop()
+        work = self._running.get(ticket)
+        if work is None:
+            work = self._running[ticket] = _Work(asyncio.ensure_future(start()), loop.time())
+        elif work.expiry:
+            work.expiry.cancel()
+        try:
+            await asyncio.wait([work.task], timeout=PENDING_S)
+        except asyncio.CancelledError:  # the server stops, and the journal is closed next
+            self._end(ticket)
+            raise
+        if self._running.get(ticket) is not work and not _has_outcome(work.task):
+            raise StoreError("the request was cancelled")  # by another attempt, which has waited beside this one
+        if work.task.done():
+            self._end(ticket)
+            return work.task.result()
+        if is_read and not self._admit_slow_read(ticket):
+            self._end(ticket)
+            return failure(Code.OVERLOADED, f"{PENDING_READS} slow reads are running at {self._address}")
+        self._await_next_attempt(ticket, work)
+        return self._pending()
+
+    def _admit_slow_read(self, ticket: Hashable) -> bool:
+        if len(self._pending_reads) < PENDING_READS:
+            self._pending_reads.add(ticket)
+        return ticket in self._pending_reads
+
+    def _await_next_attempt(self, ticket: Hashable, work: _Work) -> None:
+        loop = asyncio.get_running_loop()
+        worked_s = loop.time() - work.began_s
+        patience_s = min(max(worked_s / 2, ABANDONED_S), LONGEST_ABANDONED_S)
+        if work.expiry:
+            work.expiry.cancel()
+        work.expiry = loop.call_later(patience_s, self._end, ticket)
+
+    def _pending(self) -> Reply:
+        """The reply while the work goes on. Raises StoreError if other nodes are likely to be faster."""
+        now_s = asyncio.get_running_loop().time()
+        stuck = self._core.why_stuck(now_s)
+        if stuck and self._core.replica.members:
+            raise StoreError(stuck)
+        if stalled := stuck or self._journal.stalls.reason(now_s):
+            return failure(Code.PENDING, f"{self._address} is waiting: {stalled}")
+        return failure(Code.PENDING, f"{self._address} is still working on the request", Cause.PROGRESS)
 
     def _end(self, ticket: Hashable) -> None:
-        """Forget a read, and cancel it if it is still running."""
-        self._pending.discard(ticket)
-        for handle in self._reads.pop(ticket, ()):
-            handle.cancel()
+        """Forget some work, and cancel it if it is still running."""
+        self._pending_reads.discard(ticket)
+        work = self._running.pop(ticket, None)
+        if work is None:
+            return
+        if work.expiry:
+            work.expiry.cancel()
+        if _has_outcome(work.task):
+            work.task.exception()  # or asyncio would log an error that no client has fetched
+        work.task.cancel()
+
+
+def _has_outcome(task: "asyncio.Future[Reply]") -> bool:
+    return task.done() and not task.cancelled()

@@ -14,12 +14,10 @@ import pyarrow.compute as pc
 
 from nodes.query import repeats, threads
 from nodes.query.shards import Shards
+from nodes.query.spill import Workspace, release_spilled_pages
 
 GROUPS = 3_000_000  # limit on the groups of one Grouping
-STATE_BYTES = 600_000_000  # limit on the merged partials of one query; all its memory then stays below 1 GB
-WAITING_BYTES = 150_000_000  # the size of the partials at which a table is first merged
-SHARDED_BYTES = 125_000_000  # more than this is merged in Shards, which is slower, but needs little more memory
-SMALL_BYTES = 32_000_000  # only one query at a time continues with more than this
+STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memory or on the disk
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
@@ -39,19 +37,28 @@ class Grouping:
         groups: the number of rows after the last merge.
     """
 
-    def __init__(self, keys: Sequence[str], merges: Merges) -> None:
+    def __init__(self, keys: Sequence[str], merges: Merges, workspace: Workspace) -> None:
         self.keys, self.merges = list(keys), merges
+        self._workspace = workspace
         self.rows = self.nbytes = self.groups = 0
         self._partials: list[pa.Table] = []
         self._shards: Shards | None = None  # if set, the first partial is a view of them
 
     def add(self, partial: pa.Table) -> None:
-        self._partials.append(partial)
+        self._partials.append(self._workspace.keep(partial))
         self.rows += len(partial)
         self.nbytes += partial.nbytes
         may_exceed = self.rows > max(GROUPS, self.groups + WAITING_ROWS)
         if may_exceed or len(self._partials) > WAITING_PARTIALS:
             self.merged()
+
+    def spill(self) -> None:
+        """Move the partials to the disk; raises TableLimitError if it is full."""
+        for number, partial in enumerate(self._partials):
+            if number == 0 and self._shards:
+                self._partials[number] = self._shards.spill()
+            else:
+                self._partials[number] = self._workspace.spilled(partial)
 
     def exceeds(self, groups: int) -> bool:
         """True if it has more than a small number of groups. The first rows mostly tell."""
@@ -62,7 +69,8 @@ class Grouping:
 
     def merged(self) -> pa.Table:
         """One row for each group, in any order. It needs at least one partial."""
-        if self.rows > self.groups and (self._shards or self.nbytes > SHARDED_BYTES or self.rows > GROUPS):
+        is_large = self.nbytes > self._workspace.memory.merged_bytes or self.rows > GROUPS
+        if self.rows > self.groups and (self._shards or is_large):  # slower, but it needs little more memory
             self._merge_in_shards()
         table = self._merge_partials()
         self._partials, self.rows, self.groups, self.nbytes = [table], len(table), len(table), table.nbytes
@@ -92,7 +100,8 @@ class Grouping:
         if self._shards:
             del self._partials[0]
         else:
-            self._shards = Shards(self.keys, functools.partial(grouped, keys=self.keys, merges=self.merges))
+            merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
+            self._shards = Shards(self.keys, merge, self._workspace)
         self._partials = [self._shards.absorb(self._partials)]
         self.rows = self.groups = len(self._partials[0])
 
@@ -175,7 +184,9 @@ def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
             is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
         else:
             is_before = pc.or_kleene(column.is_valid(), is_before)
-    return table.filter(is_before)
+    rows = table.filter(is_before)
+    release_spilled_pages()
+    return rows
 
 
 def _ungrouped(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array]) -> pa.Table:

@@ -14,6 +14,7 @@ from typing import TypeVar
 from common.errors import Cause, InvalidMessageError, OverrunError
 from common.protocol.search import TOO_COSTLY
 from common.query.cost import TimeBudget
+from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
 
 BATCH_S = 1.0  # limit on the processor time for testing the messages of one batch
 UNLIMITED_COST = 16  # up to this cost, a window has whole row groups, whose size is known, so it needs no limit
@@ -38,6 +39,7 @@ class ScanLimits:
         is_queued: no other costly scan runs.
         narrowing: one of NARROWINGS.
         is_probe: the scan returns after a share of `scan_s`.
+        memory: limits on the state of its reducer.
 
     Attributes:
         budget: for the tests of the current batch.
@@ -45,7 +47,16 @@ class ScanLimits:
         split_s: the seconds that a split of a divided scan should take.
     """
 
-    def __init__(self, scan_s: float, *, is_queued: bool = True, narrowing: int = 1, is_probe: bool = False) -> None:
+    def __init__(
+        self,
+        scan_s: float,
+        *,
+        is_queued: bool = True,
+        narrowing: int = 1,
+        is_probe: bool = False,
+        memory: QueryMemory = DEFAULT_MEMORY,
+    ) -> None:
+        self.memory = memory
         self.budget, self.messages = TimeBudget(math.inf), 0
         self.split_s = SPLIT_SHARE * scan_s
         self._usual_end_s = time.monotonic() + scan_s
@@ -104,7 +115,8 @@ class ScanLimits:
 class ScanQueue:
     """Runs the scans of one journal."""
 
-    def __init__(self) -> None:
+    def __init__(self, memory: QueryMemory = DEFAULT_MEMORY) -> None:
+        self._memory = memory
         self._costly = asyncio.Lock()
 
     async def run(self, scan: Callable[[ScanLimits], Awaitable[T]], scan_s: float, *, is_probe: bool = False) -> T:
@@ -113,7 +125,8 @@ class ScanQueue:
         Raises:
             InvalidMessageError: the search takes longer than BATCH_S for one message.
         """
-        limits, narrowings = ScanLimits(scan_s, is_queued=False, is_probe=is_probe), NARROWINGS
+        limits = ScanLimits(scan_s, is_queued=False, is_probe=is_probe, memory=self._memory)
+        narrowings = NARROWINGS
         try:
             return await _attempt(scan, limits)
         except _MustQueueError:
@@ -124,7 +137,10 @@ class ScanQueue:
             for narrowing in narrowings:
                 # A repetition may take as long as the attempt that was wasted.
                 limits = ScanLimits(
-                    scan_s + BATCH_S * (narrowing > 1), narrowing=narrowing, is_probe=is_probe and narrowing == 1
+                    scan_s + BATCH_S * (narrowing > 1),
+                    narrowing=narrowing,
+                    is_probe=is_probe and narrowing == 1,
+                    memory=self._memory,
                 )
                 try:
                     return await _attempt(scan, limits)

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from common import ids
-from common.errors import Cause, InvalidMessageError, OverrunError
+from common.errors import Cause, InvalidMessageError, OverrunError, TableLimitError
 from common.protocol.alerts import Match, Watched
 from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counted, ReadSince, ScanRequest, StepCount
 from common.protocol.search import TOO_COSTLY
@@ -21,6 +21,7 @@ from common.protocol.summaries import SentSummary
 from common.protocol.tables import Tabulate, Tabulated
 from nodes.query import feed, threads, views
 from nodes.query.limits import ScanLimits, ScanQueue
+from nodes.query.memory import QueryMemory
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log import totals
 from nodes.storage.log.snapshot import Log
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 TABLES = 8  # limit on the tables that are computed at once; others wait
 TRIALS = 2  # limit on the waiting tables that try to finish beside those
 TRIAL_TURNS = 8  # a trial gives up after this multiple of `scan_s`
-OVERTIME = 16  # a reply may take this multiple of `scan_s` to be exact: 4 s, well within a facade's deadline
+OVERTIME = 16  # a reply may take this multiple of `scan_s` to be exact: 4 s
 
 T = TypeVar("T")
 
@@ -47,7 +48,8 @@ class Scanner:
     """
 
     def __init__(self, journal: SqliteJournal) -> None:
-        self._journal, self._queue = journal, ScanQueue()
+        self.memory = QueryMemory.of(journal.memory.queries)
+        self._journal, self._queue = journal, ScanQueue(self.memory)
         self._tables, self._trials = asyncio.Semaphore(TABLES), asyncio.Semaphore(TRIALS)
         self._large = asyncio.Lock()  # held by the one query that may take much memory
 
@@ -94,13 +96,17 @@ class Scanner:
 
     async def _tabulate(self, request: Tabulate, *, is_trial: bool) -> list[Tabulated]:
         """A trial gives up, and returns no page, if the table turns out slow or large."""
-        limits, unmatched, turns, is_large = ScanLimits(math.inf), 0, 0, False
+        limits = ScanLimits(math.inf, memory=self.memory)
+        unmatched = turns = 0
+        is_large = False
 
         def start() -> "tuple[Scan, TableReducer]":
             from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
+            from nodes.query.spill import Workspace  # noqa: PLC0415
             from nodes.query.table.reducer import TableReducer  # noqa: PLC0415
 
-            return Scan(reducer := TableReducer(request, limits)), reducer
+            reducer = TableReducer(request, limits, Workspace(self.memory, self._journal.folder))
+            return Scan(reducer), reducer
 
         def finish() -> list[Tabulated]:
             from nodes.query.table.answer import pages_of  # noqa: PLC0415 (imports pyarrow)
@@ -117,7 +123,11 @@ class Scanner:
                 turns += 1
                 if is_trial and (reducer.is_large() or (turns == TRIAL_TURNS and not scan.is_done)):
                     return []
-                if not is_large and (is_large := reducer.is_large()):
+                if not is_large and reducer.is_large():
+                    is_large = True
+                    if self._large.locked():  # its turn may be far away, and the running table needs the memory
+                        with contextlib.suppress(TableLimitError):  # on a full disk, it waits in memory
+                            await self._journal.request(reducer.aggregation.spill)
                     await held.enter_async_context(self._large)
             try:
                 return await self._journal.request(finish)

@@ -8,10 +8,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.query import threads
+from nodes.query.spill import Workspace, release_memory
 from nodes.storage.segments.arrow import strings
 
 SHARDS = 64  # a power of two up to 256
-DIVIDED_BYTES = 8_000_000  # of rows are divided at once
+DIVIDED_BYTES = 8_000_000  # of rows are divided at once, or less on a small host; that takes four times as much
 
 _MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # moves every bit of a number into its highest byte
 
@@ -19,14 +20,24 @@ _MIXER = pa.scalar(0x9E3779B97F4A7C15, pa.uint64())  # moves every bit of a numb
 class Shards:
     """Rows with different keys. `merge` makes one row of those with equal keys."""
 
-    def __init__(self, keys: Sequence[str], merge: Callable[[pa.Table], pa.Table]) -> None:
-        self._keys, self._merge = keys, merge
+    def __init__(self, keys: Sequence[str], merge: Callable[[pa.Table], pa.Table], workspace: Workspace) -> None:
+        self._keys, self._merge, self._workspace = keys, merge, workspace
         self._shards = [list[pa.Table]() for _ in range(SHARDS)]
 
     def absorb(self, tables: list[pa.Table]) -> pa.Table:
         """Empty a list into the shards, which frees each table as soon as possible. Returns all groups."""
-        threads.each(self._divide, _bundles(tables))
+        bundle_bytes = min(DIVIDED_BYTES, self._workspace.memory.merged_bytes // 2)
+        threads.each(self._divide, _bundles(tables, bundle_bytes))
         threads.each(self._merge_shard, filter(None, self._shards))
+        return self._all_groups()
+
+    def spill(self) -> pa.Table:
+        """Move the shards to the disk. Returns all groups."""
+        for shard in filter(None, self._shards):
+            shard[:] = map(self._workspace.spilled, shard)
+        return self._all_groups()
+
+    def _all_groups(self) -> pa.Table:
         return pa.concat_tables(itertools.chain(*self._shards), promote_options="default")
 
     def _divide(self, bundle: list[pa.Table]) -> None:
@@ -35,29 +46,30 @@ class Shards:
         numbers = pc.bit_wise_and(total, pa.scalar(SHARDS - 1, pa.uint8()))
         order = pc.sort_indices(numbers)
         starts = pc.search_sorted(numbers.take(order), pa.array(range(SHARDS), pa.uint8())).to_pylist()
+        # In memory, each shard gets a copy that is freed with it. On the disk, one write for all shards is faster.
+        spilled = None
+        if self._workspace.is_spilling:
+            spilled = self._workspace.spilled(pa.Table.from_batches([rows.take(order)]))
         for shard, (start, stop) in zip(self._shards, itertools.pairwise([*starts, len(rows)]), strict=True):
-            if start < stop:
+            if start < stop and spilled:
+                shard.append(spilled[start:stop])
+            elif start < stop:
                 shard.append(pa.Table.from_batches([rows.take(order[start:stop])]))
         release_memory()
 
     def _merge_shard(self, shard: list[pa.Table]) -> None:
-        shard.append(self._merge(_drained(shard)))
+        shard.append(self._workspace.keep(self._merge(_drained(shard))))
         release_memory()
 
 
-def release_memory() -> None:
-    """Return freed memory to the system. The allocator would keep it for the thread that has used it."""
-    pa.default_memory_pool().release_unused()
-
-
-def _bundles(tables: list[pa.Table]) -> Iterator[list[pa.Table]]:
-    """Empty a list into lists of about DIVIDED_BYTES."""
+def _bundles(tables: list[pa.Table], bundle_bytes: int) -> Iterator[list[pa.Table]]:
+    """Empty a list into lists of about some size."""
     bundle, nbytes = list[pa.Table](), 0
     while tables:
         for batch in filter(len, tables.pop().to_batches()):
             bundle.append(pa.Table.from_batches([batch]))
             nbytes += batch.nbytes
-            if nbytes >= DIVIDED_BYTES:
+            if nbytes >= bundle_bytes:
                 yield bundle
                 bundle, nbytes = [], 0
     if bundle:

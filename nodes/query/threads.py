@@ -1,16 +1,24 @@
 """The threads among which one query divides its work. Arrow kernels release the interpreter lock."""
 
 import contextlib
-import os
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-THREADS = min(4, os.cpu_count() or 1)  # more would mostly wait for the interpreter lock, and delay the event loop
-USES_ALL_PROCESSORS = (os.cpu_count() or 1) == THREADS
+from common import machine
+
+THREADS = min(4, machine.processors())  # more would mostly wait for the interpreter lock, and delay the event loop
+USES_ALL_PROCESSORS = machine.processors() == THREADS
+THREAD_BYTES = 100_000_000  # of the queries' share for each thread: two scans decode batches in it
 
 T = TypeVar("T")
 R = TypeVar("R")
+
+
+def fit_into(share_bytes: int) -> None:
+    """Use no more threads than the queries of this process have memory for."""
+    global THREADS  # noqa: PLW0603 (a process has one budget)
+    THREADS = min(THREADS, max(share_bytes // THREAD_BYTES, 1))
 
 
 @contextlib.contextmanager

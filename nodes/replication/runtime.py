@@ -18,7 +18,7 @@ from common.cluster.roster import Roster
 from common.errors import DisconnectedError, PeerError, StoreError, TimedOutError, UnreachableError
 from common.protocol.codec import Reply, Request
 from common.protocol.content import Message
-from common.protocol.messages import BATCH_S, Append, Appended, Code, Failure, failure
+from common.protocol.messages import HOLD_S, Append, Appended, Code, Failure, failure
 from common.protocol.packed import WORTH_PACKING, Packed, wire_fields
 from common.protocol.replication import Fence, InSyncSet, Record
 from common.rpc.client import Network, decoded
@@ -49,9 +49,7 @@ TICK_S = 0.05  # between two ticks while the core waits for an answer
 IDLE_S = 0.25  # between two ticks while it does not, so that an idle node uses little CPU
 FORWARDS = 32  # batches of forwarded appends in flight to one peer; the rest is for records and heartbeats
 REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced long before
-# Timeouts for a forwarded append; below the node's own limits, so that the reply has a reason.
-FORWARD_S = 0.8
-FORWARD_BATCH_S = BATCH_S - 0.2
+FORWARD_S = HOLD_S + 1  # timeout for a forwarded append; the owner's own limit comes first, so the reply has a reason
 
 AppendResult = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
 
@@ -160,7 +158,7 @@ class Replicator:
                 )
             else:
                 forward = Append(entries=tuple(entries), forwarded=True, arrived_ms=request.arrived_ms)
-            reply = await (self._forward_batch if request.is_batch else self._forward)(owner, forward)
+            reply = await self._forward(owner, forward)
             return [(places, forwarded(owner, reply, len(entries), is_packed=bool(forward.packed)))]
         token = self._next_token()
         append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners)
@@ -404,10 +402,10 @@ class Replicator:
         if await self._network.refuses(address) and not self.core.replica.peer(address).connected:
             self.core.connection(address, self._loop.time(), up=False, refused=True)
 
-    async def _forward_batch(self, owner: str, request: Append) -> Reply | PeerError:
-        """Forward a part of a batch. A busy owner is waited for as long as it stays in the in-sync set."""
+    async def _forward(self, owner: str, request: Append) -> Reply | PeerError:
+        """Send keyed messages to the owner of their keys, and wait for it as long as it stays in the in-sync set."""
         replica = self.core.replica
-        answer = asyncio.create_task(self._forward(owner, request, FORWARD_BATCH_S))
+        answer = asyncio.create_task(self._call_owner(owner, request))
         answer.add_done_callback(lambda _: self._wake())
         try:
             await self.until(lambda: answer.done() or replica.peer(owner) not in replica.members)
@@ -415,15 +413,15 @@ class Replicator:
         finally:
             answer.cancel()
 
-    async def _forward(self, owner: str, request: Append, timeout_s: float = FORWARD_S) -> Reply | PeerError:
-        """Send keyed messages to the owner of their keys; return its answer, or why there is none."""
+    async def _call_owner(self, owner: str, request: Append) -> Reply | PeerError:
+        """The answer to a forwarded append, or why there is none."""
         try:
-            async with asyncio.timeout(timeout_s), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
-                reply = await self._network.call(owner, request, timeout_s=timeout_s)
+            async with asyncio.timeout(FORWARD_S), self._forwards.setdefault(owner, asyncio.Semaphore(FORWARDS)):
+                reply = await self._network.call(owner, request, timeout_s=FORWARD_S)
         except PeerError as error:
             return error
         except TimeoutError:
-            return TimedOutError(owner, f"no answer within {timeout_s} s")
+            return TimedOutError(owner, f"no answer within {FORWARD_S} s")
         return reply
 
     # Disk

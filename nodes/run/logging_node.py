@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import structlog
 
-from common import config, hostport, process
+from common import config, hostport, memory, process
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.releases import ReleaseCheckingNetwork
@@ -22,10 +22,11 @@ from common.protocol.messages import Failure, Ping
 from common.rpc.client import PipelinedTransport
 from common.rpc.server import IN_FLIGHT, Server
 from common.security import keyring
-from nodes import archiving, upkeep
+from nodes import allocator, archiving, upkeep
 from nodes.agreement import Agreement
 from nodes.cluster_id import IdKeeper
 from nodes.metrics import NodeMetrics
+from nodes.query import threads
 from nodes.replication import transfer
 from nodes.replication.anti_entropy import AntiEntropy
 from nodes.replication.core.effects import Settings
@@ -71,6 +72,9 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
     Raises:
         FatalError: the journal was lost, or the configuration has no Hazelcast member for this node.
     """
+    shares = memory.shares(settings)
+    allocator.fit_into(shares)
+    threads.fit_into(shares.queries)
     stopping = asyncio.create_task(process.stop_on_signal().wait())
     nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
     peers = [address for address in nodes if address != options.address]
@@ -225,6 +229,7 @@ def _open_journal(
         on_commit=metrics.commit_s.observe,
         retention=Retention(storage.retention_days, storage.retention_gb),
         sizes=SegmentLimits.for_segments_of(storage.segment_records),
+        memory=memory.shares(settings),
         remote=bucket,
         keeps_reserve=True,
     )

@@ -17,6 +17,7 @@ import structlog
 
 from common import ids
 from common.errors import FatalError, StoreError
+from common.memory import ROOMY, MemoryShares
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import InSyncSet
 from common.topics import Topics
@@ -37,6 +38,7 @@ from nodes.storage.db.connections import (
 )
 from nodes.storage.db.files import Files, FilesInMemory
 from nodes.storage.db.reserve import Reserve, reserve_of
+from nodes.storage.db.stalls import StallWatch
 from nodes.storage.log.snapshot import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
@@ -89,6 +91,7 @@ class StorageEngine:
         short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
         retention: what the journal keeps.
         sizes: of its segments.
+        memory: what its caches, its merges and the queries on it may take.
         remote: the bucket of the archive, if there is one.
         keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
             is missing or too small, the journal opens as a copy in memory, and refuses all writes.
@@ -102,6 +105,7 @@ class StorageEngine:
         inherited: a version without segments has written to the journal.
         changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
+        stalls: tells whether reads make progress.
         cache: what the writer keeps of the tables in memory.
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
@@ -132,6 +136,7 @@ class StorageEngine:
         short_s: float = SHORT_S,
         retention: Retention = KEEP_ALL,
         sizes: SegmentLimits = DEFAULT_LIMITS,
+        memory: MemoryShares = ROOMY,
         remote: Remote | None = None,
         files: Callable[[Path, contextlib.ExitStack], Files] = Files,
         keeps_reserve: bool = False,
@@ -141,7 +146,8 @@ class StorageEngine:
         self._on_commit = on_commit
         self._draw = draw
         self._clock, self._short_s = clock, short_s
-        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes
+        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes.within(memory.merges)
+        self.memory = memory
         self.changes, self._is_sealing = ChangeSignal(), False
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
@@ -157,6 +163,7 @@ class StorageEngine:
         self.on_removed: Callable[[Collection[str]], object] = lambda _ids: None
         self.on_expired: Callable[[str], object] = lambda _bound: None
         self._fetches: dict[Hashable, asyncio.Future[Fetched]] = {}
+        self.stalls = StallWatch()
         self._has_deferred = False
         self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
         self.is_in_memory = False
@@ -165,6 +172,7 @@ class StorageEngine:
             with contextlib.ExitStack() as stack, suspecting_damage():
                 self._open(opener(path, stack), cluster_name)
                 self.segments.remote = remote
+                self.segments.cache_budget.limit_bytes = memory.caches
                 self._stack = stack.pop_all()
 
         try:
@@ -241,6 +249,11 @@ class StorageEngine:
         """True if the journal has, or once had, segments."""
         return self._had_sealed or bool(self.segments.last_id)
 
+    @property
+    def folder(self) -> Path:
+        """The folder that has the journal."""
+        return self._path.parent
+
     def last_arrival(self) -> int:
         """The arrival number of the last message that was committed."""
         return self.cache.last_arrival
@@ -249,13 +262,16 @@ class StorageEngine:
 
     async def short_read(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
         """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
-        return await self._read(
-            self._readers, work, view=None if topics == EVERY_TOPIC else lambda log: log.within(topics)
-        )
+        view = None if topics == EVERY_TOPIC else lambda log: log.within(topics)
+        return await self._read(self._readers, partial(self._watched, work), view=view)
 
     async def long_read(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
         """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
-        return await self._read(self._scanners, work, view=view)
+        return await self._read(self._scanners, partial(self._watched, work), view=view)
+
+    def _watched(self, work: Callable[[Log], T], log: Log) -> T:
+        with self.stalls.step():
+            return work(log)
 
     async def in_background(self, work: Callable[[Log], T], fetched: Fetched | None = None) -> T:
         """Run `work` on a snapshot, in a thread for which no request waits; `fetched` has objects that it needs."""
@@ -312,7 +328,8 @@ class StorageEngine:
                     pool, lambda connection: self._on_snapshot(connection, attempt, downloads.fetched)
                 )
             except NotFetchedError as miss:
-                await downloads.complete(miss.with_traceback(None))  # its frames hold what the attempt has decoded
+                with self.stalls.download():
+                    await downloads.complete(miss.with_traceback(None))  # its frames hold what was decoded
 
     def _on_snapshot(
         self, connection: sqlite3.Connection, work: Callable[[Log], T], fetched: Fetched | None = None

@@ -25,6 +25,7 @@ LOAD_BYTES = 524_288  # of texts and fields in one `load`: half of what a frame 
 HOUR_MS = 3_600_000  # journals are compared by digests of hours
 SCAN_S = 0.25  # after which a scan returns a cursor, so that other scans get their turn
 FINGERPRINT_DIGITS = 12
+MERGE_SOURCE_BYTES = 9_000_000  # memory for each source of a merge: a decoded row group, and two copies to sort it
 
 
 class RecordColumn(NamedTuple):
@@ -148,6 +149,7 @@ class SegmentLimits(NamedTuple):
         block_rows: the fewest records that are stored as a block. A scan pays for each block, however short it is.
         large_parts, large_bytes: limits on the full segments that are merged into a large one, and on their files. A
             merge holds its result in memory.
+        fan_in: limit on the overlapping segments of one merge, which holds a row group of each.
         unmerged: the number of the newest full segments that only `compact` merges into large ones. Erasures, catch-ups
             and readers by position mostly concern those.
         indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
@@ -162,6 +164,7 @@ class SegmentLimits(NamedTuple):
     block_rows: int = 200
     large_parts: int = 16
     large_bytes: int = 32_000_000
+    fan_in: int = 16
     unmerged: int = 256
     indexed_rows: int = 200
     unpacked_erasures: int = 10_000
@@ -171,6 +174,14 @@ class SegmentLimits(NamedTuple):
     def for_segments_of(cls, rows: int) -> "SegmentLimits":
         """The limits for `[storage] segment_records`; full segments get an index however small they are."""
         return cls(segment_rows=rows, indexed_rows=min(cls().indexed_rows, rows // 2))
+
+    def within(self, memory_bytes: int) -> "SegmentLimits":
+        """These limits, lowered as far as sealing and merging need to stay within some memory."""
+        return self._replace(
+            segment_bytes=min(self.segment_bytes, memory_bytes // 5),
+            large_bytes=min(self.large_bytes, memory_bytes // 3),
+            fan_in=min(self.fan_in, max(memory_bytes // MERGE_SOURCE_BYTES, 3)),
+        )
 
 
 DEFAULT_LIMITS = SegmentLimits()

@@ -91,11 +91,10 @@ def test_a_known_id_is_not_confirmed_by_too_few_replicas():
     assert Code.STARTING is simulation.reply_of(A, request).code
 
 
-@pytest.mark.parametrize(("seconds", "error"), [(0.0, StoreError("the bucket is away")), (60.0, None)])
-def test_a_failed_lookup_refuses_only_its_request(seconds, error):
+def test_a_failed_lookup_refuses_only_its_request():
     """Fresh ids need no lookup, however old they are, and neither do the new ids of an older facade."""
     simulation = started()
-    events = slow_down(simulation, "known_ids", seconds, error=error)
+    events = slow_down(simulation, "known_ids", 0.0, error=StoreError("the bucket is away"))
     simulation.nodes[A].disk.tables.journal.segments.last_id = simulation.new_id(1_000)
     old = Append(entries=(Message(simulation.new_id(5_000), "refused"),))
     assert Code.STARTING is simulation.reply_of(A, old).code
@@ -124,10 +123,10 @@ def test_slow_work_is_done_once_and_succeeds(method):
 
 
 def test_a_read_without_a_ticket_is_never_pending():
-    """An older facade does not know that code."""
+    """Its client may not know that code, so the node holds the request."""
     simulation = started()
     slow_down(simulation, "read", 5.0)
-    assert Code.FAILED is simulation.reply_of(A, Read(after="", limit=9)).code
+    assert isinstance(simulation.reply_of(A, Read(after="", limit=9), within_s=6.0), Page)
 
 
 def test_a_read_that_nobody_asks_for_is_cancelled():

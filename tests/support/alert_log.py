@@ -29,7 +29,7 @@ from common.protocol.replication import Record
 from common.protocol.tables import Tabulate, Tabulated
 from common.topics import is_internal
 from nodes.query.scanner import Scanner
-from nodes.query.table.jobs import TableJobs
+from nodes.query.table.pages import TablePager
 from nodes.storage.values import ABOVE_ALL, Range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 
@@ -66,7 +66,7 @@ class ModelLog:
         self.records = {origin: []} | {earlier: [*stored] for earlier, stored in records.items()}
         self._journal = MemoryJournal(MemoryTables(), lambda: origin)
         self._journal.scan_s = math.inf  # so that the load of the machine changes no answer
-        self._tables = TableJobs(self.host, lambda request: Scanner(self.journal).table(request))
+        self._tables = TablePager(self.host, lambda request: Scanner(self.journal).table(request), math.inf)
 
     @property
     def vector(self):

@@ -110,12 +110,12 @@ class _Tables:
             plan=encoded_plan(replace(plan, stages=(*plan.stages, Limit(self._rows_left + 1))[:STAGES])),
         )
         try:
-            pages = tabulate(self._client, request, self._timing, self._is_over)
+            with tabulate(self._client, request, self._timing, self._is_over) as pages:
+                rows = [row for page in self.paced(pages) for row in msgspec.json.decode(page.json_rows())]
         except UnavailableError as error:
             if self._is_over():
                 raise _ExhaustedError from error
             raise
-        rows = [row for page in self.paced(pages) for row in msgspec.json.decode(page.json_rows())]
         self._rows_left -= len(rows)
         if self._rows_left < 0:
             raise _ExhaustedError

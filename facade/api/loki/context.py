@@ -5,6 +5,7 @@ from contextlib import contextmanager
 
 import falcon
 
+from common.client.progress import LONGEST_QUESTION_S
 from common.errors import RequestError, ServiceError
 from facade.api import topics
 from facade.api.loki.parameters import Parameters
@@ -14,7 +15,7 @@ from facade.api.write.upload import TENANT_HEADER
 from facade.logql.source import LogSource
 from facade.scheduler import connection_closed
 
-DEADLINE_S = 24.0  # a request to a node may last a second longer; Grafana gives up after 30 s without showing a reason
+DEADLINE_S = LONGEST_QUESTION_S
 
 
 def for_tenants(services: Services, request: falcon.Request, given: Parameters) -> Services:

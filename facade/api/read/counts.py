@@ -11,7 +11,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import RequestError
+from common.client.discovery import LOGGING
+from common.client.progress import LONGEST_QUESTION_S
+from common.errors import RequestError, UnavailableError
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
 from common.protocol.search import NAME_CHARACTERS
 from common.query import dimensions
@@ -33,7 +35,7 @@ OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
-STATISTICS_S = 50.0  # limit on the scan of one step with statistics; proxies close a connection that is silent for 60 s
+STATISTICS_S = LONGEST_QUESTION_S  # limit on the scan of one step with statistics
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
 
 _UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -154,6 +156,8 @@ def count(
             lambda: must_end() or (not merger.has_answer() and clock() - began_s > STATISTICS_S),
             clock,
         )
+        if not merger.has_answer() and must_end():
+            raise UnavailableError(LOGGING, "the request was ended before its first step was complete")
         if not merger.has_answer():
             raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
         answer = merger.finish(cursor, PatternSearch(client, timing, must_end))

@@ -2,7 +2,8 @@
 
 import dataclasses
 import re
-from collections.abc import Generator, Sequence
+from collections.abc import Callable, Generator, Sequence
+from contextlib import ExitStack
 from typing import NamedTuple
 from urllib.parse import parse_qsl
 
@@ -119,32 +120,44 @@ def _parameters_in(body: bytes) -> query.Parameters:
 
 def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
     question, context = parse(given, has_topics=services.has_topics), request.context
-    pages = tabulate(services.client, question.request, context.timing, context.must_end)
-    first, plan = pages[0], question.table.plan
-    without_rows = TableBody(
+    with ExitStack() as memory:
+        pages = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
+        response.set_header("X-Logging-Node", pages[0].node)
+        response.content_type = falcon.MEDIA_JSON
+        chunks = _chunks(services, _without_rows(services, question, pages[0], context.must_end), pages, memory)
+        if len(pages) == 1:
+            response.data = b"".join(chunks)
+        else:
+            response.append_header("Vary", "Accept-Encoding")
+            stream(request, response, chunks, services.streams)
+
+
+def _without_rows(
+    services: Services, question: TableQuestion, first: Tabulated, must_end: Callable[[], bool]
+) -> TableBody:
+    plan = question.table.plan
+    return TableBody(
         columns=list(plan.schema().columns),
         messages=first.messages,
         skipped={skipped.column: skipped.values for skipped in first.skipped} or UNSET,
         approximate=list(first.approximate) or UNSET,
         unmatched=first.unmatched if stages_of(question.request.search) else UNSET,
-        hint=table_hints.for_table(services, question.messages, plan, first, context.must_end) or UNSET,
+        hint=table_hints.for_table(services, question.messages, plan, first, must_end) or UNSET,
         rows=[],
     )
-    response.set_header("X-Logging-Node", first.node)
-    response.content_type = falcon.MEDIA_JSON
-    chunks = _chunks(services, without_rows, pages)
-    if len(pages) == 1:
-        response.data = b"".join(chunks)
-    else:
-        response.append_header("Vary", "Accept-Encoding")
-        stream(request, response, chunks, services.streams)
 
 
-def _chunks(services: Services, without_rows: TableBody, pages: Sequence[Tabulated]) -> Generator[bytes, None, None]:
-    """The JSON of a table. Its rows are copied as the node has encoded them."""
-    yield msgspec.json.encode(without_rows).removesuffix(b"]}")
-    for number, inner in enumerate(filter(None, (page.json_rows()[1:-1] for page in pages))):
-        rows = b"," + inner if number else inner
-        for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
-            yield rows[start : start + CHUNK_BYTES]
-    yield b"]}"
+def _chunks(
+    services: Services, without_rows: TableBody, pages: Sequence[Tabulated], memory: ExitStack
+) -> Generator[bytes, None, None]:
+    """The JSON of a table. Its rows are copied as the node has encoded them.
+
+    A stream outlives its handler, so with its first chunk it takes over the `memory` that is reserved for the pages.
+    """
+    with memory.pop_all():
+        yield msgspec.json.encode(without_rows).removesuffix(b"]}")
+        for number, inner in enumerate(filter(None, (page.json_rows()[1:-1] for page in pages))):
+            rows = b"," + inner if number else inner
+            for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
+                yield rows[start : start + CHUNK_BYTES]
+        yield b"]}"

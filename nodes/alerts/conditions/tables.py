@@ -1,17 +1,15 @@
 """Asks the log for the groups of a rule in a range of time, with table queries."""
 
 import asyncio
-import secrets
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import msgspec
 
 from common import ids
-from common.client.discovery import LOGGING
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
-from common.errors import TableLimitError, UnavailableError
+from common.errors import TableLimitError
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES, TextSources, Values
@@ -41,7 +39,6 @@ from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.destinations.links import group_query
 
 CONCURRENT_TABLES = 2  # so that one slow table does not hold up all rules
-TABLE_S = 600.0  # limit on the time for one table
 _MESSAGES = "\0messages"  # like ID, a column that users' queries do not have
 _SUBJECTS: dict[str, Subject] = {
     dimensions.LEVEL: Builtin.LEVEL,
@@ -136,7 +133,6 @@ class Tables:
             search=upgraded_search(rule.search),
             topics=rule.topics,
             plan=encoded_plan(plan),
-            job=secrets.randbits(63),
         )
         async with self._running:
             await self._rest()
@@ -157,12 +153,10 @@ class Tables:
             await asyncio.sleep(max(remaining_s, 0))
 
     async def _pages(self, request: Tabulate) -> list[Tabulated]:
-        table, ends_s = TablePages(request), loop_time() + TABLE_S
-        while loop_time() < ends_s:
+        table = TablePages(request)
+        while not table.is_complete:
             table.add(await self._client.ask(table.request, Tabulated))
-            if table.is_complete:
-                return table.pages
-        raise UnavailableError(LOGGING, "no node has finished the table; see the logs of the nodes")
+        return table.pages
 
 
 def normalised(rule: Rule, group: Group) -> Group:

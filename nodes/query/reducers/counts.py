@@ -20,6 +20,7 @@ from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
+from nodes.query.spill import Workspace
 from nodes.query.steps import Steps
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.index.cubes import GRAINS_MS
@@ -84,7 +85,8 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         self._begin_ms: int | None = None  # of the current step
         self._current = Summary()
         self._numbers = aggregates.NumberTable()  # of the current step; not in its summary yet
-        self._values = grouping.Grouping(["group"], _MERGES)  # likewise
+        self._workspace = Workspace(limits.memory)  # it never spills, because a reply can end early instead
+        self._values = grouping.Grouping(["group"], _MERGES, self._workspace)  # not in its summary yet either
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps:
         request, prepared = self.request, None
@@ -132,11 +134,11 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
     def is_full(self) -> bool:
         room = (PAGE_BYTES - self._bytes) // POINT_BYTES
         is_crowded = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
-        is_crowded |= self._values.nbytes > grouping.STATE_BYTES
+        is_crowded |= self._values.nbytes > self.limits.memory.answer_bytes
         return len(self._finished) + 1 == PAGE_MESSAGES or is_crowded or self._numbers.exceeds(room)
 
     def is_large(self) -> bool:
-        return self._values.nbytes > grouping.SMALL_BYTES
+        return self._values.nbytes > self.limits.memory.small_bytes
 
     def needs_overtime(self) -> bool:
         """True if the current step has more values than a reply can pass on."""
@@ -247,7 +249,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
                 first = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
                 counts = list(zip(first["group"], first["messages"], strict=True))
                 self._current.values.add(counts, has_more=self._values.groups > limit)
-                self._values = grouping.Grouping(["group"], _MERGES)
+                self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
             if self.request.of and not self.request.sort:  # Arrow then adds up the rest
                 self._current.values.keep(limit)
             self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)

@@ -28,14 +28,13 @@ from common.query.table.plan import (
     sources_of,
 )
 from nodes.query import quantities
-from nodes.query.grouping import SMALL_BYTES, first_rows
+from nodes.query.grouping import first_rows
 from nodes.query.limits import BATCH_S, ScanLimits
-from nodes.query.shards import release_memory
+from nodes.query.spill import release_memory
 from nodes.query.table.reducer import TableReducer
 from nodes.query.table.rows import Rows, finite, has_huge, only, python_numbers
 from nodes.query.table.stats import Aggregation, check_size
 
-ANSWER_BYTES = 300_000_000  # limit on the rows of an answer, and on those that are sorted, which copies them
 ROW_BYTES = REPLY_BYTES - PAGE_BYTES  # limit on one of them
 STAGE_ROWS, STAGE_BYTES = 32_768, 4_000_000  # that a stage takes at once; reading numbers holds the interpreter lock
 ENCODED_CELLS = 8_192  # that are encoded at once, which holds the interpreter lock
@@ -55,7 +54,8 @@ def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[
         result.apply(stage)
     result.sort()
     kinds, remarks = reducer.schema.columns, reducer.remarks
-    first, *others = map(packed_rows, _pages(result.table, list(kinds.values()), limits.budget.check))
+    pages = _pages(result.table, list(kinds.values()), limits.budget.check, limits.memory.answer_bytes)
+    first, *others = map(packed_rows, pages)
     skipped = [Skipped(name, values, remarks.examples[name]) for name, values in remarks.skipped.items()]
     head = Tabulated(
         rows=first,
@@ -81,6 +81,7 @@ class _Result:
 
     def __init__(self, reducer: TableReducer, limits: ScanLimits) -> None:
         self._schema, self._remarks, self._limits = reducer.schema, reducer.remarks, limits
+        self._workspace = reducer.aggregation.workspace
         self.approximate = set[str]()
         self._order: list[SortKey] = []  # that the rows should have; equal rows are in order already
         self._is_selection_approximate = False
@@ -105,7 +106,7 @@ class _Result:
             case Stats(aggregates):
                 if any(aggregate.function in ("first", "last") for aggregate in aggregates):
                     self.sort()
-                aggregation = Aggregation(stage, self._schema.columns)
+                aggregation = Aggregation(stage, self._schema.columns, self._workspace)
                 for some in self._slices(consumes=True):
                     aggregation.add(aggregation.partials(some))
                 self._finish(aggregation)
@@ -125,11 +126,13 @@ class _Result:
             self.table, self._order = self.table[:limit], []
             return
         keys, self._order = list(dict.fromkeys(self._order)), []
+        answer_bytes = self._workspace.memory.answer_bytes
         if limit < len(self.table) // 8:
+            _check_answer_size(self.table.nbytes * limit // len(self.table), answer_bytes)
             first = first_rows(*_with_sort_columns(self.table, keys), limit)
             self.table = first.select(range(self.table.num_columns)).rename_columns(self.table.column_names)
             return
-        _check_answer_size(self.table.nbytes)
+        _check_answer_size(self.table.nbytes, answer_bytes)  # sorting copies the rows
         self._replace(self.table.combine_chunks())
         sortable, order = _with_sort_columns(self.table, keys)
         indices = pc.sort_indices(sortable.combine_chunks(), order)[:limit]
@@ -138,7 +141,7 @@ class _Result:
 
     def _replace(self, table: pa.Table) -> None:
         self.table = table
-        if table.nbytes > SMALL_BYTES:
+        if table.nbytes > self._workspace.memory.small_bytes:
             release_memory()
 
     def _finish(self, aggregation: Aggregation) -> None:
@@ -170,18 +173,18 @@ class _Result:
         return name in self._remarks.rounded or (self.table[name].type == pa.float64() and has_huge(self.table[name]))
 
     def _transform(self, stage: Math | Where) -> None:
-        batches = []
+        parts = []
         for rows in self._slices(consumes=True):
             rows.apply(stage)
-            batches.append(pa.record_batch(rows.columns))
+            parts.append(self._workspace.keep(pa.table(rows.columns)))
         empty = dict.fromkeys(self._schema.columns, pa.nulls(0))
-        self.table = pa.Table.from_batches(batches) if batches else pa.table(empty)
+        self.table = pa.concat_tables(parts) if parts else pa.table(empty)
         check_size(self.table.nbytes)
 
     def _slices(self, *, consumes: bool = False) -> Iterator[Rows]:
         """The rows of the table. A stage that `consumes` them does not hold both its input and its output."""
         start, batches = 0, deque(_batches(self.table))
-        is_large = self.table.nbytes > ANSWER_BYTES
+        is_large = self.table.nbytes > self._workspace.memory.resident_bytes
         if consumes:
             del self.table
         while batches:
@@ -219,13 +222,15 @@ def _with_sort_columns(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Tab
     return pa.table(columns, names=list(map(str, range(len(columns))))), order
 
 
-def _check_answer_size(nbytes: int) -> None:
-    if nbytes > ANSWER_BYTES:
-        size = f"{ANSWER_BYTES // 10**6} MB"
-        raise TableLimitError(f"the rows have over {size}, too much to sort and send; add a stage such as | limit 1000")
+def _check_answer_size(nbytes: int, limit_bytes: int) -> None:
+    if nbytes > limit_bytes:
+        raise TableLimitError(
+            f"the rows have over {limit_bytes // 10**6} MB, too much to sort and send; "
+            "add a stage such as | limit 1000, or raise [memory] budget_mb"
+        )
 
 
-def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None]) -> Iterator[bytes]:
+def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None], limit_bytes: int) -> Iterator[bytes]:
     """At least one JSON array of rows."""
     page, page_bytes, total_bytes = list[bytes](), 0, 0
     for batch in filter(len, table.to_batches(ENCODED_CELLS // len(kinds))):
@@ -237,7 +242,7 @@ def _pages(table: pa.Table, kinds: Sequence[Kind], check: Callable[[], None]) ->
             page.append(rows)
             page_bytes += len(rows)
             total_bytes += len(rows)
-            _check_answer_size(total_bytes)
+            _check_answer_size(total_bytes, limit_bytes)
     yield b"[%b]" % b",".join(page)
 
 

@@ -14,10 +14,11 @@ from common.query.dimensions import is_field
 from common.query.steps import ALL_MS
 from common.query.table.plan import TIME, Math, Schema, Stats, Value, Where, sources_of
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Pattern
-from nodes.query import dimensions, filters, grouping
+from nodes.query import dimensions, filters
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
+from nodes.query.spill import Workspace
 from nodes.query.steps import PhasedSteps, Steps
 from nodes.query.table.rows import MessageRows, Remarks
 from nodes.query.table.stats import MAIN, Aggregation, Partials
@@ -43,7 +44,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         messages: the number of matches so far.
     """
 
-    def __init__(self, request: Tabulate, limits: ScanLimits) -> None:
+    def __init__(self, request: Tabulate, limits: ScanLimits, workspace: Workspace) -> None:
         super().__init__(request, limits)
         plan, self.schema = decoded_plan(request.plan), Schema()
         self.earlier: list[Math | Where] = []
@@ -57,7 +58,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         self._is_time = [dimension.value == Value(TIME) for dimension in stats.by]
         steps = PhasedSteps(plan.step_ms, plan.phases_ms) if plan.phases_ms else Steps(plan.step_ms, plan.tz)
         self._steps = steps if any(self._is_time) else Steps(ALL_MS, "")
-        self.aggregation = Aggregation(stats, self.schema.columns, self._steps.starts)
+        self.aggregation = Aggregation(stats, self.schema.columns, workspace, self._steps.starts)
         self.messages, self.remarks = 0, Remarks()
 
         sources = {source for stage in (*self.earlier, stats) for source in sources_of(stage)}
@@ -92,7 +93,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
 
     def is_large(self) -> bool:
-        return self.aggregation.nbytes > grouping.SMALL_BYTES
+        return self.aggregation.nbytes > self.aggregation.workspace.memory.small_bytes
 
     def _cube_counters(self, stats: Stats) -> dict[Condition, CubeCounter]:
         """A counter for each condition of a `count()`; none if there are other aggregates."""

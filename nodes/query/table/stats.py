@@ -16,10 +16,12 @@ from common.query.table.plan import TIME, Aggregate, Kind, Stats, Value
 from common.query.tree import EVERYTHING, Condition
 from nodes.query import filters, grouping, threads
 from nodes.query.grouping import Grouping, grouped, partial_of
-from nodes.query.shards import Shards, release_memory
+from nodes.query.shards import Shards
+from nodes.query.spill import Workspace, release_memory
 from nodes.query.table.rows import FINE_BITS, POSITION_CHARACTERS, Rows, finite, only
 
 MAIN = "main"
+FEW_POINTS = 100_000  # so many different numbers of one group give exact percentiles on any host
 
 Partials = dict[str, pa.Table]  # by the name of their grouping
 
@@ -36,21 +38,26 @@ class Aggregation:
     """
 
     def __init__(
-        self, stats: Stats, kinds: Mapping[str, Kind], step_starts: Callable[[pa.Array], pa.Array] | None = None
+        self,
+        stats: Stats,
+        kinds: Mapping[str, Kind],
+        workspace: Workspace,
+        step_starts: Callable[[pa.Array], pa.Array] | None = None,
     ) -> None:
-        self.stats, self._step_starts = stats, step_starts
+        self.stats, self.workspace, self._step_starts = stats, workspace, step_starts
         self._types = {name: pa.string() if kind is Kind.TEXT else pa.float64() for name, kind in kinds.items()}
         self.keys = [f"key{number}" for number in range(len(stats.by) or 1)]
         self.states = {f"state{number}": aggregate for number, aggregate in enumerate(stats.aggregates)}
         merges = {state: _MERGES.get(aggregate.function, "sum") for state, aggregate in self.states.items()}
-        self._groupings = {MAIN: Grouping(self.keys, merges | {f"{state}_size": "sum" for state in self.states})}
+        merges |= {f"{state}_size": "sum" for state in self.states}
+        self._groupings = {MAIN: Grouping(self.keys, merges, workspace)}
         self._sides: dict[str, str] = {}  # the grouping of each state that has one; percentiles of one value share it
         owners: dict[object, str] = {}
         for state, aggregate in self.states.items():
             if aggregate.function in ("distinct", "percentile"):
                 side = owners.setdefault((aggregate.function, aggregate.value, aggregate.condition), state)
                 self._sides[state] = side
-                self._groupings[side] = Grouping([*self.keys, "value"], _POINTS if aggregate.percent else {})
+                self._groupings[side] = Grouping([*self.keys, "value"], _POINTS if aggregate.percent else {}, workspace)
         self._bucketed: set[str] = set()
         self._merged_bytes = 0
         types = [self._types[dimension.name] for dimension in stats.by] or [pa.int8()]
@@ -94,23 +101,36 @@ class Aggregation:
         for name, partial in partials.items():
             self._groupings[name].add(_in_buckets(partial) if name in self._bucketed else partial)
         # A merge reads all groups again, so merges become rarer as the groups grow, up to the limit.
-        waiting = grouping.WAITING_BYTES
-        due_bytes = min(4 * self._merged_bytes + waiting, grouping.STATE_BYTES + waiting // 2)
+        memory = self.workspace.memory
+        due_bytes = min(4 * self._merged_bytes + memory.merged_bytes, grouping.STATE_BYTES + memory.merged_bytes // 2)
+        if not self.workspace.is_spilling:
+            due_bytes = min(due_bytes, memory.resident_bytes)
         if self.nbytes > due_bytes or any(groups.groups > grouping.GROUPS for groups in self._groupings.values()):
             self._merge()
+            # A state near the limit would be merged again after every few batches.
+            if self.nbytes > memory.resident_bytes * 2 // 3 and not self.workspace.is_spilling:
+                self.workspace.is_spilling = True
+                self.spill()
+
+    def spill(self) -> None:
+        """Move the present state to the disk; raises TableLimitError if that is full."""
+        for groups in self._groupings.values():
+            groups.spill()
+        release_memory()
 
     def finish(self) -> pa.Table:
         """The rows, in any order. Raises TableLimitError."""
         self._merge()
         main = self._groupings.pop(MAIN)
         for side in [side for side, values in self._groupings.items() if values.rows]:
-            main.add(self._finish_side(side))
-        if main.merged().nbytes <= grouping.SHARDED_BYTES or not main.rows:
+            for partial in grouping.slices_of(self._finish_side(side)):
+                main.add(partial)
+        if main.merged().nbytes <= self.workspace.memory.merged_bytes or not main.rows:
             return self._rows_of(main.merged())
         batches, results = main.merged().to_batches(), []
         del main  # each batch is freed when its rows exist
         while batches:
-            results.append(self._rows_of(pa.Table.from_batches([batches.pop()])))
+            results.append(self.workspace.keep(self._rows_of(pa.Table.from_batches([batches.pop()]))))
             release_memory()
         return pa.concat_tables(results)
 
@@ -119,11 +139,12 @@ class Aggregation:
         percents = {state: self.states[state].percent for state, name in self._sides.items() if name == side}
         reduce = functools.partial(self._percentiles if percents[side] else self._sizes, states=percents)
         tables = [self._groupings.pop(side).merged().drop_columns("value")]
-        if tables[0].nbytes > grouping.SHARDED_BYTES:
-            return Shards(self.keys, reduce).absorb(tables)
-        if percents[side]:
-            return reduce(tables[0])
-        return pa.concat_tables(threads.each(reduce, grouping.slices_of(tables[0])))
+        if not percents[side]:  # the counts of slices add up
+            sizes = threads.each(lambda rows: self.workspace.keep(reduce(rows)), grouping.slices_of(tables[0]))
+            return pa.concat_tables(sizes)
+        if tables[0].nbytes > self.workspace.memory.merged_bytes:
+            return Shards(self.keys, reduce, self.workspace).absorb(tables)
+        return reduce(tables[0])
 
     def _rows_of(self, groups: pa.Table) -> pa.Table:
         columns = {dimension.name: groups[key] for dimension, key in zip(self.stats.by, self.keys, strict=False)}
@@ -157,8 +178,10 @@ class Aggregation:
             is_large = groups.groups > grouping.GROUPS or self.nbytes > grouping.STATE_BYTES
             if is_large and groups.rows and groups.merges is _POINTS and name not in self._bucketed:
                 self._bucketed.add(name)
-                self._groupings[name] = buckets = Grouping(groups.keys, _POINTS)
-                buckets.add(grouped(_in_buckets(groups.merged()), groups.keys, _POINTS))
+                self._groupings[name] = buckets = Grouping(groups.keys, _POINTS, self.workspace)
+                for batch in groups.merged().to_batches():
+                    buckets.add(_in_buckets(pa.Table.from_batches([batch])))
+                buckets.merged()
             if self._groupings[name].rows > grouping.GROUPS:
                 what = "groups" if name == MAIN else f"different values for {self.states[name].name}"
                 raise TableLimitError(f"the table has over {grouping.GROUPS:,} {what}; {_ADVICE}")
@@ -172,6 +195,9 @@ class Aggregation:
 
     def _percentiles(self, points: pa.Table, states: Mapping[str, str]) -> pa.Table:
         """The keys of each group that has numbers, and a state for each percentage."""
+        if len(points) > FEW_POINTS and points.nbytes > self.workspace.memory.merged_bytes:  # of a few huge groups
+            self._bucketed.update(self._sides[state] for state in states)
+            points = pa.concat_tables(map(self._coarse, grouping.slices_of(points)))
         lists = [("point", "list"), ("weight", "list"), ("weight", "sum")]
         groups = points.combine_chunks().sort_by("point").group_by(self.keys, use_threads=False).aggregate(lists)
         numbers, weights = (groups[name].combine_chunks().flatten() for name in ("point_list", "weight_list"))
@@ -183,6 +209,11 @@ class Aggregation:
             places = pc.search_sorted(reached, pc.add(earlier, pc.max_element_wise(ranks, 1)))
             result = result.append_column(state, numbers.take(places))
         return result
+
+    def _coarse(self, points: pa.Table) -> pa.Table:
+        """One point for the close ones of each group."""
+        with_values = points.append_column("value", points["point"])
+        return grouped(_in_buckets(with_values), [*self.keys, "value"], _POINTS).drop_columns("value")
 
     def _result(self, table: pa.Table, state: str) -> pa.Array:
         function, kind = self.states[state].function, self._types[self.states[state].name]
@@ -199,7 +230,7 @@ class Aggregation:
 def check_size(nbytes: int) -> None:
     """Raise TableLimitError if a table or its states take too much memory."""
     if nbytes > grouping.STATE_BYTES:
-        raise TableLimitError(f"the groups need over {grouping.STATE_BYTES // 10**6} MB of memory; {_ADVICE}")
+        raise TableLimitError(f"the groups need over {grouping.STATE_BYTES // 10**6} MB of memory or disk; {_ADVICE}")
 
 
 def _input_of(aggregate: Aggregate, rows: Rows, wanted: pa.Array | None) -> pa.Array:

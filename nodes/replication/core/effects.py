@@ -33,6 +33,7 @@ class Settings:
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
             shows nothing before a registry, or every member, has answered.
+        stuck_s: a commit that takes longer, and much longer than the last ones, sends waiting clients to other nodes.
         hold_down_s, hold_down_max_s: how long a fenced replica waits before it is admitted again: the first time, and
             at most; the wait doubles with each fence within a minute.
         join_lag: records that a joiner may lack when it is admitted.
@@ -61,6 +62,7 @@ class Settings:
     watermark_s: float = 0.001
     standstill_s: float = 0.15
     suspend_s: float = 0.25
+    stuck_s: float = 1.0
     hold_down_s: float = 0.5
     hold_down_max_s: float = 16.0
     join_lag: int = 2_000

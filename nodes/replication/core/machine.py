@@ -32,7 +32,7 @@ from nodes.replication.core.effects import (
 )
 from nodes.replication.core.membership import Membership
 from nodes.replication.core.records import Records
-from nodes.replication.core.state import Phase, Replica
+from nodes.replication.core.state import COMMITS, Phase, Replica
 from nodes.storage.values import Claim, Opened, Range
 
 PeerRequest = Join | Heartbeat | Replicate
@@ -117,6 +117,18 @@ class Core:
             return few
         if self.records.pending_bytes > replica.settings.pending_bytes:
             return f"over {replica.settings.pending_bytes} bytes wait for their confirmation"
+        return ""
+
+    def why_stuck(self, now_s: float) -> str:
+        """Why requests that wait for a commit or for other members make no progress; empty if they are only slow."""
+        replica = self.replica
+        replica.now_s = now_s
+        committing_s = now_s - self._commit_began_s
+        if self._committing and committing_s > max(replica.settings.stuck_s, COMMITS * replica.commit_s):
+            return f"its disk has not finished a commit for {committing_s:.1f} s"
+        for peer in replica.members:
+            if reason := replica.why_suspect(peer):
+                return f"it waits for {peer.address}, and {reason}"
         return ""
 
     # Clients

@@ -3,9 +3,8 @@
 import contextlib
 import errno
 import threading
-from collections import OrderedDict
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
-from typing import Any, TypeVar, cast
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from typing import cast
 
 import structlog
 
@@ -13,6 +12,7 @@ from common.errors import DamagedError, StoreError
 from nodes.storage.db.erasure_pages import ErasureIndex
 from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import Reserve
+from nodes.storage.segments.cache import Cache, CacheBudget
 from nodes.storage.segments.catalog import BLOCK, HISTORY, SEALED, Segment, is_intact
 from nodes.storage.segments.claims import ClaimIndex
 from nodes.storage.segments.remote import ByteRange, Fetched, Remote, fetch
@@ -20,7 +20,7 @@ from nodes.storage.values import IdRange
 
 logger = structlog.get_logger()
 
-# Separate caches, so that a long read cannot evict what commits need.
+# Separate caches, so that a long read cannot evict what commits need. On a small host, their sum is limited too.
 FOOTER_BYTES = 40_000_000  # about 10 million messages
 DECODED_BYTES = 32_000_000  # a whole segment: a read by position may need all of its row groups for each page
 COLUMN_BYTES = 48_000_000  # dictionary-encoded columns of scans: about three fields of 10 million messages
@@ -33,7 +33,6 @@ PART_BYTES = 300  # memory for one of them, besides its content
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
-T = TypeVar("T")
 MOST_RANGES = 256  # of one topic; more are replaced by one that covers them all
 
 
@@ -58,49 +57,6 @@ class ChangedRanges:
         return ranges
 
 
-class Cache:
-    """A thread-safe cache that evicts the least recently used values above a size."""
-
-    def __init__(self, limit_bytes: int) -> None:
-        self._free_bytes = limit_bytes
-        self._values: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
-        self._lock = threading.Lock()
-
-    def peek(self, key: Hashable) -> Any:
-        """The value of a key; None if it is not cached."""
-        with self._lock:
-            return self._values.get(key, (None,))[0]
-
-    def get(self, key: Hashable, load: Callable[[], tuple[T, int]]) -> T:
-        """The value of a key; `load` returns a missing one with its size in bytes."""
-        with self._lock:
-            if key in self._values:
-                self._values.move_to_end(key)
-                return cast("T", self._values[key][0])
-        value, size = load()
-        self.put(key, value, size)
-        return value
-
-    def put(self, key: Hashable, value: object, size: int) -> None:
-        """Add a value with its size in bytes, unless the key has one."""
-        with self._lock:
-            if key not in self._values:
-                self._values[key] = value, size
-                self._free_bytes -= size
-            while self._free_bytes < 0:
-                self._free_bytes += self._values.popitem(last=False)[1][1]
-
-    def discard(self, key: Hashable) -> None:
-        with self._lock:
-            self._free_bytes += self._values.pop(key, (None, 0))[1]
-
-    def discard_if(self, is_unwanted: Callable[[Any], bool]) -> None:
-        """Remove the values whose keys meet a condition."""
-        with self._lock:
-            for key in list(filter(is_unwanted, self._values)):
-                self._free_bytes += self._values.pop(key)[1]
-
-
 class Segments:
     """The segment files of a journal.
 
@@ -118,6 +74,7 @@ class Segments:
         last_id: no id in a block or a segment is higher; "" if there are none. Reads use their snapshot's instead.
         unfinished: the names of the segments into which the sealer is moving messages.
         claims: the idempotency keys of sealed messages.
+        cache_budget: the limit on the sum of all caches.
     """
 
     def __init__(self, folder: Folder) -> None:
@@ -130,9 +87,14 @@ class Segments:
         self.lost: dict[str, str] = {}
         self.damaged: dict[str, str] = {}
         self.last_id, self.history_bytes = "", 0
-        self._fetched = Cache(FETCHED_BYTES)
-        self.footers, self.decoded, self.hashes = Cache(FOOTER_BYTES), Cache(DECODED_BYTES), Cache(HASH_BYTES)
-        self.indexes, self.checksums, self.columns = Cache(INDEX_BYTES), Cache(CHECKSUM_BYTES), Cache(COLUMN_BYTES)
+        self.cache_budget = budget = CacheBudget()
+        self._fetched = Cache(FETCHED_BYTES, budget)
+        self.footers = Cache(FOOTER_BYTES, budget)
+        self.decoded = Cache(DECODED_BYTES, budget)
+        self.hashes = Cache(HASH_BYTES, budget)
+        self.indexes = Cache(INDEX_BYTES, budget)
+        self.checksums = Cache(CHECKSUM_BYTES, budget)
+        self.columns = Cache(COLUMN_BYTES, budget)
         self._pins: set[object] = set()
         self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file

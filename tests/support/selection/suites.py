@@ -5,7 +5,7 @@ SIMULATED = "tests/simulation/"
 WALK = "tests/cluster/interface/test_walk.py"
 QUICK = (
     "tests/unit/",
-    *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules")),
+    *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "slow_schedules")),
     WALK,
 )
 # Files in which most tests build long histories or start programs.

@@ -471,9 +471,8 @@ async def test_a_read_waits_briefly_for_records_its_session_has_seen():
         assert [entry] == bare(page.entries)
 
 
-async def test_the_number_of_concurrent_client_requests_is_limited(monkeypatch):
+async def test_the_number_of_concurrent_client_requests_is_limited():
     """One client more is refused as overloaded, and requests of operators, as of peers, are still answered."""
-    monkeypatch.setattr(service, "STEP_S", 60.0)  # on a busy machine the first reads must not time out meanwhile
     journal = FaultyJournal()
 
     async def reads_begun():
@@ -492,13 +491,14 @@ async def test_the_number_of_concurrent_client_requests_is_limited(monkeypatch):
         assert isinstance(await one.node.handle(Read(after="", limit=1)), Page)
 
 
-async def test_a_read_that_hangs_fails_before_the_client_times_out():
+async def test_a_read_without_a_ticket_is_not_held_for_ever(monkeypatch):
     """The error says how long the read took, and the report counts it as failed."""
+    monkeypatch.setattr(service, "HOLD_S", 0.2)
     journal = FaultyJournal()
 
     async with on(journal=journal) as one:
         journal.hung = True
-        with pytest.raises(StoreError, match=r"read took over 0\.9 s"):
+        with pytest.raises(StoreError, match=r"read took over 0\.2 s"):
             await one.node.handle(Read(after="", limit=1))
         assert 1 == (await one.node.report()).failed
 

@@ -45,7 +45,8 @@ def choose(
     ordered = sorted((segment for segment in segments if segment.messages), key=lambda segment: segment.first_id)
     if sources := _overlapping(ordered, recent_after, eager=eager):
         # Some may be large. The result is merged into large segments again later.
-        return Merge(sources[: max(2, len(list(_fitting(sources, limits, 2 * FAN_IN))))])
+        fitting = len(list(_fitting(sources, limits, 2 * FAN_IN)))
+        return Merge(sources[: min(max(2, fitting), limits.fan_in)])
     if sources := _small(ordered, limits, eager=eager):
         return Merge(sources)
     return Merge(sources, is_large=True) if (sources := _large(ordered, limits, history, eager=eager)) else None

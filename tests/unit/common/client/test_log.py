@@ -7,9 +7,20 @@ import pytest
 
 from common.client.discovery import LOGGING, Discovery
 from common.client.log import LONGEST_PAUSE_S, LogClient, RetryPolicy, loop_time
+from common.client.quarantine import QUARANTINE_S
 from common.client.session import Session
-from common.errors import Cause, CostlyQueryError, NotErasableError, TimedOutError, UnavailableError
-from common.protocol.messages import Code, Lookup, LookupResult, Page, Read, failure
+from common.errors import (
+    AttemptUnknownError,
+    Cause,
+    CostlyQueryError,
+    DisconnectedError,
+    NotErasableError,
+    TimedOutError,
+    UnavailableError,
+    UnlistedError,
+)
+from common.protocol.messages import Append, Appended, Code, Lookup, LookupResult, Page, Read, failure
+from common.protocol.search import Search
 from tests.support.virtual_time import in_virtual_time
 
 POLICY = RetryPolicy(attempt_timeout_s=1.0, deadline_s=10.0)
@@ -129,3 +140,93 @@ async def test_the_last_answer_is_used_unless_a_registry_is_starting():
 
     assert ([("a",), (), ("a",), ("a",)], "RSRSSS") == (answers, network.asked)
     assert {"answered": 1, "stale": 2, "failed": 2} == network.discovery.statistics.lookups
+
+
+# Slow nodes
+
+PROGRESS = failure(Code.PENDING, "still working", Cause.PROGRESS)
+SEARCH = Read(after="", limit=1, search=Search("word"))
+
+
+class SlowNetwork(Network):
+    """Its nodes take `latency_s` for each reply, and go through `script`: replies, and types of errors."""
+
+    def __init__(self, nodes="abc", *, script=(), latency_s=0.6):
+        super().__init__(nodes)
+        self.script, self.latency_s = list(script), latency_s
+
+    async def call(self, address, request, *, timeout_s):
+        reply = await super().call(address, request, timeout_s=timeout_s)
+        if isinstance(request, Lookup):
+            return reply
+        await asyncio.sleep(min(self.latency_s, timeout_s))
+        if timeout_s < self.latency_s:
+            raise TimedOutError(address, "no reply")
+        step = self.script.pop(0) if self.script else reply
+        if isinstance(step, type):
+            raise step(address, "scripted")
+        return step
+
+
+@pytest.mark.parametrize(("nodes", "asked"), [("a", "Ra"), ("abc", "RabcRabcRa")])
+@in_virtual_time
+async def test_the_timeout_of_an_attempt_fails_no_request_if_there_is_no_quicker_node(nodes, asked):
+    network = SlowNetwork(nodes, latency_s=2.5)
+    await network.client.ask(READ, Page, policy=RetryPolicy(attempt_timeout_s=1.0, deadline_s=20.0))
+
+    assert asked == network.asked
+
+
+@in_virtual_time
+async def test_only_progress_renews_the_deadline():
+    network = SlowNetwork(script=[PROGRESS] * 50 + [failure(Code.PENDING, "waiting")] * 50)
+    with pytest.raises(UnavailableError, match="waiting"):
+        await network.read()
+
+    assert pytest.approx(50 * 0.6 + POLICY.deadline_s, abs=1.0) == loop_time()
+    assert {"R", "a"} == set(network.asked)
+
+
+@in_virtual_time
+async def test_a_caller_can_stop_waiting_for_a_slow_node():
+    network = SlowNetwork(script=[PROGRESS] * 50)
+    with pytest.raises(UnavailableError):
+        await network.client.ask(READ, Page, must_end=lambda: loop_time() > 2)
+
+    assert loop_time() < 3
+
+
+@in_virtual_time
+async def test_an_append_that_a_node_has_begun_may_be_stored_whatever_follows():
+    """After its first deadline, its ids are no longer fresh, so that the next node looks them up."""
+    refusals = [failure(Code.STARTING, "fenced")] * 100
+    network, failures = SlowNetwork(script=[PROGRESS] * 20 + refusals), []
+    with pytest.raises(UnavailableError):
+        await network.client.ask(Append(entries=(), fresh=True), Appended, failures=failures)
+
+    assert isinstance(failures[0], AttemptUnknownError)
+    assert not network.last_request.fresh
+
+
+@in_virtual_time
+async def test_a_query_on_which_two_nodes_have_died_reaches_no_third_for_a_while():
+    """Not when its client repeats it either. Other queries do."""
+    network = SlowNetwork(script=[PROGRESS, DisconnectedError] * 2)
+    for _ in range(2):
+        with pytest.raises(UnavailableError, match="died twice"):
+            await network.client.ask(SEARCH, Page)
+    assert "c" not in network.asked
+
+    await network.client.ask(Read(after="", limit=1, search=Search("other")), Page)
+    await asyncio.sleep(QUARANTINE_S)
+    await network.client.ask(SEARCH, Page)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [[PROGRESS, DisconnectedError, DisconnectedError], [PROGRESS, UnlistedError] * 2],
+    ids=["killed together", "fenced in turn"],
+)
+@in_virtual_time
+async def test_a_query_survives_the_loss_of_two_nodes_that_it_has_not_caused(script):
+    assert "c" == (await SlowNetwork(script=script).client.ask(SEARCH, Page)).node

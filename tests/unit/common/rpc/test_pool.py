@@ -8,7 +8,7 @@ import psutil
 import pytest
 import zmq
 
-from common.errors import DisconnectedError, PeerError, TimedOutError, UnreachableError
+from common.errors import DisconnectedError, PeerError, TimedOutError, UnlistedError, UnreachableError
 from common.hostport import split
 from common.protocol import codec
 from common.protocol.messages import Count, Lookup, LookupResult, Ping, Read
@@ -159,7 +159,7 @@ async def test_the_queue_is_limited_and_an_abandoned_address_empties_it():
             await rig.call(Ping())
         rig.transport.abandon(rig.address)
         errors = await asyncio.gather(*replies, return_exceptions=True)
-        assert [DisconnectedError] * LANE_SOCKETS + [UnreachableError] == list(map(type, errors))
+        assert [UnlistedError] * LANE_SOCKETS + [UnreachableError] == list(map(type, errors))
         reply = rig.call(Lookup(name="next"))
         await rig.answer(held + await rig.receive(1))
         assert "next" == (await reply).name

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from common import ids
-from common.errors import UnavailableError
+from common.errors import OutcomeUnknownError
 from common.protocol.content import Message
 from common.protocol.messages import PENDING_S, Append, Classify, Code, Count, Failure, Read, ReadSince, Survey
 from tests.support.facade import NODES, MemorySystem
@@ -49,7 +49,8 @@ def test_everything_that_is_posted_is_fresh_and_an_import_is_not(system, http):
     system.client.append_all([Message(ids.new_id(), "imported")])
 
     requests = [request for _, request in sent(system, Append)]
-    assert [(True, False)] * 4 + [(False, True)] == [(request.fresh, bool(request.ticket)) for request in requests]
+    assert [True] * 4 + [False] == [request.fresh for request in requests]
+    assert all(request.ticket for request in requests)
     assert requests[3].packed
 
 
@@ -66,12 +67,12 @@ def test_a_pending_read_is_resumed_at_the_same_node_and_is_no_failure():
     assert not system.client.statistics.nodes[NODES[0]].failures
 
 
-def test_an_import_that_is_pending_at_the_deadline_is_certainly_not_stored():
+def test_an_import_that_is_pending_at_the_deadline_may_be_stored():
     """No other node starts the same work, and the slow one is no suspect."""
     system = slow_system(1_000)
     (outcome,) = system.client.append_all([Message(ids.new_id(), "x")])
 
-    assert isinstance(outcome, UnavailableError)
+    assert isinstance(outcome, OutcomeUnknownError)
     assert 9.0 < system.now_s <= 10.0
     assert ({NODES[0]}, ()) == (set(system.attempts()), system.client.detector.suspects())
 

@@ -46,7 +46,8 @@ class Node:
         self.answered.set()
         self.turn()
 
-    def _send(self, request, _expect, failures, **_):
+    def _send(self, request, _expect, failures, progress, **_):
+        self.progress = progress
         self.sent.append([entry.msg for entry in request.entries])
         self.answered.wait()
         if "defect" in self.sent[-1]:
@@ -124,12 +125,25 @@ def test_a_message_that_no_batch_takes_in_time_is_certainly_not_stored():
     sent = node.post(*"ab")  # each deadline is that of the real clock
     node.post(*"cd")
     waiting = node.post("e")
+    node.scheduler.now_s += 2.2
     node.scheduler.sleep(2.2)
     node.turn()
 
     assert isinstance(sent[0].exception(), OutcomeUnknownError)
     assert isinstance(waiting[0].exception(), UnavailableError)
     assert not any("e" in batch for batch in node.sent)
+
+
+def test_posts_outlast_their_deadline_while_the_batches_before_them_make_progress():
+    node = Node(deadline_s=0.2)
+    posts = [*node.post("a"), *node.post("b"), *node.post("queued")]
+    for _ in range(3):
+        node.scheduler.now_s += 0.15
+        node.progress.note()
+        node.scheduler.sleep(0.15)
+    node.answer()
+
+    assert ["n:1"] * 3 == [post.result().node for post in posts]
 
 
 def test_a_retry_after_an_unknown_outcome_stores_the_message_once(system):

@@ -11,14 +11,14 @@ from common.protocol.messages import LIST_BYTES, Append
 from facade.coding import NDJSON, PROTOBUF
 from facade.ingest import memory, sink, turns
 from facade.ingest.batch import CHUNK_BYTES
-from facade.ingest.memory import MemoryBudget, Reservation
+from facade.ingest.memory import Reservation, UploadSlots
 from tests.support.ingest import otlp_record, otlp_request
 
 
 def test_large_requests_wait_for_each_other_and_smaller_ones_pass(system):
     """When the queue is full, the next one is refused at once."""
     scheduler = system.scheduler
-    budget = MemoryBudget(scheduler, 2**20)
+    budget = UploadSlots(scheduler, 2**20, system.client.memory)
     reservations = [Reservation(budget) for _ in range(memory.LARGE_QUEUE + 2)]
     *granted, refused = [scheduler.started(partial(held.grow_to, memory.LARGE_BYTES)) for held in reservations]
 

@@ -128,6 +128,35 @@ def test_accepted_requests_are_answered_before_the_server_stops():
         assert [b"hello"] * 4 == [connection.getresponse().read() for connection in connections]
 
 
+def test_reads_are_answered_while_writes_fill_the_server_and_its_queue():
+    scheduler = Scheduler()
+    may_end = scheduler.event()
+
+    def slow_writes(environ, start_response):
+        if environ["PATH_INFO"] == "/v1/ingest":
+            may_end.wait()
+        return hello(environ, start_response)
+
+    with (
+        contextlib.ExitStack() as stack,
+        serving_http(slow_writes, Limits(queued=1), scheduler, on_stop=may_end.set, requests=4) as running,
+    ):
+
+        def send(method, path):
+            connection = http.client.HTTPConnection(running.address, timeout=10.0)
+            stack.callback(connection.close)
+            connection.request(method, path)
+            return connection
+
+        for _ in range(5):
+            send("POST", "/v1/ingest")
+        eventually(lambda: running.server.queue)
+
+        assert 503 == send("POST", "/v1/ingest").getresponse().status
+        assert b"hello" == send("GET", "/v1/messages").getresponse().read()
+        assert b"hello" == send("POST", "/v1/table").getresponse().read()
+
+
 def test_idle_connections_make_room_while_there_are_too_many():
     """So clients that send nothing do not keep others out for long."""
     scheduler = ManualScheduler()

@@ -12,13 +12,15 @@ from common.errors import TableLimitError
 from common.query.cost import TimeBudget
 from common.query.table.parser import parse_table
 from nodes.query import grouping, repeats
+from nodes.query.memory import DEFAULT_MEMORY
+from nodes.query.spill import Workspace
 from nodes.query.table.rows import Rows
 from nodes.query.table.stats import Aggregation
 
 
-def aggregation_of(query, values):
+def aggregation_of(query, values, memory=DEFAULT_MEMORY):
     plan = parse_table(query).plan
-    aggregation = Aggregation(plan.stages[0], plan.schema().columns)
+    aggregation = Aggregation(plan.stages[0], plan.schema().columns, Workspace(memory))
     for start in range(0, len(values), 1_500):
         rows = Rows({"x": pa.array(map(str, values[start : start + 1_500]))}, TimeBudget(math.inf), start)
         aggregation.add(aggregation.partials(rows))
@@ -26,10 +28,12 @@ def aggregation_of(query, values):
 
 
 @pytest.mark.parametrize("texts", [[None], [""], [None, "", "\0", "é", "a" * 200, *map(str, range(300))]])
-@pytest.mark.parametrize("threshold", ["PARTITIONED_ROWS", "SHARDED_BYTES"])
-def test_partitions_keep_equal_keys_together(monkeypatch, texts, threshold):
-    monkeypatch.setattr(grouping, threshold, 700)
-    chance, groups, expected = random.Random(1), grouping.Grouping(["a", "b"], {"n": "sum"}), Counter()
+@pytest.mark.parametrize("way", ["partitions", "shards", "shards on disk"])
+def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
+    monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
+    workspace = Workspace(DEFAULT_MEMORY if way == "partitions" else DEFAULT_MEMORY._replace(merged_bytes=700))
+    workspace.is_spilling = way == "shards on disk"
+    chance, groups, expected = random.Random(1), grouping.Grouping(["a", "b"], {"n": "sum"}, workspace), Counter()
     for _ in range(3):
         a, b = chance.choices(texts, k=1_000), chance.choices(texts[:3], k=1_000)
         expected.update(zip(a, b, strict=True))
@@ -46,7 +50,7 @@ def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
     monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
     monkeypatch.setattr(repeats, "ROUNDS", rounds)
     monkeypatch.setattr(repeats, "SLICE_ROWS", 700)
-    chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}), Counter()
+    chance, groups, expected = random.Random(1), grouping.Grouping(["id"], {"n": "sum"}, Workspace()), Counter()
     for _ in range(3):
         texts = [None, "", " ", "a" * 20, "a" * 21, *map(form.format, chance.choices(range(30_000), k=1_000))]
         expected.update(texts)
@@ -94,12 +98,13 @@ def test_the_first_rows_are_those_of_a_full_sort(limit, values):
 @pytest.mark.parametrize("query", ["| stats count() by x", "| stats distinct(x)"])
 @pytest.mark.parametrize(("limit", "size", "word"), [("GROUPS", 2_000, "2,000"), ("STATE_BYTES", 40_000, "memory")])
 def test_a_table_over_a_limit_is_refused_before_its_input_ends(monkeypatch, query, limit, size, word):
-    for name, value in {limit: size, "WAITING_ROWS": 100, "WAITING_BYTES": 10_000}.items():
+    for name, value in {limit: size, "WAITING_ROWS": 100}.items():
         monkeypatch.setattr(grouping, name, value)
+    memory = DEFAULT_MEMORY._replace(merged_bytes=10_000)
 
-    assert aggregation_of(query, [*range(2_000)] * 5).finish()
+    assert aggregation_of(query, [*range(2_000)] * 5, memory).finish()
     with pytest.raises(TableLimitError, match=word):
-        aggregation_of(query, range(10_000))
+        aggregation_of(query, range(10_000), memory)
 
 
 @pytest.mark.parametrize(("limit", "approximate"), [(10_000, set()), (3_000, {"low", "high"})])

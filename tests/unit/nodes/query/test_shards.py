@@ -4,6 +4,7 @@ import pyarrow as pa
 import pytest
 
 from nodes.query.shards import Shards
+from nodes.query.spill import Workspace
 
 
 @pytest.mark.parametrize("key_of", ["https://shop.example/{}/index.html".format, float, lambda n: 1.8e12 + 1_000 * n])
@@ -14,7 +15,7 @@ def test_no_merge_gets_more_than_a_tenth_of_the_rows(key_of):
         sizes.append(len(rows))
         return rows.group_by("key").aggregate([])
 
-    shards = Shards(["key"], merge)
+    shards = Shards(["key"], merge, Workspace())
     shards.absorb([table])
 
     assert max(sizes) < len(table) / 10

@@ -21,6 +21,7 @@ from common.telemetry.metrics import Timing
 from facade.api.read import counts, patterns
 from facade.client import scans
 from facade.client.scans import DividedScan
+from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
 from nodes.storage.values import SegmentLimits
 from tests.support.facade import NODES
 from tests.support.nodes.journals import commit_own, expire, opened, range_of
@@ -339,7 +340,7 @@ def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, jour
     journal = journal_of(ordered_batches(3, 300, lambda number: {"client": number % 450}))
     monkeypatch.setattr("nodes.query.reducers.counts.SENT_VALUES", 1)
     monkeypatch.setattr("nodes.query.scan.THREAD_ROWS", 1)
-    monkeypatch.setattr("nodes.query.grouping.SMALL_BYTES", 1)
+    monkeypatch.setattr(QueryMemory, "of", lambda _: DEFAULT_MEMORY._replace(small_bytes=1))
     monkeypatch.setattr("nodes.query.scanner.OVERTIME", 1e12)
     journal.scan_s = 1e-9
     question = counts.parse({"step": "all", "by": "client", "top": "2"})

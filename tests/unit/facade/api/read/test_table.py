@@ -11,6 +11,8 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Erase
+from nodes.query.memory import DEFAULT_MEMORY, QueryMemory
+from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import SegmentLimits
 from scripts.launcher.processes import ROOT
 from tests.support.facade import NODES
@@ -177,10 +179,11 @@ async def random_log(system, chance):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
-    """In any range and topic, also if nodes are dead, or die before their reply. Odd seeds treat tables as large."""
+    """In any range and topic, also if nodes are dead, or die before their reply. Odd seeds keep groups on the disk."""
     if seed % 2:
-        monkeypatch.setattr("nodes.query.grouping.SHARDED_BYTES", 100)
-        monkeypatch.setattr("nodes.query.grouping.WAITING_BYTES", 1_000)
+        memory = DEFAULT_MEMORY._replace(resident_bytes=300, merged_bytes=100)
+        monkeypatch.setattr(QueryMemory, "of", lambda _: memory)
+        monkeypatch.setattr(SqliteJournal, "folder", None)  # that of a journal in memory does not exist
         monkeypatch.setattr("nodes.query.shards.SHARDS", 4)
         monkeypatch.setattr("common.protocol.tables.PLAIN_BYTES", 0)
     chance, http = random.Random(seed), system.http(topics=["audit"])

@@ -19,8 +19,8 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
+from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index.layout import MAGIC
-from nodes.storage.segments.store import Cache
 from tests.support.nodes.journals import ORIGIN, range_of
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, TINY, erase, everything, files, messages, sealing

@@ -1,0 +1,22 @@
+"""When a kind of request last made progress. Deadlines count from then, so that a slow cluster fails no request."""
+
+from collections.abc import Callable
+
+# Limit on a question that takes many requests, however much progress they make. Its client's departure ends it sooner.
+LONGEST_QUESTION_S = 3_600.0
+
+
+class Progress:
+    """Shared by requests that queue behind each other. `clock` returns seconds from any start."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._last_s = float("-inf")
+
+    def note(self) -> None:
+        """Record that a request has succeeded, or that its node has reported progress."""
+        self._last_s = self._clock()
+
+    def stalled_s(self, began_s: float) -> float:
+        """The seconds for which a request that began at `began_s` has seen no progress."""
+        return self._clock() - max(began_s, self._last_s)

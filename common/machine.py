@@ -1,0 +1,60 @@
+"""The memory and the processors that this process may use: those of the machine, or less under a control group."""
+
+import math
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+_GROUPS = Path("/proc/self/cgroup")
+_MOUNT = Path("/sys/fs/cgroup")
+
+
+def physical_bytes() -> int:
+    """The memory of the machine."""
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
+def container_bytes(groups: Path = _GROUPS, mount: Path = _MOUNT) -> float:
+    """The lowest memory limit of this process's control groups; infinite if there is none."""
+    limits = [math.inf]
+    for folder in _folders("memory", groups, mount):
+        for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):  # the last one is of cgroup v1
+            limits += _numbers(folder / name)
+    return min(limits)
+
+
+def processors(groups: Path = _GROUPS, mount: Path = _MOUNT) -> int:
+    """The number of threads that can compute at once. More would only use up a quota sooner, and then all wait."""
+    has_affinity = hasattr(os, "sched_getaffinity")
+    counts = [len(os.sched_getaffinity(0)) if has_affinity else os.cpu_count() or 1]
+    for folder in _folders("cpu", groups, mount):
+        quota_v1 = _numbers(folder / "cpu.cfs_quota_us") + _numbers(folder / "cpu.cfs_period_us")
+        match _numbers(folder / "cpu.max") or quota_v1:
+            case [quota_us, period_us]:  # without a limit, the quota is "max" or -1
+                counts.append(math.ceil(quota_us / period_us))
+    return min(counts)
+
+
+def _folders(controller: str, groups: Path, mount: Path) -> Iterator[Path]:
+    """The folders of this process's group and of the groups above it, whose limits apply too.
+
+    Some may not exist, because a container can have its own group mounted as the root.
+    """
+    for line in _text(groups).splitlines():
+        _, controllers, path = line.split(":", 2)
+        if controllers and controller not in controllers.split(","):
+            continue
+        root = mount / controller if controllers else mount  # cgroup v2 names no controllers
+        group = Path(path.lstrip("/"))
+        yield from (root / ancestor for ancestor in (group, *group.parents))
+
+
+def _numbers(path: Path) -> list[int]:
+    return [int(word) for word in _text(path).split() if word.isdigit()]
+
+
+def _text(path: Path) -> str:
+    try:
+        return path.read_text()
+    except OSError:  # not Linux, or no such group
+        return ""

@@ -1,0 +1,105 @@
+"""The one memory budget of a host, and its division among those who allocate much.
+
+The processes themselves come first. The rest goes in fixed shares to caches, queries, merges and the server, so that
+none of them can starve another. Every process computes the same division from the configuration and the machine, so
+they need not talk to each other. Each user of a share keeps within it: it evicts, spills to disk, waits or refuses.
+"""
+
+import math
+from collections import Counter
+from typing import NamedTuple
+
+from common import hostport, machine
+from common.config import Config
+
+MIB = 2**20
+# The default budget. The rest is for the code of the processes, the kernel's cache of files, and other programs.
+CONTAINER_SHARE, MACHINE_SHARE = 0.8, 0.6
+
+# What processes take without any work, as measured.
+HELPERS_BYTES = 100 * MIB  # the launcher, the registry and the messages node
+SERVER_BYTES = 45 * MIB
+NODE_BYTES = 75 * MIB  # with pyarrow
+MEMBER_BYTES = 130 * MIB  # a Hazelcast member, in addition to its heap
+
+# Limits on the working memory, for each logging node of the host.
+LEAST_WORKING_BYTES = 48 * MIB  # a lower budget is exceeded
+MOST_WORKING_BYTES = 2_048 * MIB  # unless the budget is configured; more gains little
+
+CACHE_SHARE, QUERY_SHARE, MERGE_SHARE, SERVER_SHARE = 0.15, 0.4, 0.2, 0.25  # of the working memory
+
+
+class MemoryShares(NamedTuple):
+    """The bytes that one process may use for each purpose, in addition to what it takes without any work.
+
+    Attributes:
+        caches: of a logging node, for what it has read from segments.
+        queries: of a logging node, for scans, the groups of tables, and their answers.
+        merges: of a logging node, for sealing and merging segments.
+        server: of a facade, for uploads and answers.
+    """
+
+    caches: int
+    queries: int
+    merges: int
+    server: int
+
+    @classmethod
+    def of(cls, working_bytes: float, *, nodes: int = 1, servers: int = 1) -> "MemoryShares":
+        """Divide the working memory of a host that runs so many logging nodes and facades."""
+        return cls(
+            caches=int(CACHE_SHARE * working_bytes / nodes),
+            queries=int(QUERY_SHARE * working_bytes / nodes),
+            merges=int(MERGE_SHARE * working_bytes / nodes),
+            server=int(SERVER_SHARE * working_bytes / servers),
+        )
+
+
+ROOMY = MemoryShares.of(MOST_WORKING_BYTES)  # the default on a large machine
+
+
+def shares(settings: Config) -> MemoryShares:
+    """The shares of each process of this host."""
+    nodes = _nodes_of_host(settings)
+    working_bytes = max(budget_bytes(settings) - _idle_bytes(settings), nodes * LEAST_WORKING_BYTES)
+    if not settings.memory.budget_mb:
+        working_bytes = min(working_bytes, nodes * MOST_WORKING_BYTES)
+    return MemoryShares.of(working_bytes, nodes=nodes, servers=settings.facade.workers)
+
+
+def budget_bytes(settings: Config) -> int:
+    """The memory for all processes of this host."""
+    default = min(CONTAINER_SHARE * machine.container_bytes(), MACHINE_SHARE * machine.physical_bytes())
+    return settings.memory.budget_mb * MIB or int(default)
+
+
+def why_too_small(settings: Config) -> str:
+    """Why this host will exceed its configured budget, its container or its machine; "" if it fits."""
+    needed_mb = (_idle_bytes(settings) + _nodes_of_host(settings) * LEAST_WORKING_BYTES) // MIB
+    limits_mb = {
+        "[memory] budget_mb": settings.memory.budget_mb or math.inf,
+        "the limit of its container": machine.container_bytes() / MIB,
+        "the memory of the machine": machine.physical_bytes() / MIB,
+    }
+    for name, limit_mb in limits_mb.items():
+        if limit_mb < needed_mb:
+            return (
+                f"it needs {needed_mb} MiB with the {settings.storage.engine} engine, and {name} is {limit_mb:.0f} MiB"
+            )
+    return ""
+
+
+def _idle_bytes(settings: Config) -> int:
+    node_bytes = NODE_BYTES
+    if settings.storage.engine == "hazelcast" and settings.hazelcast.launch:
+        node_bytes += MEMBER_BYTES + settings.hazelcast.heap_mb * MIB
+    return HELPERS_BYTES + settings.facade.workers * SERVER_BYTES + _nodes_of_host(settings) * node_bytes
+
+
+def _nodes_of_host(settings: Config) -> int:
+    """The most logging nodes that the configuration puts on one machine. `threefold serve` runs one."""
+    machines = Counter(
+        "loopback" if hostport.is_loopback(address) else hostport.split(address)[0]
+        for address in settings.service_ips.logging_service
+    )
+    return max(machines.values(), default=1)

@@ -1,0 +1,69 @@
+"""Computes a table once, and keeps its pages until its client has fetched them."""
+
+import asyncio
+import secrets
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from common.errors import TableLimitError
+from common.notifier import Notifier
+from common.protocol.tables import Tabulate, Tabulated
+
+UNFETCHED_S = 10.0  # a table is dropped if none of its pages is fetched within this time
+
+
+@dataclass
+class _Table:
+    pages: list[Tabulated]
+    run: int
+    expiry: asyncio.TimerHandle | None = None
+
+
+class TablePager:
+    """The finished tables of the node at `address`, by the `job` that their clients have chosen.
+
+    No table starts while the pages that wait to be fetched have more than `limit_bytes`.
+    """
+
+    def __init__(
+        self, address: str, compute: Callable[[Tabulate], Awaitable[list[Tabulated]]], limit_bytes: int
+    ) -> None:
+        self._address, self._compute, self._limit_bytes = address, compute, limit_bytes
+        self._has_dropped = Notifier()
+        self._tables: dict[int, _Table] = {}
+
+    async def page(self, request: Tabulate) -> Tabulated:
+        """The wanted page of a table, which is computed first unless it is kept.
+
+        Raises:
+            InvalidMessageError, StoreError: as a scan does.
+        """
+        table = self._take(request.job)
+        if table is None:
+            while self._kept_bytes() > self._limit_bytes:
+                await self._has_dropped.wait()
+            try:
+                table = _Table(await self._compute(request), run=secrets.randbits(63))
+            except TableLimitError as error:
+                return Tabulated(rows=b"[]", refusal=str(error), node=self._address)
+        last = len(table.pages) - 1
+        # The pages of another computation do not fit to these, so its client begins again.
+        number = min(request.page, last) if request.run == table.run else 0
+        if number < last:
+            self._take(request.job)  # another attempt may have computed it meanwhile
+            self._tables[request.job] = table
+            table.expiry = asyncio.get_running_loop().call_later(UNFETCHED_S, self._take, request.job)
+        return replace(table.pages[number], run=table.run, pages=len(table.pages), node=self._address)
+
+    def _kept_bytes(self) -> int:
+        return sum(len(page.rows) for table in self._tables.values() for page in table.pages)
+
+    def _take(self, job: int) -> _Table | None:
+        """Remove a table, if it is kept."""
+        table = self._tables.pop(job, None)
+        if table and table.expiry:
+            table.expiry.cancel()
+            self._has_dropped.notify()
+        return table

@@ -1,0 +1,75 @@
+"""The caches of a journal, which share one budget of memory."""
+
+import math
+import threading
+from collections import OrderedDict
+from collections.abc import Callable, Hashable
+from typing import Any, TypeVar, cast
+
+T = TypeVar("T")
+
+
+class CacheBudget:
+    """A limit on the sum of some caches. Each may fill the room that the others leave, up to its own limit."""
+
+    def __init__(self, limit_bytes: float = math.inf) -> None:
+        self.limit_bytes = limit_bytes
+        self.caches: list[Cache] = []
+        self.lock = threading.Lock()  # of all these caches
+
+    def make_room(self) -> None:
+        """Evict from the cache that is fullest for its own limit, until all fit. The caller holds the lock."""
+        while sum(cache.size_bytes for cache in self.caches) > self.limit_bytes:
+            max(self.caches, key=lambda cache: cache.size_bytes / (cache.limit_bytes or 1)).evict_oldest()
+
+
+class Cache:
+    """A thread-safe cache that evicts the least recently used values above a size, or above its shared `budget`."""
+
+    def __init__(self, limit_bytes: int, budget: CacheBudget | None = None) -> None:
+        self.limit_bytes = limit_bytes
+        self.size_bytes = 0
+        self._values: OrderedDict[Hashable, tuple[Any, int]] = OrderedDict()
+        self._budget = budget or CacheBudget()
+        self._budget.caches.append(self)
+        self._lock = self._budget.lock
+
+    def peek(self, key: Hashable) -> Any:
+        """The value of a key; None if it is not cached."""
+        with self._lock:
+            return self._values.get(key, (None,))[0]
+
+    def get(self, key: Hashable, load: Callable[[], tuple[T, int]]) -> T:
+        """The value of a key; `load` returns a missing one with its size in bytes."""
+        with self._lock:
+            if key in self._values:
+                self._values.move_to_end(key)
+                return cast("T", self._values[key][0])
+        value, size = load()
+        self.put(key, value, size)
+        return value
+
+    def put(self, key: Hashable, value: object, size: int) -> None:
+        """Add a value with its size in bytes, unless the key has one."""
+        with self._lock:
+            if key not in self._values:
+                self._values[key] = value, size
+                self.size_bytes += size
+            while self.size_bytes > self.limit_bytes:
+                self.evict_oldest()
+            self._budget.make_room()
+
+    def evict_oldest(self) -> None:
+        """Remove the least recently used value. The caller holds the lock."""
+        _, (_, size) = self._values.popitem(last=False)
+        self.size_bytes -= size
+
+    def discard(self, key: Hashable) -> None:
+        with self._lock:
+            self.size_bytes -= self._values.pop(key, (None, 0))[1]
+
+    def discard_if(self, is_unwanted: Callable[[Any], bool]) -> None:
+        """Remove the values whose keys meet a condition."""
+        with self._lock:
+            for key in list(filter(is_unwanted, self._values)):
+                self.size_bytes -= self._values.pop(key)[1]

@@ -1,0 +1,87 @@
+"""A host has one budget of memory, which follows from its container, its machine or its configuration."""
+
+import math
+
+import pytest
+
+from common import config, machine, memory
+from common.memory import MIB
+
+ONE_NODE = {"service_ips": {"logging-service": ["127.0.0.1:5002"]}, "storage": {"engine": "embedded"}}
+
+
+@pytest.fixture
+def host(monkeypatch):
+    """Returns the settings of a host on a machine, and in a container, of so many MiB."""
+
+    def settings_of(machine_mb, container_mb=math.inf, **tables):
+        monkeypatch.setattr(machine, "physical_bytes", lambda: machine_mb * MIB)
+        monkeypatch.setattr(machine, "container_bytes", lambda: container_mb * MIB)
+        return config.check(ONE_NODE | tables)
+
+    return settings_of
+
+
+def write(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"groups": "0::/\n", "memory.max": "536870912\n", "cpu.max": "25000 100000\n"},
+        {
+            "groups": "0::/pod/app\n",
+            "pod/memory.max": "536870912\n",
+            "pod/cpu.max": "25000 100000\n",
+            "pod/app/memory.max": "max\n",
+            "pod/app/cpu.max": "max 100000\n",
+        },
+        {
+            "groups": "4:memory:/docker/abc\n1:cpu,cpuacct:/docker/abc\n",
+            "memory/memory.limit_in_bytes": "536870912\n",
+            "cpu/cpu.cfs_quota_us": "25000\n",
+            "cpu/cpu.cfs_period_us": "100000\n",
+        },
+    ],
+    ids=["container", "limit of a parent", "cgroup v1"],
+)
+def test_the_limits_of_a_control_group_are_found(tmp_path, files):
+    write(tmp_path, files)
+
+    assert 512 * MIB == machine.container_bytes(tmp_path / "groups", tmp_path)
+    assert 1 == machine.processors(tmp_path / "groups", tmp_path)
+
+
+def test_a_system_without_control_groups_has_no_limit(tmp_path):
+    assert math.inf == machine.container_bytes(tmp_path / "groups", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("machine_mb", "container_mb", "budget_mb", "expected_mb"),
+    [(1_000, math.inf, 0, 600), (64_000, 500, 0, 400), (64_000, 500, 450, 450)],
+)
+def test_the_processes_and_their_shares_add_up_to_the_budget(host, machine_mb, container_mb, budget_mb, expected_mb):
+    shares = memory.shares(host(machine_mb, container_mb, memory={"budget_mb": budget_mb}))
+    idle_bytes = memory.HELPERS_BYTES + memory.SERVER_BYTES + memory.NODE_BYTES
+
+    assert pytest.approx(expected_mb * MIB, abs=10) == idle_bytes + sum(shares)
+
+
+def test_nodes_on_one_machine_share_its_budget_with_their_members(host):
+    def queries_bytes(nodes, engine="embedded"):
+        settings = host(4_000, service_ips={"logging-service": nodes}, storage={"engine": engine})
+        return memory.shares(settings).queries
+
+    together = [f"127.0.0.1:{port}" for port in (5002, 5003, 5004)]
+    apart = [f"10.0.0.{number}:5002" for number in (1, 2, 3)]
+
+    assert queries_bytes(together, "hazelcast") < queries_bytes(together) < queries_bytes(apart) / 2
+
+
+def test_a_host_that_cannot_fit_names_the_limit(host):
+    assert "" == memory.why_too_small(host(64_000, 512))
+    assert "container is 128 MiB" in memory.why_too_small(host(64_000, 128))
+    assert "hazelcast" in memory.why_too_small(host(64_000, 512, storage={"engine": "hazelcast"}))

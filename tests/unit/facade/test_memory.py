@@ -1,0 +1,34 @@
+"""Answers and uploads take their memory from the facade's share before they use it."""
+
+import pytest
+
+from common.errors import TableLimitError, TooLargeError
+from common.memory import MIB
+from facade.ingest.memory import Reservation, UploadSlots
+from facade.memory import MemoryPool, ServerMemory
+
+
+def test_answers_wait_for_memory_in_their_order(system):
+    scheduler = system.scheduler
+    pool, order = MemoryPool(scheduler, 100), []
+
+    def answer(name, size_bytes):
+        with pool.reserved(size_bytes):
+            order.append(name)
+
+    with pool.reserved(60):
+        waiting = [scheduler.started(lambda: answer("large", 100)), scheduler.started(lambda: answer("small", 10))]
+        scheduler.sleep(0.01)
+        assert [] == order
+    for future in waiting:
+        scheduler.wait(future)
+
+    assert ["large", "small"] == order
+
+
+def test_what_can_never_fit_is_refused_with_advice(system):
+    with pytest.raises(TableLimitError, match="limit 1000"), MemoryPool(system.scheduler, 100).reserved(101):
+        pass
+    slots = UploadSlots(system.scheduler, 20 * MIB, ServerMemory.of(40 * MIB))
+    with pytest.raises(TooLargeError, match="smaller batches"):
+        Reservation(slots).grow_to(40 * MIB)
