@@ -16,7 +16,7 @@ GROUPS = (
     ("tests/cluster/chaos/test_torture.py", "exclusive"),
     ("tests/interface/page/", "exclusive"),
     ("tests/interface/http/test_https.py", "exclusive"),
-    *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback")),
+    *((f"tests/cluster/test_{name}.py", "serve") for name in ("demo", "serve", "rollback", "small_host")),
     ("tests/cluster/chaos/", "chaos"),
     *((f"tests/cluster/hazelcast/test_{name}.py", "nodes") for name in ("budget", "map")),
     ("tests/cluster/test_", "nodes"),

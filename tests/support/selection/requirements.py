@@ -12,9 +12,11 @@ import pytest
 from common.errors import FatalError
 from nodes.hazelcast import java
 from scripts.launcher.processes import ROOT
+from tests.support import cgroups
 
 ROOT_RIGHTS = "root"  # to make network namespaces
 JAVA = "java"  # Java and the Hazelcast jar
+CGROUP = "cgroup"  # the right to limit processor time and memory
 IPV6 = "ipv6"  # the loopback address ::1
 SHIPPERS = ROOT / "build" / "shippers"  # filled by .ci/shippers
 # Requirements that are tried, because a container may have the program and not the right to use it.
@@ -27,8 +29,8 @@ TRIED = {
 
 def is_missing(requirement):
     """True if this machine lacks a program, the rights of root, or a Java with the Hazelcast jar."""
-    if requirement == ROOT_RIGHTS:
-        return os.geteuid() != 0
+    if requirement in (ROOT_RIGHTS, CGROUP):
+        return os.geteuid() != 0 or (requirement == CGROUP and not cgroups.is_available())
     if requirement == JAVA:
         try:
             java.find()
