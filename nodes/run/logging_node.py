@@ -3,13 +3,14 @@
 import asyncio
 import contextlib
 import os
+import sys
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import structlog
 
-from common import config, hostport, memory, process
+from common import config, hostport, machine, memory, process
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import profile_of
 from common.cluster.releases import ReleaseCheckingNetwork
@@ -45,6 +46,9 @@ log = structlog.get_logger()
 
 LEAVE_S = 3.0  # limit for leaving the in-sync set; accepted records are confirmed within a fraction of it
 PEER_S = 2.0  # for a peer that is asked for its version to connect, and as long to answer
+# How long the event loop waits for the interpreter lock. The default of 5 ms is half of what a tenth of a core may
+# compute in each 100 ms, so the loop would stand still for whole periods.
+SWITCH_S = 0.001
 
 RunMap = Callable[..., Coroutine[Any, Any, None]]  # `hazelcast_map.run` or `without_map`
 
@@ -75,6 +79,8 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
     shares = memory.shares(settings)
     allocator.fit_into(shares)
     threads.fit_into(shares.queries)
+    if machine.processors() == 1:
+        sys.setswitchinterval(SWITCH_S)
     stopping = asyncio.create_task(process.stop_on_signal().wait())
     nodes = options.hosts.roster.nodes if options.hosts else settings.service_ips.logging_service
     peers = [address for address in nodes if address != options.address]

@@ -74,6 +74,18 @@ def test_a_post_to_the_only_node_ends_at_the_deadline_if_its_disk_hangs():
     assert ["info"] == [write.outcome for write in simulation.history.writes if write.text == "hung"]
 
 
+def test_the_only_node_goes_on_serving_between_short_standstills():
+    """Each of them would end before a registry could confirm that the node is still in sync."""
+    simulation = single_node()
+    core = simulation.nodes[A].core
+    core.stood_still(0.5, core.replica.now_s)
+    assert "" == core.why_not_written()
+
+    core.stood_still(2.0, core.replica.now_s)
+    assert "stood still" in core.why_not_written()
+    assert "registry" in core.why_stuck(core.replica.now_s + 2.0)
+
+
 @pytest.mark.parametrize("hung", [A, B, C])
 def test_a_post_leaves_a_node_whose_disk_hangs(hung):
     simulation = started()

@@ -126,6 +126,8 @@ class Core:
         committing_s = now_s - self._commit_began_s
         if self._committing and committing_s > max(replica.settings.stuck_s, COMMITS * replica.commit_s):
             return f"its disk has not finished a commit for {committing_s:.1f} s"
+        if replica.suspended and now_s - replica.suspended_s > replica.settings.stuck_s:
+            return "it stood still, and no registry has confirmed since that it is in sync"
         for peer in replica.members:
             if reason := replica.why_suspect(peer):
                 return f"it waits for {peer.address}, and {reason}"
@@ -285,7 +287,10 @@ class Core:
         self.replica.now_s = now_s
         for peer in self.replica.peers.values():
             peer.unanswered = dict.fromkeys(peer.unanswered, now_s)
-        if seconds >= self.replica.settings.suspend_s and self.replica.phase is not Phase.JOINING:
+        # Only a member can fence this replica at once. Without any, it keeps its place until its lease lapses.
+        settings = self.replica.settings
+        suspend_s = settings.suspend_s if self.replica.members else settings.lease_s / 2
+        if seconds >= suspend_s and self.replica.phase is not Phase.JOINING:
             self.membership.suspend()
 
     def tick(self, now_s: float, *, late_s: float = 0.0) -> None:
