@@ -33,7 +33,7 @@ class Settings:
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
             shows nothing before a registry, or every member, has answered.
-        stuck_s: a suspension that lasts longer makes no progress; nor does a commit, unless the last ones were slow too.
+        stuck_s: a suspension or a commit that lasts longer makes no progress, unless recent commits were slow too.
         hold_down_s, hold_down_max_s: how long a fenced replica waits before it is admitted again: the first time, and
             at most; the wait doubles with each fence within a minute.
         join_lag: records that a joiner may lack when it is admitted.
