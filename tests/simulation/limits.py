@@ -15,7 +15,7 @@ from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Erase, Erased
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.simulation.cluster import DEBUG, Disk, Simulation, ending_all
-from tests.simulation.faults import Result
+from tests.simulation.faults import SLOW_NODE_S, Result
 
 LIMIT_BYTES = 400_000
 MESSAGE_BYTES, FILE_BYTES = 60, 4_000  # allowances for an id with its numbers, and for a footer
@@ -66,6 +66,8 @@ class LimitRun:
         for topic in self._topics:
             self._store(topic, [4_000] * 65)
         for step in steps or self._chance.choices(STEPS, k=7):
+            if not steps and self._chance.randrange(3) == 0:
+                self._slow_down_one()
             self.result.faults.append(step)
             getattr(self, step)(self._chance.choice(self._topics))
             self._pass_time(self._chance.choice((0.1, 2.0, 4.0)))
@@ -155,6 +157,13 @@ class LimitRun:
         self._await_limits()
         dead.topics = self._settings(LIMIT_BYTES)
         self._restart([dead])
+
+    def _slow_down_one(self):
+        """Let one host be 10 to 100 times slower during the next steps."""
+        node, factor = self._chance.choice(self._nodes), 10 ** self._chance.uniform(1, 2)
+        node.slow_down(factor)
+        self._simulation.world.later(self._chance.uniform(*SLOW_NODE_S), lambda: node.slow_down(1.0))
+        self.result.faults.append(f"{node.address} is {factor:.0f} times slower")
 
     def _with_odd_node(self, **changes):
         odd, *others = self._chance.sample(self._nodes, 3)

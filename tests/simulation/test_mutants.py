@@ -277,7 +277,7 @@ def _any_start(renew, registry, request):
 
 
 def _random_restarts_during_lasting_cuts():
-    """Stops at the first seed that fails. About one in eight does, so the test outlives changes of the schedules."""
+    """Stops at the first seed that fails. About one in seven does, so the test outlives changes of the schedules."""
     for seed in range(FIRST_LASTING_SEED, FIRST_LASTING_SEED + 3 * 80, 3):  # those without segments are the cheapest
         problems = run_seed(seed, light=True, lasting=True).problems
         assert not any("a read lacks acknowledged messages" in problem for problem in problems)
