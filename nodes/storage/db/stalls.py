@@ -5,8 +5,10 @@ import contextlib
 import time
 from collections.abc import Iterator
 
-# A step of a read takes about a quarter of a second on an idle machine, and some seconds with a tenth of a core.
-LONGEST_STEP_S = 30.0
+# A step of a read takes a quarter of a second on an idle machine, but it may take a minute on an overloaded one. So a
+# long step hangs only if the threads of the process do not compute meanwhile, or if it outlasts any slow one.
+IDLE_S, LONGEST_STEP_S = 5.0, 600.0
+COMPUTED_S = 0.03  # of processor time within IDLE_S; an idle node's threads take less
 SILENT_BUCKET_S = 0.5  # less than PENDING_S, so that the first reply about a bucket that is away claims no progress
 
 
@@ -17,6 +19,8 @@ class StallWatch:
         self._steps: dict[object, float] = {}  # any thread changes it
         self._downloads: dict[object, float] = {}
         self._downloaded_s = float("-inf")
+        self._worked_s = 0.0  # the processor time of other threads than the event loop's ...
+        self._working_s = float("-inf")  # ... and when it was last seen to have grown by COMPUTED_S
 
     @contextlib.contextmanager
     def step(self) -> Iterator[None]:
@@ -42,9 +46,18 @@ class StallWatch:
     def reason(self, now_s: float) -> str:
         """Why reads make no progress; "" if they do. `now_s` is the time of the event loop."""
         step_began_s = min(self._steps.copy().values(), default=float("inf"))
-        if time.monotonic() - step_began_s > LONGEST_STEP_S:
-            return f"a read of its disk has been running for over {LONGEST_STEP_S:g} s"
+        step_s = time.monotonic() - step_began_s
+        is_idle = self._idle_s() > IDLE_S
+        if step_s > LONGEST_STEP_S or (step_s > IDLE_S and is_idle):
+            return f"a read of its disk has not ended for {step_s:.0f} s"
         download_began_s = min(self._downloads.values(), default=float("inf"))
         if now_s - max(download_began_s, self._downloaded_s) > SILENT_BUCKET_S:
             return "the bucket of the archive has not answered yet"
         return ""
+
+    def _idle_s(self) -> float:
+        """For how long the other threads have hardly computed. Call it in the event loop."""
+        worked_s = time.process_time() - time.thread_time()
+        if worked_s - self._worked_s >= COMPUTED_S:
+            self._worked_s, self._working_s = worked_s, time.monotonic()
+        return time.monotonic() - self._working_s

@@ -1,0 +1,27 @@
+"""A read that hangs is told from one that is slow, by whether the node computes meanwhile."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from nodes.storage.db import stalls
+
+
+@pytest.mark.parametrize(
+    ("cores", "seconds", "is_stalled"),
+    [(0.001, 20, True), (0.02, 300, False), (1.0, stalls.LONGEST_STEP_S + 1, True)],
+    ids=["hung", "slow", "hung beside other work"],
+)
+def test_a_long_step_hangs_only_if_nothing_computes_or_it_never_ends(monkeypatch, cores, seconds, is_stalled):
+    clocks = SimpleNamespace(now_s=0.0, thread_time=lambda: 0.0)
+    clocks.monotonic = lambda: clocks.now_s
+    clocks.process_time = lambda: 10.0 + cores * clocks.now_s
+    monkeypatch.setattr(stalls, "time", clocks)
+    watch = stalls.StallWatch()
+
+    with watch.step():
+        for clocks.now_s in range(int(seconds) + 1):
+            reason = watch.reason(clocks.now_s)
+
+    assert is_stalled == bool(reason)
+    assert "" == watch.reason(clocks.now_s)
