@@ -36,7 +36,7 @@ TICK_S = 1.0  # pause between two looks at the rows, while writes go on
 RETRY_S = 10.0  # pause after a failure
 SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
 RETRIES_S = 30.0  # for which a facade may repeat a request: three times its default deadline
-WAIT_S = 1.0  # limit on that wait, far below a facade's timeout
+WAIT_S, LONGEST_WAIT_S = 1.0, 20.0  # a batch waits for the sealer as long as its last segment took, within these
 
 
 class Sealer:
@@ -57,13 +57,17 @@ class Sealer:
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()
         self._keeps_up.set()
+        self._sealed_s = 0.0  # how long the last segment that was due took
         self.lock, self.filling, self.error = asyncio.Lock(), asyncio.Lock(), ""
 
     async def wait_if_behind(self) -> None:
-        """Wait up to WAIT_S while sealing is far behind. Called before each batch, this slows their senders down."""
+        """Wait for a while if sealing is far behind. Called before each batch, this slows their senders down.
+
+        With a fixed wait, a slow machine would store faster than it seals, and every search would get slower.
+        """
         if not self._keeps_up.is_set() and self._journal.sealing:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WAIT_S):
+                async with asyncio.timeout(min(max(self._sealed_s, WAIT_S), LONGEST_WAIT_S)):
                     await self._keeps_up.wait()
 
     async def run(self, retries_s: float = RETRIES_S) -> None:
@@ -230,6 +234,7 @@ class Sealer:
         if due_s > now_s:
             return due_s - now_s
         has_sealed = await self.seal(topic)
+        self._sealed_s = clock() - now_s
         self._schedule.note_sealed(topic, clock(), limits)
         return 0 if has_sealed else TICK_S
 
