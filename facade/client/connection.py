@@ -18,6 +18,7 @@ from facade.scheduler import Event, Scheduler, SingleFlight, is_abandoned
 LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
 SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
 STATE_TIMEOUT_S = 0.5  # of the ping for a readiness check
+ONLY_NODE_TIMEOUT_S = 3.0  # the same if there is no other node to ask
 
 T = TypeVar("T")
 
@@ -120,9 +121,11 @@ class ClusterConnection:
 
     def states(self, *, until_ready: bool) -> Iterator[tuple[str, str]]:
         """The address and state of each logging node, or why it has none; with `until_ready`, stops at a ready node."""
-        for address in self.discovery.detector.suspects_last(self.addresses(LOGGING)):
+        addresses = self.addresses(LOGGING)
+        timeout_s = ONLY_NODE_TIMEOUT_S if len(addresses) == 1 else STATE_TIMEOUT_S
+        for address in self.discovery.detector.suspects_last(addresses):
             try:
-                state = str(run(self.discovery.call(address, Ping(), Status, STATE_TIMEOUT_S)).state)
+                state = str(run(self.discovery.call(address, Ping(), Status, timeout_s)).state)
             except PeerError as error:
                 state = error.reason
             yield address, state

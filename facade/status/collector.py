@@ -57,6 +57,7 @@ log = structlog.get_logger()
 
 ANSWER_S = 0.2  # so that hanging processes delay the page by at most 0.5 s
 SILENCE_S = 2.0  # a listed process is down after this time without an answer; the peers of a hung node unlist it sooner
+SINGLE_SILENCE_S = 15.0  # the same on a single host: it may be slow, and no old report can make it look safe
 STEADY_S = 20.0  # a member starts within 5 s, and three on one busy machine within 15 s
 INTERVAL_S = 1.0  # between two calls of `watch`
 QUIET_S = 10.0  # between two collections while no request asks, the cluster is healthy, and nothing changes
@@ -213,6 +214,7 @@ class StatusCollector:
         )
         ask_alerts = partial(self._ask_alerts.status, [lease.address for lease in self._of(MESSAGES)], listed)
         alerts = self._scheduler.started(ask_alerts) if self._has_alerts else None
+        self._ask_reports.silence_s = SINGLE_SILENCE_S if self._is_single_host() else SILENCE_S
         answers = self._ask_reports.replies(asked, listed=listed)
         health = self._scheduler.wait(healths)
         self._foreign = self._ask_leases.foreign() | self._ask_reports.foreign()

@@ -67,7 +67,7 @@ class Inquiry(Generic[ReplyType]):
         now_ms: Callable[[], int],
     ) -> None:
         self._client, self._request, self._expect = client, request, expect
-        self._answer_s, self._silence_s, self._clock, self._now_ms = answer_s, silence_s, clock, now_ms
+        self._answer_s, self.silence_s, self._clock, self._now_ms = answer_s, silence_s, clock, now_ms
         self._processes: dict[str, _Process[ReplyType]] = {}
 
     def replies(
@@ -102,7 +102,7 @@ class Inquiry(Generic[ReplyType]):
         return {address: process.foreign for address, process in self._processes.items() if process.foreign}
 
     def _may_be_late(self, process: _Process[ReplyType]) -> bool:
-        return process.silent_since_s is not None and self._clock() - process.silent_since_s < self._silence_s
+        return process.silent_since_s is not None and self._clock() - process.silent_since_s < self.silence_s
 
     def _send(self, address: str, process: _Process[ReplyType]) -> "asyncio.Future[None]":
         """Start a request, unless the last one is still open; return the open one."""
@@ -115,7 +115,7 @@ class Inquiry(Generic[ReplyType]):
     def _ask(self, address: str, process: _Process[ReplyType]) -> None:
         began_s = self._clock()
         try:
-            reply = ask(self._client.transport, address, self._request, self._expect, timeout_s=self._silence_s)
+            reply = ask(self._client.transport, address, self._request, self._expect, timeout_s=self.silence_s)
         except PeerError as error:
             process.foreign = error if isinstance(error, ForeignError) else None
             if isinstance(error, UnreachableError | DisconnectedError):  # the next answer may be of a new process

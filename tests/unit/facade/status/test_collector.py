@@ -277,6 +277,17 @@ def test_a_listed_process_is_down_only_when_its_silence_lasts(cluster, late):
     assert (late == (MESSAGES,), set(late)) == (found.safe, down)
 
 
+def test_a_slow_single_host_is_not_called_down(cluster):
+    collector = StatusCollector(cluster.client, own=FACADE, is_single_host=lambda: True, clock=lambda: cluster.now_s)
+    collector.collect()
+    cluster.transport.hang(NODES[0])
+    for _ in range(3):
+        cluster.now_s += SILENCE_S
+        status = collector.collect()
+
+    assert 7 == status.logging_nodes[0].messages
+
+
 def test_a_late_node_is_down_at_once_if_it_is_not_listed_or_has_no_connection(cluster):
     """Its peers fence a node that hangs, and an old list of a late registry does not hide that."""
     assert cluster.collector.collect().safe
