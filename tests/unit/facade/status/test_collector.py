@@ -285,7 +285,7 @@ def test_a_slow_single_host_is_not_called_down(cluster):
         cluster.now_s += SILENCE_S
         status = collector.collect()
 
-    assert 7 == status.logging_nodes[0].messages
+    assert "up" == status.logging_nodes[0].status
 
 
 def test_a_late_node_is_down_at_once_if_it_is_not_listed_or_has_no_connection(cluster):
