@@ -119,6 +119,8 @@ def _consistent(fields):
         if "upto" in fields:
             fields["after"] = min(fields["after"], FAR - LONGEST)
             fields["upto"] = fields["after"] + len(Packed(batch))
+    for limit in fields.get("limits", ()) if "host" in fields else ():  # of a ConfirmLimits
+        limit[2] = min(limit[2], 36_500.0)
     if "contexts" in fields:
         entries = fields.get("entries", [])
         shortest = min(len(entries), len(fields["contexts"]))
@@ -154,8 +156,8 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.booleans()
         case inspect.IntType(ge=least, le=most):
             return st.integers(-FAR if least is None else least, FAR if most is None else most)
-        case inspect.FloatType(ge=least):
-            return st.floats(min_value=least, allow_nan=False)
+        case inspect.FloatType(ge=least, le=most):
+            return st.floats(min_value=least, max_value=most, allow_nan=False)
         case inspect.EnumType(cls=cls):
             return st.sampled_from([member.value for member in cls])
         case inspect.LiteralType(values=values):
@@ -173,6 +175,8 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return fields_of(cls).map(lambda fields: {"type": tag, **fields} if tag else fields)
         case inspect.UnionType(types=types):
             return st.one_of(*map(_of, types))
+        case inspect.Metadata(type=described):
+            return _of(described)
         case inspect.NoneType():
             return st.none()
         case _:
