@@ -9,7 +9,9 @@ from hypothesis import strategies as st
 from msgspec import inspect
 
 from common import ids
+from common.cluster.settings import LIMIT_KEYS
 from common.protocol import codec, content, messages, position
+from common.protocol.admin import ConfirmedLimit
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import WireMessage
 from common.protocol.packed import Packed
@@ -119,8 +121,6 @@ def _consistent(fields):
         if "upto" in fields:
             fields["after"] = min(fields["after"], FAR - LONGEST)
             fields["upto"] = fields["after"] + len(Packed(batch))
-    for limit in fields.get("limits", ()) if "host" in fields else ():  # of a ConfirmLimits
-        limit[2] = min(limit[2], 36_500.0)
     if "contexts" in fields:
         entries = fields.get("entries", [])
         shortest = min(len(entries), len(fields["contexts"]))
@@ -168,6 +168,8 @@ def _of(info):  # noqa: C901, PLR0911, PLR0912 (a table of types)
             return st.dictionaries(_of(key), _of(value), max_size=LONGEST)
         case inspect.TupleType(item_types=types):
             return st.tuples(*map(_of, types)).map(list)
+        case inspect.NamedTupleType(cls=cls) if cls is ConfirmedLimit:  # the range of its value depends on its key
+            return st.tuples(st.sampled_from(TOPICS), st.sampled_from(LIMIT_KEYS), st.floats(0, 36_500)).map(list)
         case inspect.NamedTupleType(fields=fields):
             return st.tuples(*(_of(field.type) for field in fields)).map(list)
         case inspect.StructType(cls=cls):
