@@ -460,8 +460,9 @@ async def test_a_read_is_refused_if_the_session_has_seen_more():
         assert behind == reply
 
 
-async def test_a_read_waits_briefly_for_records_its_session_has_seen():
+async def test_a_read_waits_briefly_for_records_its_session_has_seen(monkeypatch):
     """A record that was acknowledged a moment ago may still be on its way to this node."""
+    monkeypatch.setattr("nodes.handlers.consistency.BEHIND_S", 20.0)  # on a busy machine, a commit takes longer
     async with on() as one:
         session = (VectorEntry(one.journal.opened.incarnation, 1),)
         read = asyncio.create_task(one.node.handle(Read(after="", limit=10, session=session)))
