@@ -12,6 +12,7 @@ from common.formats import wrappers
 from common.formats.decoding import LINE_BYTES
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
+from common.query.levels import level_fields
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
@@ -143,7 +144,7 @@ class Inference:
         """The names that lead to the array of records that an object wraps; none if the object is itself a record.
 
         An array is a batch if it has a usual name, or a text in its first item. It needs both if the object may itself
-        be a record: if that `is_strict` or has a level. A time decides nothing, because envelopes have one, too.
+        be a record: if that `is_strict` or has a `level`. A time is no sign of a record, because envelopes have one.
         """
         if self.text_name(members):
             return ()
@@ -157,6 +158,11 @@ class Inference:
                         return (name, *path)
         return ()
 
+    def _is_undated_record(self, members: Mapping[str, object]) -> bool:
+        """True if an object has a level under any name, such as `severity`. A dated one is rather an envelope."""
+        is_dated = any(map(members.get, (self.time_field, *wrappers.TIME_NAMES)))
+        return not is_dated and bool(level_fields(tuple(members)))
+
     def _batch_name(self, members: Mapping[str, object], *, is_strict: bool) -> str:
         for name, items in members.items():
             if type(items) is not list or name in DETAIL_NAMES:
@@ -166,7 +172,7 @@ class Inference:
             has_text = isinstance(first, dict) and bool(self.text_name(first))
             if is_usual and has_text:
                 return name
-            if is_strict or not (is_usual or has_text):
+            if is_strict or not (is_usual or has_text) or self._is_undated_record(members):
                 continue
             if isinstance(first, dict):
                 return name

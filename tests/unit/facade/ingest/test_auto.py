@@ -93,6 +93,7 @@ def test_the_other_members_of_a_wrapper_are_fields_of_each_record(http, count):
         {"msg": "a", "logs": RECORDS},
         {"order": 7, "items": [{"sku": 1}, {"sku": 2}]},
         {"level": 50, "errors": RECORDS},
+        {"severity": "error", "items": [{"sku": 1}]},
         {"user": 7, "cart": {"entries": ["a", "b"]}},
     ],
 )
