@@ -5,7 +5,6 @@ none of them can starve another. Every process computes the same division from t
 they need not talk to each other. Each user of a share keeps within it: it evicts, spills to disk, waits or refuses.
 """
 
-import math
 from collections import Counter
 from typing import NamedTuple
 
@@ -13,8 +12,8 @@ from common import hostport, machine
 from common.config import Config
 
 MIB = 2**20
-# The default budget. The rest is for the code of the processes, the kernel's cache of files, and other programs.
-CONTAINER_SHARE, MACHINE_SHARE = 0.8, 0.6
+# The default budget, of the container's limit or of the machine. The rest is for code and the kernel's cache of files.
+DEFAULT_SHARE = 0.8
 
 # What processes take without any work, as measured.
 HELPERS_BYTES = 100 * MIB  # the launcher, the registry and the messages node
@@ -61,7 +60,8 @@ ROOMY = MemoryShares.of(MOST_WORKING_BYTES)  # the default on a large machine
 def shares(settings: Config) -> MemoryShares:
     """The shares of each process of this host."""
     nodes = _nodes_of_host(settings)
-    working_bytes = max(budget_bytes(settings) - _idle_bytes(settings), nodes * LEAST_WORKING_BYTES)
+    usable_bytes = min(budget_bytes(settings), machine.container_bytes(), machine.physical_bytes())
+    working_bytes = max(usable_bytes - _idle_bytes(settings), nodes * LEAST_WORKING_BYTES)
     if not settings.memory.budget_mb:
         working_bytes = min(working_bytes, nodes * MOST_WORKING_BYTES)
     return MemoryShares.of(working_bytes, nodes=nodes, servers=settings.facade.workers)
@@ -69,23 +69,21 @@ def shares(settings: Config) -> MemoryShares:
 
 def budget_bytes(settings: Config) -> int:
     """The memory for all processes of this host."""
-    default = min(CONTAINER_SHARE * machine.container_bytes(), MACHINE_SHARE * machine.physical_bytes())
+    default = DEFAULT_SHARE * min(machine.container_bytes(), machine.physical_bytes())
     return settings.memory.budget_mb * MIB or int(default)
 
 
 def why_too_small(settings: Config) -> str:
-    """Why this host will exceed its configured budget, its container or its machine; "" if it fits."""
+    """Why this host cannot keep its budget, or may be killed although it does; "" if all is well."""
+    budget_mb = budget_bytes(settings) // MIB
     needed_mb = (_idle_bytes(settings) + _nodes_of_host(settings) * LEAST_WORKING_BYTES) // MIB
-    limits_mb = {
-        "[memory] budget_mb": settings.memory.budget_mb or math.inf,
-        "the limit of its container": machine.container_bytes() / MIB,
-        "the memory of the machine": machine.physical_bytes() / MIB,
-    }
-    for name, limit_mb in limits_mb.items():
-        if limit_mb < needed_mb:
-            return (
-                f"it needs {needed_mb} MiB with the {settings.storage.engine} engine, and {name} is {limit_mb:.0f} MiB"
-            )
+    available_mb = int(min(machine.container_bytes(), machine.physical_bytes())) // MIB
+    if budget_mb > available_mb:
+        return f"[memory] budget_mb is {budget_mb}, but its container or machine has only {available_mb} MiB"
+    if budget_mb < needed_mb:
+        source = "[memory] budget_mb" if settings.memory.budget_mb else f"{DEFAULT_SHARE:.0%} of {available_mb} MiB"
+        engine = settings.storage.engine
+        return f"it needs {needed_mb} MiB with the {engine} engine, and its budget is {budget_mb} MiB ({source})"
     return ""
 
 
@@ -97,7 +95,9 @@ def _idle_bytes(settings: Config) -> int:
 
 
 def _nodes_of_host(settings: Config) -> int:
-    """The most logging nodes that the configuration puts on one machine. `threefold serve` runs one."""
+    """The most logging nodes that the configuration puts on one machine."""
+    if settings.serve.host:  # each `threefold serve` has one node, and a budget of its own
+        return 1
     machines = Counter(
         "loopback" if hostport.is_loopback(address) else hostport.split(address)[0]
         for address in settings.service_ips.logging_service

@@ -10,7 +10,7 @@ from common.errors import OverloadError, TableLimitError
 from common.memory import MIB, ROOMY
 from facade.scheduler import Event, Scheduler
 
-WAIT_S = 60.0  # limit on the wait of an answer for its memory
+WAIT_S = 30.0  # an answer gives up waiting for memory if no other one has released any for so long
 LEAST_UPLOAD_BYTES = 24 * MIB  # enough for the default batches of common shippers
 
 
@@ -46,6 +46,7 @@ class MemoryPool:
     def __init__(self, scheduler: Scheduler, limit_bytes: int) -> None:
         self._scheduler = scheduler
         self._limit_bytes = self._free_bytes = limit_bytes
+        self._releases = 0
         self._waiting: deque[tuple[int, Event]] = deque()
 
     @contextmanager
@@ -54,24 +55,29 @@ class MemoryPool:
 
         Raises:
             TableLimitError: the pool is smaller.
-            OverloadError: they have not become free within WAIT_S.
+            OverloadError: nothing has been released for WAIT_S.
         """
         if size_bytes > self._limit_bytes:
             raise TableLimitError(
-                f"the rows need {size_bytes / MIB:.0f} MB in the server, which has {self._limit_bytes / MIB:.0f} MB "
-                "for answers; add a stage such as | limit 1000, or raise [memory] budget_mb"
+                f"the rows need {size_bytes / 10**6:.0f} MB in the server, which has "
+                f"{self._limit_bytes / 10**6:.0f} MB for answers; add a stage such as | limit 1000, "
+                "or raise [memory] budget_mb"
             )
         granted = self._scheduler.event()
         self._waiting.append((size_bytes, granted))
         self._grant()
-        if not granted.wait(WAIT_S):
-            self._waiting.remove((size_bytes, granted))
-            self._grant()
-            raise OverloadError("other large tables are still being sent")
+        releases = self._releases
+        while not granted.wait(WAIT_S):
+            if self._releases == releases:
+                self._waiting.remove((size_bytes, granted))
+                self._grant()
+                raise OverloadError("other large tables are still being sent")
+            releases = self._releases
         try:
             yield
         finally:
             self._free_bytes += size_bytes
+            self._releases += 1
             self._grant()
 
     def _grant(self) -> None:

@@ -32,6 +32,7 @@ from common.cluster.roster import (
 )
 from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
+from common.config.schema import Serve
 from common.errors import FatalError, StoreError
 from common.rpc.client import SingleTransport
 from common.security import keyring, tokens
@@ -110,7 +111,7 @@ def main(
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
-    _check_reachable(own, others, folder)
+    _check_reachable(own, others, folder, moved_from=earlier)
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None
 
@@ -124,7 +125,7 @@ def main(
         _check_listeners(settings)
         _warn_if_open(settings)
         if shortage := memory.why_too_small(settings):
-            log.warning("this host has too little memory, so its processes may be killed", reason=shortage)
+            log.warning("the memory of this host does not suffice, so its processes may be killed", reason=shortage)
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
         if stored:
@@ -230,10 +231,12 @@ def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]
     return own, others
 
 
-def _check_reachable(own: str, peers: Sequence[str], folder: Path) -> None:
+def _check_reachable(own: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
     """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
     stored = read_roster(folder) if (folder / FILE).exists() else None
-    known = [host for host in stored.active if host != stored.own] if stored else []
+    known = []
+    if stored and stored.own in (own, moved_from):  # for another host's folder, `_stored_roster` has better advice
+        known = [host for host in stored.active if host != stored.own]
     resolved_own, *resolved_peers = reachability.resolve([*dict.fromkeys([own, *peers, *known])])
     if reason := reachability.why_unreachable(resolved_own, resolved_peers, known):
         raise click.UsageError(reason)
@@ -370,10 +373,9 @@ def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -
 
 
 def _with_member(settings: config.Config, own: str) -> config.Config:
-    """The settings of this host if its one logging node had a Hazelcast member."""
-    service_ips = msgspec.structs.replace(settings.service_ips, logging_service=(ports_of(own).node,))
+    """The settings of this host if it had a Hazelcast member."""
     storage = msgspec.structs.replace(settings.storage, engine="hazelcast")
-    return msgspec.structs.replace(settings, service_ips=service_ips, storage=storage)
+    return msgspec.structs.replace(settings, serve=Serve(host=own), storage=storage)
 
 
 def _prepare_member(host: str) -> None:

@@ -273,7 +273,7 @@ class Memory(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(
             ge=0,
             le=16_777_216,
-            description="MiB for all its processes; 0: 80 % of its container's limit, or 60 % of the machine",
+            description="MiB for all its processes; 0: 80 % of its container's limit or of the machine",
         ),
     ] = 0
 

@@ -20,7 +20,7 @@ def tabulate(
     The memory for the pages is reserved until the block ends.
 
     Raises:
-        TableLimitError, CostlyQueryError: every node would refuse the table, or this facade cannot hold it.
+        TableLimitError, CostlyQueryError: the table is too large or too costly for its node, or for this facade.
         OverloadError: other answers do not release their memory.
         UnavailableError: no node has finished it, or it `must_end`.
     """

@@ -82,6 +82,7 @@ class StorableTimes:
         self._use_days(configured_days)
 
     def __contains__(self, time_ns: Any) -> bool:
+        """True for a storable time. For an old one, it may wait for the cluster to tell the limit in force."""
         if 0 < time_ns < self.start:
             self.verify()
         return bool(self.start <= time_ns < self.stop)

@@ -12,7 +12,7 @@ SMALL_BYTES, MEDIUM_BYTES, LARGE_BYTES = 256 * 2**10, 4 * 2**20, 160 * 2**20
 EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_bytes`
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
-LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run
+LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run; on a small host they wait, too
 WAIT_S = 30.0  # for any request to release a slot
 
 
@@ -50,7 +50,7 @@ class Reservation:
         if total_bytes > self._budget.limit_bytes:
             raise TooLargeError(
                 f"the records, each with its shared fields, are over the limit of {self._budget.limit_bytes} bytes "
-                "of memory; send smaller batches"
+                "of memory; send smaller batches, or on a small host raise [memory] budget_mb"
             )
         for above_bytes, slots in self._budget.tiers:
             if total_bytes > above_bytes and slots not in self._held:

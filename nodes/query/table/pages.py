@@ -11,7 +11,7 @@ from common.errors import TableLimitError
 from common.notifier import Notifier
 from common.protocol.tables import Tabulate, Tabulated
 
-UNFETCHED_S = 10.0  # a table is dropped if none of its pages is fetched within this time
+UNFETCHED_S = 30.0  # a table is dropped if no page is fetched within this time; a facade may wait for memory meanwhile
 
 
 @dataclass

@@ -21,7 +21,7 @@ from nodes.query.spill import Workspace, release_memory
 from nodes.query.table.rows import FINE_BITS, POSITION_CHARACTERS, Rows, finite, only
 
 MAIN = "main"
-FEW_POINTS = 100_000  # so many different numbers of one group give exact percentiles on any host
+FEW_POINTS = 100_000  # percentiles of up to so many different numbers stay exact on any host
 
 Partials = dict[str, pa.Table]  # by the name of their grouping
 

@@ -61,7 +61,7 @@ def test_a_system_without_control_groups_has_no_limit(tmp_path):
 
 @pytest.mark.parametrize(
     ("machine_mb", "container_mb", "budget_mb", "expected_mb"),
-    [(1_000, math.inf, 0, 600), (64_000, 500, 0, 400), (64_000, 500, 450, 450)],
+    [(1_000, math.inf, 0, 800), (64_000, 500, 0, 400), (64_000, 500, 450, 450)],
 )
 def test_the_processes_and_their_shares_add_up_to_the_budget(host, machine_mb, container_mb, budget_mb, expected_mb):
     shares = memory.shares(host(machine_mb, container_mb, memory={"budget_mb": budget_mb}))
@@ -72,7 +72,7 @@ def test_the_processes_and_their_shares_add_up_to_the_budget(host, machine_mb, c
 
 def test_nodes_on_one_machine_share_its_budget_with_their_members(host):
     def queries_bytes(nodes, engine="embedded"):
-        settings = host(4_000, service_ips={"logging-service": nodes}, storage={"engine": engine})
+        settings = host(3_000, service_ips={"logging-service": nodes}, storage={"engine": engine})
         return memory.shares(settings).queries
 
     together = [f"127.0.0.1:{port}" for port in (5002, 5003, 5004)]
@@ -83,5 +83,6 @@ def test_nodes_on_one_machine_share_its_budget_with_their_members(host):
 
 def test_a_host_that_cannot_fit_names_the_limit(host):
     assert "" == memory.why_too_small(host(64_000, 512))
-    assert "container is 128 MiB" in memory.why_too_small(host(64_000, 128))
-    assert "hazelcast" in memory.why_too_small(host(64_000, 512, storage={"engine": "hazelcast"}))
+    assert "80% of 128 MiB" in memory.why_too_small(host(64_000, 128))
+    assert "only 512 MiB" in memory.why_too_small(host(64_000, 512, memory={"budget_mb": 4_000}))
+    assert "hazelcast" in memory.why_too_small(host(64_000, 768, storage={"engine": "hazelcast"}))
