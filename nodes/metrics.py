@@ -23,7 +23,7 @@ from common.telemetry.metrics import new_registry
 
 REPORT_S = 1.0  # timeout for the node's report; after it a scrape has only counters and histograms
 SILENT_S = 3.0  # a client that sends nothing for so long is disconnected, because it holds a thread
-# Upper limits of the histogram buckets; an append is limited to 0.9 s.
+# Upper limits of the histogram buckets; a request with a ticket is answered within about 0.6 s.
 SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
 
 T = TypeVar("T")

@@ -1,4 +1,7 @@
-"""What a node does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
+"""What a node does only because release 0.4.0 may run beside it, or after it. Delete it with that support.
+
+These go with it: `Agreement.disputed` and `TopicReport.disputed`, the answer to TOPIC_SETTINGS, and `NO_ROLLBACK`.
+"""
 
 from msgspec import structs
 

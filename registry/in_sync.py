@@ -302,11 +302,15 @@ def _outranks(renewal: Renew, members: Mapping[str, Lineage]) -> bool:
     passed_terms = [
         term for lineage in members.values() for address, term in lineage.passed_over if address == renewal.node
     ]
-    if not passed_terms or own.written_term <= min(passed_terms):
+    if not passed_terms:
+        return False
+    continued_term = min(passed_terms)  # the members have gone on without the sender since this term
+    if own.written_term <= continued_term:
         return False  # the members have all that it acknowledged, however many unacknowledged records it has
     written_term = max(lineage.written_term for lineage in members.values())
+    members_were_idle = written_term <= continued_term
     has_missed_writes = any(address in members and term < written_term for address, term in own.passed_over)
-    if own.term and written_term <= min(passed_terms) and not has_missed_writes:
+    if own.term and members_were_idle and not has_missed_writes:
         return True  # it was listed in a later set, and the members have acknowledged nothing since
     return own.records > max(lineage.records for lineage in members.values())  # each side may lack some
 

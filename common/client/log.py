@@ -50,6 +50,7 @@ log = structlog.get_logger()
 FIRST_PAUSE_S = 0.05  # after the first round in which every address failed ...
 LONGEST_PAUSE_S = 0.4  # ... doubled after each further round, up to this
 RESUME_S = 1.5 * PENDING_S  # a request is not resumed in less time: a timeout would make its node a suspect
+FRESH_S = 10.0  # a third of the time for which nodes recognise the retry of a fresh id
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks
 REFUSAL_S = 10.0  # an AHEAD refusal is remembered this long, so that load balancers notice it
 
@@ -309,7 +310,7 @@ class LogClient:
         has_begun = False
         progress_s = self._clock()
         while True:
-            request = self._without_outdated_claim(request, exchange)
+            request = self._fresh_unless_late(request, exchange)
             try:
                 return await self._discovery.call(address, request, exchange.expect, self._timeout_s(exchange))
             except PeerError as error:
@@ -335,12 +336,12 @@ class LogClient:
             return left_s
         return min(exchange.timeout_s, left_s)
 
-    def _without_outdated_claim(self, request: Request, exchange: _Exchange[ReplyType]) -> Request:
-        """Stop calling the ids of an Append fresh once it has outlasted its first deadline.
+    def _fresh_unless_late(self, request: Request, exchange: _Exchange[ReplyType]) -> Request:
+        """Stop calling the ids of an Append fresh after FRESH_S.
 
         Nodes look for a fresh id only among recent arrivals, and an earlier attempt may be older than those by now.
         """
-        is_late = self._clock() - exchange.began_s > exchange.policy.deadline_s
+        is_late = self._clock() - exchange.began_s > FRESH_S
         if is_late and isinstance(request, Append) and request.fresh:
             return structs.replace(request, fresh=False)
         return request

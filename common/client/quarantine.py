@@ -27,7 +27,7 @@ class Quarantine:
         now_s = self._clock()
         self._refusals = {other: refusal for other, refusal in self._refusals.items() if refusal[0] > now_s}
         reason = (
-            f"a node has died twice while it worked on this query ({', '.join(nodes)}), so no node gets the query "
+            f"nodes have died twice while they worked on this query ({', '.join(nodes)}), so no node gets the query "
             f"for {QUARANTINE_S:g} s. If they ran out of memory, lower [memory] budget_mb, or narrow the query"
         )
         self._refusals[query] = (now_s + QUARANTINE_S, reason)

@@ -188,9 +188,11 @@ class ReleaseCheckingNetwork:
                 report = await self._network.call(address, Inspect(), timeout_s=VERSION_S)
             except PeerError:
                 report = None
+            finally:  # even after a defect, later requests must not wait for this check
+                del self._checks[address]
+                waiting = self._waiting.pop(address)
             self._peers.note(address, report)
-            del self._checks[address]
-            for resume in self._waiting.pop(address):
+            for resume in waiting:
                 resume()
 
         if address not in self._checks:

@@ -28,7 +28,7 @@ MOST_TOKENS = 10_000
 
 _HEX = "[0-9a-f]{64}"
 _TopicName = Annotated[str, Meta(pattern=rf"^{TOPIC_NAME}\Z")]
-# A file without limited tokens has its key in a comment, because earlier releases refuse a file with an unknown key.
+# A file without limited tokens has its key in a comment. Users keep such files, so that form stays valid.
 _KEY_IN_COMMENT = re.compile(f'^# position_key = "({_HEX})"', re.MULTILINE)
 
 

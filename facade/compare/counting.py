@@ -39,7 +39,6 @@ from facade.scheduler import PACE_S
 
 SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
 INDEX_S = 1.0  # a field list that takes longer does not come from indexes
-DEADLINE_S = LONGEST_QUESTION_S  # of a whole comparison
 MOST_MESSAGES = 10_000_000  # of a period, roughly
 SAMPLE_MESSAGES, SAMPLE_CELLS = 120_000, 4_000_000  # limits on a sample; a message has a cell for each dimension
 CELL_BYTES, TEXT_BYTES = 8, 300  # the memory for a cell of a sample, and for each different text
@@ -76,7 +75,7 @@ class ClusterSource:
         self, client: Client, search: Search, timing: Timing, must_end: Callable[[], bool], *, has_topics: bool
     ) -> None:
         self._client, self._timing, self._has_left = client, timing, must_end
-        self._ends_s, self._pause_s = time.monotonic() + DEADLINE_S, 0.0
+        self._ends_s, self._pause_s = time.monotonic() + LONGEST_QUESTION_S, 0.0
         staged = staged_of(search)
         stages = tuple(replace(stage, condition=EVERYTHING) for stage in staged.stages)
         self._search, self._selection = search, staged.conditions
@@ -167,7 +166,7 @@ class ClusterSource:
         if self._has_left():
             raise UnavailableError(LOGGING, "the request was ended before the comparison was complete")
         if time.monotonic() >= self._ends_s:
-            raise UnavailableError(LOGGING, f"the comparison took over {DEADLINE_S:g} s; choose a later start")
+            raise UnavailableError(LOGGING, "the comparison took over an hour; choose a later start")
         return False
 
     def _count(self, groups: Sequence[Group], period: Period, search: Search) -> list[int]:

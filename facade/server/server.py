@@ -32,7 +32,7 @@ EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueue
 QUERY_PATHS = frozenset(
     path for path, route in ROUTES.items() if route.scope("post") is Scope.READ
 )  # read by POST, too
-READ_SHARE = 4  # one in so many of the running requests may always be a read, so that writers cannot keep readers out
+RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
 CHECK_S = 0.1  # between two checks for clients that are too slow
@@ -85,8 +85,9 @@ class HttpServer:
         self._tls = tls
         self._listening = listening
         self._free = requests
-        self._reads = 0  # that are running
-        self._reserved_reads = requests // READ_SHARE
+        self._requests = requests
+        self._writes = 0  # that are running
+        self._free_reserve = requests // RESERVE_ONE_IN
         self._limits = limits
         self._connecting: set[asyncio.Task[None]] = set()
         self._next_check: asyncio.TimerHandle | None = None
@@ -166,7 +167,7 @@ class HttpServer:
         if (request.error or request.path in EXEMPT_PATHS) and not connection.unread:
             self.scheduler.spawn(connection.answer)
         elif not self._free and not connection.spare and self._has_reserve_for(connection):
-            self._reads += 1
+            self._free_reserve -= 1
             self.scheduler.spawn(self._serve_from_reserve, connection)
         elif connection.spare or len(self.queue) >= self._limits.queued:
             self.refused += 1
@@ -184,19 +185,21 @@ class HttpServer:
             self.queue.append(connection)
 
     def _has_reserve_for(self, connection: Connection) -> bool:
-        return self._reads < self._reserved_reads and _is_read(connection) and not connection.unread
+        """True for a read that writers would keep out."""
+        has_mostly_writes = 2 * self._writes >= self._requests
+        return has_mostly_writes and self._free_reserve > 0 and _is_read(connection) and not connection.unread
 
     def _spawn(self, connection: Connection) -> None:
-        is_read = _is_read(connection)
-        self._reads += is_read
-        self.scheduler.spawn(self._serve, connection, is_read)
+        is_write = not _is_read(connection)
+        self._writes += is_write
+        self.scheduler.spawn(self._serve, connection, is_write)
 
-    def _serve(self, connection: Connection, is_read: bool) -> None:
+    def _serve(self, connection: Connection, is_write: bool) -> None:
         """Answer a request, then start the next one that waits."""
         try:
             connection.answer()
         finally:
-            self._reads -= is_read
+            self._writes -= is_write
             if self.queue:
                 self._spawn(self.queue.popleft())
             else:
@@ -206,7 +209,7 @@ class HttpServer:
         try:
             connection.answer()
         finally:
-            self._reads -= 1
+            self._free_reserve += 1
 
     # Life
 

@@ -36,7 +36,7 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     state: Annotated[str, Meta(description="What it reports: starting, forming, joining, ready or leaving; else down")]
     listed: Annotated[bool, Meta(description="A registry lists it, so that it gets requests")]
     reason: Annotated[str, Meta(description="Why it is not ready or cannot write; empty if there is no reason")] = ""
-    cluster_id: Annotated[str, Meta(description="Id of its cluster; empty if it is down or of an earlier version")] = ""
+    cluster_id: Annotated[str, Meta(description="Id of its cluster; empty if it is down or has none yet")] = ""
     term: Annotated[int, Meta(description="Term of its in-sync set: each change of the set raises it")] = 0
     in_sync: Annotated[
         list[str],

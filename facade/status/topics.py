@@ -182,7 +182,7 @@ def _obstacle_warnings(address: str, obstacle: _Obstacle, command_of: CommandOf)
     if obstacle.reasons:
         reasons = obstacle.reasons[:SHOWN_LIMITS]
         if more := len(obstacle.reasons) - len(reasons):
-            reasons.append(f"so on for {more} more")
+            reasons.append(f"{more} more limits differ")
         why = "its last settings keep more" if obstacle.is_known else "its settings are unknown"
         causes.append(f"{why}, so {', and '.join(reasons)}")
     if obstacle.needs_clock:

@@ -16,7 +16,7 @@ from nodes.alerts.deliveries import StoredDelivery, Subject
 GATHER_MATCHES = 10  # with so many waiting deliveries of a rule, new matches join the unsent ones of their group
 GATHER_CHANGES = 20  # with so many of one group, a change of its state joins the last unsent one of the same occasion
 GATHER_GROUPS = 50_000  # with so many of a rule, the matches of further groups are counted without their values
-LINE_SHARE = 0.05  # of the due deliveries are sent one by one before all are ranked again
+RANKED_SHARE = 0.05  # of the due deliveries are sent one by one before all are ranked again
 
 
 class QueuedDelivery(Struct, eq=False):
@@ -62,7 +62,7 @@ class RuleBacklog:
         self.has_retried_refused = False
         self.waiting: dict[str, QueuedDelivery] = {}
         self.subjects: dict[Subject, list[QueuedDelivery]] = {}
-        self._line = deque[QueuedDelivery]()
+        self._ranked = deque[QueuedDelivery]()
 
     def put(self, waiting: QueuedDelivery) -> None:
         self.remove(waiting.delivery)
@@ -109,18 +109,18 @@ class RuleBacklog:
         """The lowest rank goes first. Refused deliveries get at most every second attempt while others are due."""
         return waiting.is_refused and self.has_retried_refused, waiting.turn_s, waiting.delivery.sequence
 
-    def line_up(self, ranked: Sequence[QueuedDelivery]) -> None:
+    def remember_order(self, ranked: Sequence[QueuedDelivery]) -> None:
         """Remember the deliveries that follow the first one.
 
-        Ranking a flood again before each single request would take quadratic time. A short queue gets no line.
+        Ranking a flood again before each single request would take quadratic time. Of a short queue, nothing is kept.
         """
-        following = ranked[1 : int(LINE_SHARE * len(ranked))]
-        self._line = deque(itertools.takewhile(lambda waiting: not waiting.is_refused, following))
+        following = ranked[1 : int(RANKED_SHARE * len(ranked))]
+        self._ranked = deque(itertools.takewhile(lambda waiting: not waiting.is_refused, following))
 
-    def next_in_line(self) -> list[QueuedDelivery]:
+    def next_ranked(self) -> list[QueuedDelivery]:
         """Take the next remembered delivery that is still the first of its group; an empty list if there is none."""
-        while self._line:
-            waiting = self._line.popleft()
+        while self._ranked:
+            waiting = self._ranked.popleft()
             queued = self.subjects.get(waiting.delivery.subject)
             if queued and queued[0] is waiting:
                 return [waiting]

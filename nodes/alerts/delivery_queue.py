@@ -126,10 +126,10 @@ class DeliveryQueue:
         """The due deliveries of the first rule that has any, in their order. That rule then goes last."""
         now_s = loop_time() + 0.001  # a timer may end slightly early
         for rule, backlog in list(self._backlogs.items()):
-            due = self._due(backlog.next_in_line(), now_s)
+            due = self._due(backlog.next_ranked(), now_s)
             if not due:
                 due = sorted(self._due(backlog.heads(), now_s), key=backlog.rank)
-                backlog.line_up(due if limits.batch == 1 else [])
+                backlog.remember_order(due if limits.batch == 1 else [])
             if due:
                 self._backlogs[rule] = self._backlogs.pop(rule)
                 return due

@@ -64,7 +64,7 @@ class ResumableRequests:
             self._end(ticket)
             return failure(Code.OVERLOADED, f"{PENDING_READS} slow reads are running at {self._address}")
         self._await_next_attempt(ticket, work)
-        return self._pending()
+        return self._pending(is_read=is_read)
 
     def _admit_slow_read(self, ticket: Hashable) -> bool:
         if len(self._pending_reads) < PENDING_READS:
@@ -79,13 +79,16 @@ class ResumableRequests:
             work.expiry.cancel()
         work.expiry = loop.call_later(patience_s, self._end, ticket)
 
-    def _pending(self) -> Reply:
+    def _pending(self, *, is_read: bool) -> Reply:
         """The reply while the work goes on. Raises StoreError if other nodes are likely to be faster."""
         now_s = asyncio.get_running_loop().time()
         stuck = self._core.why_stuck(now_s)
         if stuck and self._core.replica.members:
             raise StoreError(stuck)
-        if stalled := stuck or self._journal.stalls.reason(now_s):
+        stalled = stuck
+        if is_read and not stuck:  # writes do not queue behind reads
+            stalled = self._journal.stalls.reason(now_s)
+        if stalled:
             return failure(Code.PENDING, f"{self._address} is waiting: {stalled}")
         return failure(Code.PENDING, f"{self._address} is still working on the request", Cause.PROGRESS)
 

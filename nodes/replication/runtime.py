@@ -444,8 +444,10 @@ class Replicator:
 
     async def _commit_later(self, effect: Commit) -> None:
         if effect.lineage:
-            with contextlib.suppress(StoreError):  # a full disk must not keep the replica from adopting the set
+            try:
                 await self._journal.store_lineage(effect.lineage)
+            except StoreError:  # a full disk must not keep the replica from adopting the set
+                self.core.lineage_not_stored()
         try:
             await self._journal.commit(effect.ranges, effect.in_sync, self._checking_origins())
         except StoreError as error:

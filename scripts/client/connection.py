@@ -112,9 +112,9 @@ class Connection:
         """The JSON object and the headers of a response.
 
         Unless it `may_repeat`, a request is not retried once a server may have received it. `retry_s` overrides that of
-        the connection. `timeout_s` limits the wait for one response; if it `is_patient`, only that for a server which
-        fails a health check. `meanwhile` may be called in each attempt, between sending the body and reading the
-        response, and must not raise.
+        the connection. `timeout_s` limits the wait for one response. With `is_patient`, the wait goes on while the
+        server passes its health check. `meanwhile` may be called in each attempt, between sending the body and reading
+        the response, and must not raise.
 
         Raises:
             RefusedError: the server refuses the request.

@@ -20,7 +20,7 @@ MOVE_MESSAGES = (
 
 
 class RunningPeer(NamedTuple):
-    """A peer that has answered: its host:port, its roster, and its profile unless it runs an earlier version."""
+    """A peer that has answered: its host:port, its roster, and its profile if that has arrived."""
 
     address: str
     shared: HostsShared

@@ -15,8 +15,6 @@ from facade.api.write.upload import TENANT_HEADER
 from facade.logql.source import LogSource
 from facade.scheduler import connection_closed
 
-DEADLINE_S = LONGEST_QUESTION_S
-
 
 def for_tenants(services: Services, request: falcon.Request, given: Parameters) -> Services:
     """Services for the topics that both the tenant header and the form name. Raises RequestError for unknown ones.
@@ -46,7 +44,7 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
         return expired.is_set() or bool(request.context.must_end())
 
     closed = connection_closed.get() or abandoned
-    timer = scheduler.loop.call_later(DEADLINE_S, expired.set)
+    timer = scheduler.loop.call_later(LONGEST_QUESTION_S, expired.set)
     token = connection_closed.set(abandoned)  # once it is set, no request to a node or the regex thread continues
     try:
         with closed.calling(abandoned.set):
@@ -55,7 +53,7 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
         if not expired.is_set():
             raise
         raise RequestError(
-            f"the query timed out after {DEADLINE_S:g} s; choose a shorter time range, or a narrower selector"
+            "the query timed out after an hour; choose a shorter time range, or a narrower selector"
         ) from error
     finally:
         timer.cancel()

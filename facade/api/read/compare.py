@@ -8,6 +8,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import replace
 
 from common import ids
+from common.client.progress import LONGEST_QUESTION_S
 from common.errors import OverloadError, RequestError
 from common.protocol.messages import Page, Read
 from common.telemetry.metrics import Timing
@@ -18,7 +19,7 @@ from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 from facade.compare import terms
-from facade.compare.counting import DEADLINE_S, ClusterSource, Period
+from facade.compare.counting import ClusterSource, Period
 from facade.compare.model import FEWEST_MATCHES, LEAST_RATIO, Against, Model, Shares
 from facade.compare.ranking import Candidate, Ranking
 from facade.compare.statistics import CLEAR, MatchCounts, excess_score
@@ -85,7 +86,7 @@ def compare_messages(services: Services, request: falcon.Request, response: falc
     client, context, has_topics = services.client, request.context, services.has_topics
     question = parse(request.params, has_topics=has_topics)
     source = ClusterSource(client, question.messages.search, context.timing, context.must_end, has_topics=has_topics)
-    if not client.comparisons.acquire(DEADLINE_S):
+    if not client.comparisons.acquire(LONGEST_QUESTION_S):
         raise OverloadError("too many comparisons are running; try again in a few seconds")
     try:
         answer = compare(client, question, source, context.timing)

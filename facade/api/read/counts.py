@@ -35,7 +35,6 @@ OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
-STATISTICS_S = LONGEST_QUESTION_S  # limit on the scan of one step with statistics
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
 
 _UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -139,7 +138,7 @@ def count(
 
     Raises:
         UnavailableError: no node answers.
-        RequestError: one step with statistics takes longer than STATISTICS_S.
+        RequestError: one step with statistics takes longer than LONGEST_QUESTION_S.
     """
 
     def attempt(*, probes: bool) -> tuple[Counts, bool]:
@@ -153,13 +152,13 @@ def count(
         cursor = scan.merge(
             merger,
             SEARCH_S,
-            lambda: must_end() or (not merger.has_answer() and clock() - began_s > STATISTICS_S),
+            lambda: must_end() or (not merger.has_answer() and clock() - began_s > LONGEST_QUESTION_S),
             clock,
         )
         if not merger.has_answer() and must_end():
             raise UnavailableError(LOGGING, "the request was ended before its first step was complete")
         if not merger.has_answer():
-            raise RequestError(f"one step takes over {STATISTICS_S:.0f} s; use a shorter one, such as step=1h")
+            raise RequestError("one step takes over an hour; use a shorter one, such as step=1h")
         answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
         return replace(answer, unmatched=scan.unmatched(answer.next)), scan.is_readable
 

@@ -87,7 +87,7 @@ export function Topics({ view }) {
     ],
   }));
   const columns = ["topic", "messages", "size", "oldest", "age limit", "size limit", "erasable"];
-  return html`<section><h2>Topics</h2><${Table} caption="With the limits on which all hosts agree" columns=${columns} rows=${rows} /></section>`;
+  return html`<section><h2>Topics</h2><${Table} caption="With the limits in force" columns=${columns} rows=${rows} /></section>`;
 }
 
 export function Members({ view }) {

@@ -60,6 +60,7 @@ class Core:
         self.membership = Membership(self.replica, self.records, configured)
         self._claims = Claims(self.replica, self.records)
         self._committing: Commit | None = None
+        self._must_repeat_lineage = False
         self._stored_lineage = opened.lineage
         self._commit_began_s = self._retry_write_s = self._retry_set_s = 0.0
         self._watches = False  # members are to be looked at
@@ -222,6 +223,10 @@ class Core:
         if commit.in_sync:
             self.membership.adopted(commit.in_sync)
 
+    def lineage_not_stored(self) -> None:
+        """Handle a failed write of the lineage: the next commit repeats it."""
+        self._must_repeat_lineage = True
+
     def commit_failed(self, reason: str, now_s: float) -> None:
         """Handle a failed commit, which stored nothing: this incarnation ends, and its numbers are not used again."""
         self.replica.now_s = now_s
@@ -348,8 +353,9 @@ class Core:
         if self._committing or not (adopting or (self.records.unwritten and not replica.read_only)):
             return
         lineage = None
-        if adopting and replica.inherited != self._stored_lineage:
+        if self._must_repeat_lineage or (adopting and replica.inherited != self._stored_lineage):
             lineage = self._stored_lineage = replica.inherited
+            self._must_repeat_lineage = False
         self._committing = Commit(() if replica.read_only else self.records.take_writes(), adopting, lineage)
         self._commit_began_s = replica.now_s
         replica.effects.append(self._committing)

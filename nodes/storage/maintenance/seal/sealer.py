@@ -35,7 +35,7 @@ logger = structlog.get_logger()
 TICK_S = 1.0  # pause between two looks at the rows, while writes go on
 RETRY_S = 10.0  # pause after a failure
 SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
-RETRIES_S = 30.0  # for which a facade may repeat a request: three times its default deadline
+RETRIES_S = 30.0  # for which a fresh id is recognised; clients send it as fresh for a third of this time
 WAIT_S, LONGEST_WAIT_S = 1.0, 20.0  # a batch waits for the sealer as long as its last segment took, within these
 
 

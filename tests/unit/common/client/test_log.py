@@ -198,7 +198,7 @@ async def test_a_caller_can_stop_waiting_for_a_slow_node():
 
 @in_virtual_time
 async def test_an_append_that_a_node_has_begun_may_be_stored_whatever_follows():
-    """After its first deadline, its ids are no longer fresh, so that the next node looks them up."""
+    """After some time its ids are no longer fresh, so that the next node looks them up."""
     refusals = [failure(Code.STARTING, "fenced")] * 100
     network, failures = SlowNetwork(script=[PROGRESS] * 20 + refusals), []
     with pytest.raises(UnavailableError):

@@ -158,14 +158,14 @@ def test_a_query_without_an_answer_says_whether_it_has_timed_out(system, filled,
         system.transport.kill(node)
     assert 503 == get(filled, "query_range", query=WEB).status_code
 
-    monkeypatch.setattr(context, "DEADLINE_S", 0.0)
+    monkeypatch.setattr(context, "LONGEST_QUESTION_S", 0.0)
     began_s = system.now_s
     assert "timed out" in get(filled, "query_range", query=WEB).json["message"]
     assert system.now_s - began_s < 1
 
 
 def test_the_deadline_ends_the_wait_behind_costly_queries(filled, monkeypatch):
-    monkeypatch.setattr(context, "DEADLINE_S", 0.2)
+    monkeypatch.setattr(context, "LONGEST_QUESTION_S", 0.2)
     monkeypatch.setattr(offload, "INLINE_WORK", 0)
     released = threading.Event()
     costly = offload._thread.submit(released.wait, 10.0)

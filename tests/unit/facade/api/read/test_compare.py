@@ -104,7 +104,7 @@ def test_a_comparison_ends_at_its_deadline(store, http, monkeypatch):
     """It is refused, because silence would look like an answer. Its slot is free afterwards."""
     store([{"host": "a"}] * 9)
     with monkeypatch.context() as patched:
-        patched.setattr(counting, "DEADLINE_S", 0)
+        patched.setattr(counting, "LONGEST_QUESTION_S", 0)
         assert {http.simulate_get("/v1/compare").status_code for _ in range(3)} == {503}
     assert http.simulate_get("/v1/compare").status_code == 200
 

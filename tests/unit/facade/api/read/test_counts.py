@@ -68,7 +68,7 @@ def test_a_slow_step_with_statistics_is_never_split(system, store):
     for percent in (1, 25, 50, 99):
         assert pytest.approx(sorted(numbers)[60 * percent - 1], rel=0.01) == step.stats[f"p{percent}"]
     with pytest.raises(RequestError, match="shorter"):
-        list(answers(system, 60, of="n"))
+        list(answers(system, 3_700, of="n"))
 
 
 @pytest.mark.usefixtures("short_scans")
