@@ -141,7 +141,10 @@ class Directory:
 
     def _lookup(self, name: str) -> Reply:
         if name == LOGGING:
-            if (listed := self.replicas.listed()) is None:
+            listed = self.replicas.listed()
+            if listed is None and self._has_irreplaceable_node():
+                listed = self._configured[LOGGING]
+            if listed is None:
                 return Failure(
                     code=Code.STARTING, reason="this registry has just started, and is waiting for the in-sync set"
                 )
@@ -152,6 +155,11 @@ class Directory:
             return LookupResult(name=name, values=self._settings[name])
         known = ", ".join((*self._configured, *self._settings))
         return Failure(code=Code.UNKNOWN_NAME, reason=f"unknown name {name!r}; known: {known}")
+
+    def _has_irreplaceable_node(self) -> bool:
+        """True if the set is the only node of the cluster. No standstill can have changed that set."""
+        members = {member.address for member in self.replicas.in_sync.listed}
+        return len(members) == 1 and members == {*self._configured.get(LOGGING, ()), *self.replicas.leases}
 
     def _list_leases(self) -> Leases:
         found = [lease for name in (LOGGING, *self._leases) for lease in self._leases_of(name)]

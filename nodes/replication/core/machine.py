@@ -295,7 +295,8 @@ class Core:
         # Only a member can fence this replica at once. Without any, it keeps its place until its lease lapses.
         settings = self.replica.settings
         suspend_s = settings.suspend_s if self.replica.members else settings.lease_s / 2
-        if seconds >= suspend_s and self.replica.phase is not Phase.JOINING:
+        is_replaceable = bool(self.known_peers())
+        if seconds >= suspend_s and is_replaceable and self.replica.phase is not Phase.JOINING:
             self.membership.suspend()
 
     def tick(self, now_s: float, *, late_s: float = 0.0) -> None:

@@ -187,10 +187,10 @@ def test_the_number_of_addresses_is_limited():
 class Replicas:
     """A directory whose start is over, and a logging node `n:1` that uses it."""
 
-    def __init__(self):
+    def __init__(self, configured=("n:1", "n:2")):
         self.now = 0.0
         self.directory = Directory(
-            {"messages-service": ("m:1",), "logging-service": ("n:1", "n:2")},
+            {"messages-service": ("m:1",), "logging-service": configured},
             {"hazelcast-clients": ("h:1",)},
             clock=lambda: self.now,
             draw=lambda: 7,
@@ -232,6 +232,15 @@ def test_a_new_registry_does_not_answer_for_logging_nodes(directory):
         Failure(code=Code.STARTING, reason="this registry has just started, and is waiting for the in-sync set")
         == reply
     )
+
+
+@pytest.mark.parametrize(("configured", "answer"), [(("n:1",), LookupResult), (("n:1", "n:2"), Failure)])
+def test_a_registry_that_stood_still_lists_only_a_node_that_nobody_can_replace(configured, answer):
+    replicas = Replicas(configured)
+    replicas.renew(InSyncSet(1, (Member("n:1", 1, 1, True),)))
+    replicas.now += LEASE_S
+
+    assert isinstance(asyncio.run(replicas.directory.handle(Lookup(name="logging-service"))), answer)
 
 
 def test_the_leases_show_an_operator_every_address():

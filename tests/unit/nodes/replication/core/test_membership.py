@@ -238,6 +238,17 @@ def standing_still(seconds=LATE_S):
     return driven
 
 
+@pytest.mark.parametrize(("configured", "is_serving"), [((B,), True), ((A, B), False)])
+def test_only_a_node_that_another_could_replace_is_suspended(configured, is_serving):
+    driven = DrivenCore()
+    driven.core.membership.configured = configured
+    driven.registry_renews(set_of(5, B))
+    driven.now_s += 60.0
+    driven.core.stood_still(60.0, driven.now_s)
+
+    assert is_serving == (not driven.core.why_not_written())
+
+
 def test_a_starting_registry_does_not_end_a_suspension():
     """It does not know yet which members others have fenced."""
     driven = standing_still()
