@@ -2,15 +2,18 @@
 
 import math
 from collections import deque
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
-from common.errors import OverloadError, TableLimitError
+from common.client.progress import LONGEST_QUESTION_S
+from common.errors import OverloadError, RequestError, TableLimitError
 from common.memory import MIB, ROOMY
 from facade.scheduler import Event, Scheduler
 
-WAIT_S = 30.0  # an answer gives up waiting for memory if no other one has released any for so long
+CHECK_S = 1.0  # an answer that waits for memory checks so often whether its client still wants it
+SMALL_QUERIES = 16  # a LogQL query is small if so many of its size would fit into the pool for answers
+ROOMY_TURNS = 2  # large LogQL queries that run at once on a roomy host
 LEAST_UPLOAD_BYTES = 24 * MIB  # enough for the default batches of common shippers
 
 
@@ -20,13 +23,15 @@ class ServerMemory(NamedTuple):
     Attributes:
         batch_bytes: of all uploads of a usual size.
         upload_bytes: of the one large upload. On a roomy host, only `[limits] batch_bytes` limits it.
-        answer_bytes: of all tables of several pages that are being sent.
+        answer_bytes: of all tables of several pages that are being sent, and of all large LogQL queries.
+        logql_bytes: of one LogQL query. On a roomy host, only the numbers of its lines and series limit it.
         sample_bytes: of the sample of one comparison.
     """
 
     batch_bytes: int
     upload_bytes: float
     answer_bytes: int
+    logql_bytes: float
     sample_bytes: int
 
     @classmethod
@@ -36,6 +41,7 @@ class ServerMemory(NamedTuple):
             batch_bytes=share_bytes // 4,
             upload_bytes=math.inf if is_roomy else max(share_bytes * 3 // 4, LEAST_UPLOAD_BYTES),
             answer_bytes=share_bytes // 2,
+            logql_bytes=math.inf if is_roomy else share_bytes // 2,
             sample_bytes=min(share_bytes // 5, 100 * MIB),
         )
 
@@ -46,16 +52,15 @@ class MemoryPool:
     def __init__(self, scheduler: Scheduler, limit_bytes: int) -> None:
         self._scheduler = scheduler
         self._limit_bytes = self._free_bytes = limit_bytes
-        self._releases = 0
         self._waiting: deque[tuple[int, Event]] = deque()
 
     @contextmanager
-    def reserved(self, size_bytes: int) -> Iterator[None]:
-        """Run the block when so many bytes are free.
+    def reserved(self, size_bytes: int, must_end: Callable[[], bool] = lambda: False) -> Iterator[None]:
+        """Run the block when so many bytes are free. Those who hold them make progress, or their own limits end them.
 
         Raises:
             TableLimitError: the pool is smaller.
-            OverloadError: nothing has been released for WAIT_S.
+            OverloadError: the request `must_end`, or has waited for LONGEST_QUESTION_S.
         """
         if size_bytes > self._limit_bytes:
             raise TableLimitError(
@@ -66,18 +71,17 @@ class MemoryPool:
         granted = self._scheduler.event()
         self._waiting.append((size_bytes, granted))
         self._grant()
-        releases = self._releases
-        while not granted.wait(WAIT_S):
-            if self._releases == releases:
+        waited_s = 0.0
+        while not granted.wait(CHECK_S):
+            waited_s += CHECK_S
+            if must_end() or waited_s >= LONGEST_QUESTION_S:
                 self._waiting.remove((size_bytes, granted))
                 self._grant()
-                raise OverloadError("other large tables are still being sent")
-            releases = self._releases
+                raise OverloadError("other large answers still hold the memory of the server")
         try:
             yield
         finally:
             self._free_bytes += size_bytes
-            self._releases += 1
             self._grant()
 
     def _grant(self) -> None:
@@ -85,3 +89,38 @@ class MemoryPool:
             size_bytes, granted = self._waiting.popleft()
             self._free_bytes -= size_bytes
             granted.set()
+
+
+class LogqlMemory:
+    """The memory of one LogQL query, whose size shows only while it runs.
+
+    A small query needs no reservation. One that grows reserves once, for the most that it may need, so on a small host
+    large queries take turns.
+
+    Args:
+        held: gets the reservation, and ends it when it is closed.
+    """
+
+    def __init__(self, pool: MemoryPool, limits: ServerMemory, held: ExitStack, must_end: Callable[[], bool]) -> None:
+        self.held = held
+        self._pool, self._limits, self._must_end = pool, limits, must_end
+        self._bytes = 0
+
+    def add(self, size_bytes: int) -> None:
+        """Count what the query is about to keep.
+
+        Raises:
+            RequestError: the query needs more than it may have.
+            OverloadError: see `MemoryPool.reserved`.
+        """
+        limit_bytes, pool_bytes = self._limits.logql_bytes, self._limits.answer_bytes
+        small_bytes = pool_bytes // SMALL_QUERIES
+        self._bytes += size_bytes
+        if self._bytes > limit_bytes:
+            raise RequestError(
+                f"the query needs over {limit_bytes / 10**6:.0f} MB in the server; ask for fewer lines or labels, "
+                "such as limit=100 or sum by (host) (…), or raise [memory] budget_mb"
+            )
+        if self._bytes - size_bytes <= small_bytes < self._bytes:
+            turn_bytes = pool_bytes // ROOMY_TURNS if math.isinf(limit_bytes) else pool_bytes
+            self.held.enter_context(self._pool.reserved(turn_bytes, self._must_end))

@@ -15,9 +15,21 @@ from facade.client.client import Client
 def tabulate(
     client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool]
 ) -> Iterator[list[Tabulated]]:
+    """The result of `fetch_table`. The memory for its pages is reserved until the block ends."""
+    with ExitStack() as held:
+
+        def reserve(size_bytes: int) -> None:
+            held.enter_context(client.answers.reserved(size_bytes, must_end))
+
+        yield fetch_table(client, request, timing, must_end, reserve)
+
+
+def fetch_table(
+    client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool], reserve: Callable[[int], None]
+) -> list[Tabulated]:
     """All pages of one computation, however long it takes. If its node fails, another one starts over.
 
-    The memory for the pages is reserved until the block ends.
+    `reserve` gets the bytes of a table of several pages, before the second one is fetched.
 
     Raises:
         TableLimitError, CostlyQueryError: the table is too large or too costly for its node, or for this facade.
@@ -26,19 +38,24 @@ def tabulate(
     """
     load = client.scan_load
     node = next(iter(load.idle(client.listed_nodes())), "")
-    with ExitStack() as memory:
-        load.running[node] += 1
-        try:
-            pages = _fetch(client, request, node, timing, must_end, memory=memory)
-        finally:
-            load.running[node] -= 1
-        if pages[0].node != node:
-            load.prefer_last(node)
-        yield pages
+    load.running[node] += 1
+    try:
+        pages = _fetch(client, request, node, timing, must_end, reserve=reserve)
+    finally:
+        load.running[node] -= 1
+    if pages[0].node != node:
+        load.prefer_last(node)
+    return pages
 
 
 def _fetch(
-    client: Client, request: Tabulate, node: str, timing: Timing, must_end: Callable[[], bool], *, memory: ExitStack
+    client: Client,
+    request: Tabulate,
+    node: str,
+    timing: Timing,
+    must_end: Callable[[], bool],
+    *,
+    reserve: Callable[[int], None],
 ) -> list[Tabulated]:
     table = TablePages(request)
     has_memory = False
@@ -50,6 +67,6 @@ def _fetch(
         if must_end():
             raise UnavailableError(LOGGING, "the request was ended before the table was complete")
         if reply.pages and not has_memory:  # the other pages have about the size of the first
-            memory.enter_context(client.answers.reserved(reply.pages * len(reply.rows)))
+            reserve(reply.pages * len(reply.rows))
             has_memory = True
         node = reply.node

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from common.errors import RequestError, TableLimitError
 from common.query.labels import Label
 from common.query.table.plan import Aggregate, Dimension, Limit, Plan, Stats, Value
-from facade.logql.lines import LineScanner
+from facade.logql.lines import LABEL_BYTES, LineScanner
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.syntax import FilterGroup, LabelMatcher, LogQuery
@@ -48,6 +48,7 @@ def combinations(
     for query in source.paced(queries):
         try:
             for *values, _count in source.rows(Translation(query, source.labels).search, after, before, plan):
+                source.memory.add(sum(LABEL_BYTES + len(value or "") for value in values))
                 distinct[tuple(value or "" for value in values)] = None
         except TableLimitError as error:  # its advice is in the language of tables
             raise RequestError(_TOO_MANY) from error

@@ -20,6 +20,8 @@ from facade.scheduler import connection_closed
 
 FORMATTED_LINES = 100_000  # limit on the messages that the facade processes for one pipeline, which takes seconds
 ANSWER_CHARACTERS = 64 * 2**20  # limit on the texts and labels that one request holds
+COPIES = 2  # of a line in memory: the text, and its JSON
+LINE_BYTES, LABEL_BYTES = 400, 130  # the objects of a line and of each label, without their texts
 
 
 class StreamEntry(NamedTuple):
@@ -43,12 +45,14 @@ class LineScanner:
         with closing(self.scan(after, before, wanted, newest_first=newest_first)) as scan:
             for entry in islice(scan, limit):
                 labels = entry.line.labels
-                characters += sum(map(len, (entry.line.text, *labels, *labels.values())))
+                size = sum(map(len, (entry.line.text, *labels, *labels.values())))
+                characters += size
                 if characters > ANSWER_CHARACTERS:
                     raise RequestError(
                         f"the lines have over {ANSWER_CHARACTERS >> 20} MiB together; "
                         f"ask for fewer, such as limit={len(entries)}"
                     )
+                self._source.memory.add(COPIES * size + LINE_BYTES + LABEL_BYTES * len(labels))
                 entries.append(entry)
         return entries
 

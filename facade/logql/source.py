@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from typing import Any, TypeVar
 
 import msgspec
@@ -15,7 +16,8 @@ from common.query.table.plan import Plan
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.scans import DividedScan
-from facade.client.tables import tabulate
+from facade.client.tables import fetch_table
+from facade.memory import LogqlMemory
 from facade.scheduler import PACE_S
 
 T = TypeVar("T")
@@ -26,13 +28,20 @@ _decode_rows = msgspec.json.Decoder(list[tuple[Any, ...]]).decode
 class LogSource:
     """The log as one request sees it. The work ends when `must_end` returns True.
 
+    Args:
+        held: gets the reservation of `memory`.
+
     Attributes:
         labels: the configured labels, which identify a stream.
+        memory: counts what the query keeps.
     """
 
-    def __init__(self, client: Client, timing: Timing, must_end: Callable[[], bool], labels: Sequence[str]) -> None:
+    def __init__(
+        self, client: Client, timing: Timing, must_end: Callable[[], bool], labels: Sequence[str], held: ExitStack
+    ) -> None:
         self._client, self._timing, self._must_end = client, timing, must_end
         self.labels, self.scheduler = labels, client.scheduler
+        self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
         self._pause_s = time.perf_counter() + PACE_S
 
     def rows(self, search: Search, after: str, before: str, plan: Plan) -> Iterator[tuple[Any, ...]]:
@@ -40,9 +49,8 @@ class LogSource:
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         if len(request.plan) > PLAN_CHARACTERS:
             raise RequestError(TOO_LONG)
-        with tabulate(self._client, request, self._timing, self._must_end) as pages:
-            for page in pages:
-                yield from self.paced(_decode_rows(page.json_rows()))
+        for page in fetch_table(self._client, request, self._timing, self._must_end, self.memory.add):
+            yield from self.paced(_decode_rows(page.json_rows()))
 
     def pages(self, request: Read, wanted: float) -> Generator[Page, None, None]:
         """The pages of a scan, whose caller stops after about `wanted` messages."""

@@ -1,7 +1,7 @@
 """What every request to Loki's read API is limited by: the topics of its tenants, and a deadline."""
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 
 import falcon
 
@@ -47,8 +47,8 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
     timer = scheduler.loop.call_later(LONGEST_QUESTION_S, expired.set)
     token = connection_closed.set(abandoned)  # once it is set, no request to a node or the regex thread continues
     try:
-        with closed.calling(abandoned.set):
-            yield LogSource(services.client, request.context.timing, must_end, services.loki_labels)
+        with closed.calling(abandoned.set), ExitStack() as held:
+            yield LogSource(services.client, request.context.timing, must_end, services.loki_labels, held)
     except ServiceError as error:
         if not expired.is_set():
             raise

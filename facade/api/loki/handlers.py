@@ -1,7 +1,7 @@
 """The handlers of Loki's read API, except `tail`. Each has the whole answer before it sends the status."""
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from itertools import chain
 
 import falcon
@@ -22,6 +22,7 @@ from facade.logql.lines import LineScanner
 from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
 from facade.logql.pipeline import LogPipeline
+from facade.logql.source import LogSource
 from facade.logql.syntax import LogQuery, UnsupportedError
 
 FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
@@ -32,14 +33,13 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
     given = Parameters(request)
     services = for_tenants(services, request, given)
     tree, span = parser.parse(given.query()), given.time_range()
-    if isinstance(tree, LogQuery):
-        data, pieces = _streams(services, request, given, tree)
-    else:
-        grid = Grid.covering(span.start_ns // NS_PER_MS, -(-span.end_ns // NS_PER_MS), given.step_ms(span))
-        with reading(services, request) as source:
-            result = evaluate(tree, grid, source)
-        data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(result)
-    _send(services, request, response, LokiResult("success", data), pieces)
+    with reading(services, request) as source:
+        if isinstance(tree, LogQuery):
+            data, pieces = _streams(source, request, given, tree)
+        else:
+            grid = Grid.covering(span.start_ns // NS_PER_MS, -(-span.end_ns // NS_PER_MS), given.step_ms(span))
+            data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(evaluate(tree, grid, source))
+        _send(source, request, response, LokiResult("success", data), pieces)
 
 
 def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -49,8 +49,8 @@ def query(services: Services, request: falcon.Request, response: falcon.Response
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
     with reading(for_tenants(services, request, given), request) as source:
         result = evaluate(tree, Grid.instant(given.time_ns("time") // NS_PER_MS), source)
-    envelope = LokiResult("success", LokiData(result_type="vector", result=[]))
-    _send(services, request, response, envelope, encoding.vector(result))
+        envelope = LokiResult("success", LokiData(result_type="vector", result=[]))
+        _send(source, request, response, envelope, encoding.vector(result))
 
 
 def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -58,7 +58,7 @@ def labels(services: Services, request: falcon.Request, response: falcon.Respons
     selector, span = _selector(given.text("query")), given.time_range()
     with reading(for_tenants(services, request, given), request) as source:
         names = label_lists.names(source, selector, span.after, span.before)
-    _send_list(services, request, response, names)
+        _send_list(source, request, response, names)
 
 
 def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
@@ -68,7 +68,7 @@ def label_values(services: Services, request: falcon.Request, response: falcon.R
     selector, span = _selector(given.text("query")), given.time_range()
     with reading(for_tenants(services, request, given), request) as source:
         rows = label_lists.combinations(source, [label], [selector], span.after, span.before)
-    _send_list(services, request, response, (value for (value,) in rows if value))
+        _send_list(source, request, response, (value for (value,) in rows if value))
 
 
 def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -76,8 +76,8 @@ def series(services: Services, request: falcon.Request, response: falcon.Respons
     selectors, span = map(_selector, given.all("match[]") + given.all("match") or [""]), given.time_range()
     with reading(for_tenants(services, request, given), request) as source:
         rows = label_lists.combinations(source, names, selectors, span.after, span.before)
-    label_sets = ({name: value for name, value in zip(names, row, strict=True) if value} for row in rows)
-    _send_list(services, request, response, label_sets)
+        label_sets = ({name: value for name, value in zip(names, row, strict=True) if value} for row in rows)
+        _send_list(source, request, response, label_sets)
 
 
 def index_stats(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
@@ -86,18 +86,16 @@ def index_stats(_services: Services, _request: falcon.Request, response: falcon.
 
 
 def _streams(
-    services: Services, request: falcon.Request, given: Parameters, tree: LogQuery
+    source: LogSource, request: falcon.Request, given: Parameters, tree: LogQuery
 ) -> tuple[LokiData, Iterator[bytes]]:
     if given.text("interval") not in ("", "0"):
         raise UnsupportedError("the parameter interval", "use limit to get fewer lines")
     span, limit, is_backward = given.time_range(), given.limit(), given.is_backward()
-    with reading(services, request) as source:
-        scanner = LineScanner(source, LogPipeline(tree, source.labels))
-        entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
+    scanner = LineScanner(source, LogPipeline(tree, source.labels))
+    entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
     is_categorized = CATEGORIZE in map(str.strip, (request.get_header(FLAGS_HEADER) or "").split(","))
     data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
-    paced = services.client.scheduler.paced(entries)
-    return data, encoding.streams(paced, services.loki_labels if is_categorized else None)
+    return data, encoding.streams(source.scheduler.paced(entries), source.labels if is_categorized else None)
 
 
 def _selector(text: str) -> LogQuery:
@@ -109,17 +107,23 @@ def _selector(text: str) -> LogQuery:
     return tree
 
 
-def _send_list(services: Services, request: falcon.Request, response: falcon.Response, items: Iterable[object]) -> None:
-    _send(services, request, response, LokiList("success", []), encoding.separated(map(encode, items)))
+def _send_list(source: LogSource, request: falcon.Request, response: falcon.Response, items: Iterable[object]) -> None:
+    _send(source, request, response, LokiList("success", []), encoding.separated(map(encode, items)))
 
 
 def _send(
-    services: Services, request: falcon.Request, response: falcon.Response, envelope: Struct, pieces: Iterable[bytes]
+    source: LogSource, request: falcon.Request, response: falcon.Response, envelope: Struct, pieces: Iterable[bytes]
 ) -> None:
     """Send a small answer at once, and stream a large one."""
-    chunks = joined(services.client.scheduler.paced(encoding.filled(envelope, pieces)))
+    chunks = joined(source.scheduler.paced(encoding.filled(envelope, pieces)))
     response.cache_control = ["no-store"]  # the answer depends on headers
     if len(first := next(chunks)) < CHUNK_BYTES:
         response.data = first
     else:
-        stream(request, response, (chunk for chunk in chain([first], chunks)), None)
+        stream(request, response, _holding_memory(source, chain([first], chunks)), None)
+
+
+def _holding_memory(source: LogSource, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
+    """A stream outlives its handler, so with its first chunk it takes over the memory that its query has reserved."""
+    with source.memory.held.pop_all():
+        yield from chunks

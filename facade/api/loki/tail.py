@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import falcon
 
@@ -47,9 +47,9 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
         closed=request.env.get(CONNECTION_CLOSED),
         timing=request.context.timing,
     )
-    live = LineScanner(
-        LogSource(services.client, request.context.timing, feed.must_end, services.loki_labels), pipeline
-    )
+    keeps_nothing = ExitStack()  # lines are sent as they arrive
+    live_source = LogSource(services.client, request.context.timing, feed.must_end, services.loki_labels, keeps_nothing)
+    live = LineScanner(live_source, pipeline)
     with closing(feed.batches(services.check_interval_s)) as batches:
         with reading(services, request) as source:
             history = LineScanner(source, pipeline).first(after, "", limit, newest_first=True)

@@ -16,6 +16,7 @@ from facade.logql.metrics.vectors import NO_LABELS, Labels, Vector
 from facade.logql.source import LogSource
 
 SERIES = 500  # limit on the series of a result
+POINT_BYTES = 90  # the objects of a point of the result
 
 _RANKINGS = ("topk", "bottomk", "sort", "sort_desc")  # they keep the labels of their series
 
@@ -36,6 +37,7 @@ def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[S
     """
     evaluation, points = _Evaluation(grid, source), defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, vector in source.paced(zip(grid.times_ms, evaluation.vectors(query, set()), strict=True)):
+        source.memory.add(POINT_BYTES * min(len(vector), SERIES))
         for labels, value in itertools.islice(vector.items(), SERIES + 1):
             points[labels].append((time_ms, value))
         if len(points) > SERIES:

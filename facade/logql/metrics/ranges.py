@@ -15,7 +15,7 @@ from common.errors import RequestError, TableLimitError
 from common.query import quantities
 from common.query.reducers.summaries import PERCENT
 from common.query.table.plan import Function, Plan, Value
-from facade.logql.lines import LineScanner, check_formatted
+from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid
 from facade.logql.metrics.sliding import Sample
@@ -24,8 +24,10 @@ from facade.logql.pipeline import LabelledLine, LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.syntax import RangeAggregation
 from facade.logql.translation import Derived
+from facade.memory import LogqlMemory
 
 SERIES_LABELS = 60  # limit on the labels of a series; a table needs four more columns
+SERIES_BYTES = 600  # the objects of a series in all vectors and windows, without its labels
 
 _FUNCTIONS: dict[str, Function] = {
     "count_over_time": "count",
@@ -73,7 +75,7 @@ class RangeFunction:
         return ({series: total / seconds for series, total in vector.items()} for vector in vectors)
 
     def _totals(self, names: list[str]) -> Iterator[Vector]:
-        measured, series = self._measured(), _SeriesLabels(names)
+        measured, series = self._measured(), _SeriesLabels(names, self._source.memory)
         if measured is Derived.ABSENT and self._query.unwrap:
             return self._slide(iter(()))
         subjects = map(self._translation.source, names)
@@ -108,7 +110,7 @@ class RangeFunction:
 
     def _slide(self, samples: Iterator[Sample]) -> Iterator[Vector]:
         state = functools.partial(sliding.new_state, self._function, self._percent)
-        return sliding.slide(samples, self._windows, state, self._source.paced)
+        return sliding.slide(samples, self._windows, state, self._source.paced, self._source.memory.add)
 
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
@@ -140,12 +142,13 @@ class RangeFunction:
 class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
     """The labels of each series by their values, so that all its samples share one object."""
 
-    def __init__(self, names: Sequence[str]) -> None:
-        self.names = names
+    def __init__(self, names: Sequence[str], memory: LogqlMemory) -> None:
+        self.names, self._memory = names, memory
 
     def __missing__(self, values: tuple[str | None, ...]) -> Labels:
         if len(self) == INNER_SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"a range function has over {INNER_SERIES:,} series; {advice}")
+        self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + len(value) for value in values if value))
         self[values] = frozenset((name, value) for name, value in zip(self.names, values, strict=True) if value)
         return self[values]

@@ -14,7 +14,8 @@ from common.query.table.plan import COARSE_BITS, Function
 from facade.logql.metrics.grid import RangeWindows
 from facade.logql.metrics.vectors import Labels, PacedLoop, Vector
 
-WINDOW_SAMPLES = 1_000_000  # limit on the samples in one window; each takes about 200 bytes
+WINDOW_SAMPLES = 1_000_000  # limit on the samples in one window
+SAMPLE_BYTES = 200
 
 # A time, a series, a number, and its weight: how many lines it stands for. For a mean, the number is their sum.
 Sample = tuple[int, Labels, float, int]
@@ -53,11 +54,15 @@ def new_state(function: Function, percent: Decimal) -> WindowState:
 
 
 def slide(
-    samples: Iterable[Sample], windows: RangeWindows, state: Callable[[], WindowState], paced: PacedLoop
+    samples: Iterable[Sample],
+    windows: RangeWindows,
+    state: Callable[[], WindowState],
+    paced: PacedLoop,
+    add_memory: Callable[[int], None],
 ) -> Iterator[Vector]:
     """The vector of each window, from samples in the order of time. Raises RequestError if a window has too many."""
     states, vector, within = defaultdict[Labels, WindowState](state), Vector(), deque[Sample]()
-    coming = iter(samples)
+    coming, most_samples = iter(samples), 0
     sample = next(coming, None)
     for start_ms in windows.starts_ms:
         changed = dict[Labels, None]()  # unlike a set, it has the same order in every process
@@ -66,6 +71,9 @@ def slide(
             states[labels].enter(number, weight)
             changed[labels] = None
             within.append(sample)
+            if len(within) > most_samples:
+                most_samples += 1
+                add_memory(SAMPLE_BYTES)
             if len(within) > WINDOW_SAMPLES:
                 advice = "choose a longer step, a shorter window such as [5m], or fewer labels"
                 raise RequestError(f"a window has over {WINDOW_SAMPLES:,} partial results; {advice}")

@@ -1,11 +1,13 @@
 """Answers and uploads take their memory from the facade's share before they use it."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from common.errors import TableLimitError, TooLargeError
 from common.memory import MIB
 from facade.ingest.memory import Reservation, UploadSlots
-from facade.memory import MemoryPool, ServerMemory
+from facade.memory import LogqlMemory, MemoryPool, ServerMemory
 
 
 def test_answers_wait_for_memory_in_their_order(system):
@@ -24,6 +26,26 @@ def test_answers_wait_for_memory_in_their_order(system):
         scheduler.wait(future)
 
     assert ["large", "small"] == order
+
+
+def test_large_logql_queries_take_turns_and_small_ones_pass(system):
+    scheduler, limits, order = system.scheduler, ServerMemory.of(40 * MIB), []
+    pool = MemoryPool(scheduler, limits.answer_bytes)
+
+    def query(name, size_bytes):
+        with ExitStack() as held:
+            LogqlMemory(pool, limits, held, lambda: False).add(size_bytes)
+            order.append(name)
+
+    with ExitStack() as held:
+        LogqlMemory(pool, limits, held, lambda: False).add(2 * MIB)
+        large = scheduler.started(lambda: query("large", 2 * MIB))
+        scheduler.started(lambda: query("small", MIB))
+        scheduler.sleep(0.01)
+        assert ["small"] == order
+    scheduler.wait(large)
+
+    assert ["small", "large"] == order
 
 
 def test_what_can_never_fit_is_refused_with_advice(system):

@@ -12,6 +12,7 @@ from common.protocol.content import Message
 from facade import offload
 from facade.api.loki import context
 from facade.logql import label_lists, lines
+from facade.memory import MemoryPool, ServerMemory
 from tests.support.facade import NODES
 
 BEGIN_S = 1_700_000_000
@@ -175,3 +176,26 @@ def test_the_deadline_ends_the_wait_behind_costly_queries(filled, monkeypatch):
 
     assert costly.result(), "the query has waited for the thread"
     assert "timed out" in response.json["message"]
+
+
+@pytest.mark.parametrize(
+    ("path", "query"),
+    [
+        ("query_range", WEB),
+        ("query_range", f"topk(1, sum by (user) (count_over_time({WEB}[5m])))"),
+        ("label/user/values", WEB),
+    ],
+)
+def test_a_query_keeps_within_the_memory_of_a_small_server(system, http, path, query):
+    """A large one holds the pool until it is sent, and one that can never fit is refused."""
+    system.store([message(n * 10**6, "x", job="web", user=f"{n:0300}") for n in range(300)])
+    client = system.client
+    for share_bytes, status in ((1_500_000, 200), (100_000, 400)):
+        client.memory = ServerMemory.of(share_bytes)
+        client.answers = MemoryPool(system.scheduler, client.memory.answer_bytes)
+        response = get(http, path, query=query, limit=300, step=60)
+
+        assert status == response.status_code
+        with client.answers.reserved(client.memory.answer_bytes, must_end=lambda: True):  # all is free again
+            pass
+    assert "budget_mb" in response.text

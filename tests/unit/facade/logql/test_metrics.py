@@ -5,6 +5,7 @@ import json
 import math
 import random
 import statistics
+from contextlib import ExitStack
 
 import pytest
 
@@ -38,7 +39,9 @@ def ask():
     asyncio.run(journal.sealer.seal_all())
 
     def ask(query, grid=AT_END, must_end=lambda: False):
-        return evaluation.evaluate(parse(query), grid, source.LogSource(system.client, Timing(), must_end, ["app"]))
+        with ExitStack() as held:
+            log = source.LogSource(system.client, Timing(), must_end, ["app"], held)
+            return evaluation.evaluate(parse(query), grid, log)
 
     yield ask
     system.scheduler.close()
