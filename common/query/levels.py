@@ -101,7 +101,11 @@ MAY_NAME_LEVEL = (
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
 _NUMBER_IN_PAIR = lazy_regex(r'(?:level|lvl|severity)="?\d', re.IGNORECASE)
-_LEADING_PAIR = lazy_regex(r'(?P<name>[\w.@]+)="?(?P<number>\d+)"?(?!\S)')
+_LEAD = r'(?>(?:\d[^\s"]*+|\[[^]"]*+\]:?|[^\s"]+:|[\w.@]++=[^\s"]*+)\ ++){0,8}?'  # times, tags and pairs
+_NAME = r"(?P<name>(?i:(?:log[._]?)?level|lvl|severity))"
+_LEADING_PAIR = lazy_regex(rf'{_LEAD}{_NAME}="?(?P<number>\d+)"?(?!\S)')
+_MEMBER = r'\ ?"\w++":\ ?(?:"[^"\\]*+"|[\w.-]++),'
+_LEADING_MEMBER = lazy_regex(rf'{_LEAD}\{{(?:{_MEMBER})*?\ ?"{_NAME}":\ ?"?(?P<number>\d+)"?[,}}]')
 _NUMBER_IN_JSON = lazy_regex(r'(?:level|lvl|severity)": ?"?\d', re.IGNORECASE)
 _PRIORITY = lazy_regex("<([0-9]{1,3})>")  # the facility and severity of syslog
 
@@ -109,7 +113,10 @@ _PRIORITY = lazy_regex("<([0-9]{1,3})>")  # the facility and severity of syslog
 def level_of(text: str, fields: Mapping[str, object]) -> str:
     """One of LEVELS, or "" if the message has no recognisable level."""
     level, is_final = stated_by(fields) if fields else ("", False)
-    return level if is_final else _level_of_line(text) or level
+    if is_final:
+        return level
+    of_line, overrules = stated_by_line(text)
+    return of_line if overrules else level or of_line
 
 
 def level_fields(names: tuple[str, ...]) -> list[str]:
@@ -117,7 +124,8 @@ def level_fields(names: tuple[str, ...]) -> list[str]:
     return list(filter(is_usual, names))
 
 
-def _level_of_line(line: str) -> str:
+def stated_by_line(line: str) -> Stated:
+    """The level in a text. A bare number is not final: it does not overrule the level of a transport, as of syslog."""
     text, members = unwrapped(line)  # a line has the same level whether or not it was split
     level, is_final = "", False
     if members:
@@ -127,12 +135,14 @@ def _level_of_line(line: str) -> str:
         level, is_final = stated_by({"syslog.severity": int(priority[1]) % len(SYSLOG), **prefix})
         text = text.removeprefix(priority[0])
     if is_final or ('] "' in text and access_line(split_prefix(text)[0])):  # a visitor writes most of such a line
-        return level
-    return _level_of_text(text) or _level_of_pairs(text) or _level_of_object(text) or level
+        return Stated(level, is_final=bool(level))
+    if level := _level_of_text(text) or level:
+        return Stated(level, is_final=True)
+    return Stated(_level_of_pairs(text) or _level_of_object(text), is_final=False)
 
 
 def _level_of_pairs(text: str) -> str:
-    """The numeric level of a logfmt line without a message, or of a pair that starts a line.
+    """The numeric level of a logfmt line without a message, or of a pair before the words of a line.
 
     Within a sentence, `level=50` may be that of a battery.
     """
@@ -148,11 +158,14 @@ def _level_of_pairs(text: str) -> str:
 
 def _level_of_object(text: str) -> str:
     """The numeric level of a JSON line without a message. Its other members tell the scale, so it is decoded."""
-    if "{" in text and _NUMBER_IN_JSON.search(text, 0, START_CHARACTERS):
-        with contextlib.suppress(ValueError, RecursionError):
-            members = json.loads(split_prefix(text)[0])
-            if isinstance(members, dict):
-                return _stated_by_members(members).level
+    if "{" not in text or not _NUMBER_IN_JSON.search(text, 0, START_CHARACTERS):
+        return ""
+    line = split_prefix(text)[0]
+    with contextlib.suppress(ValueError, RecursionError):
+        if isinstance(members := json.loads(line), dict):
+            return _stated_by_members(members).level
+    if member := _LEADING_MEMBER.match(line):  # the object is cut short, or there is more on its line
+        return stated_by({member["name"]: member["number"]}).level
     return ""
 
 

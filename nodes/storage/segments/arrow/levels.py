@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 from common.formats.wrappers import MAY_WRAP
 from common.query.level_fields import LEVELS, stated_by
 from common.query.level_versions import LevelChanges
-from common.query.levels import MAY_NAME_LEVEL, level_of
+from common.query.levels import MAY_NAME_LEVEL, stated_by_line
 
 _LEVELS = pa.array(LEVELS)
 _TIME = r"^\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d{1,9})?(?:Z|[+-]\d\d:?\d\d)? {1,2}"
@@ -44,8 +44,10 @@ def derived(
     if is_open.true_count:
         lines = _shortened(texts().filter(is_open))
         lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
-        of_lines = _numbers(level_of(line, {}) for line in lines.dictionary.to_pylist()).take(lines.indices)
-        found = pc.replace_with_mask(found, is_open, pc.coalesce(of_lines, found.filter(is_open)))
+        stated = [stated_by_line(line) for line in lines.dictionary.to_pylist()]
+        final = _numbers(level if is_final else "" for level, is_final in stated).take(lines.indices)
+        of_lines = _numbers(level for level, _ in stated).take(lines.indices)
+        found = pc.replace_with_mask(found, is_open, pc.coalesce(final, found.filter(is_open), of_lines))
     return pa.DictionaryArray.from_arrays(found, _LEVELS)
 
 

@@ -22,3 +22,11 @@ RESTS = (
 def test_lines_that_start_with_a_time_and_a_word_keep_their_levels():
     lines = list(map("".join, itertools.product(TIMES, WORDS, RESTS)))
     assert derived(len(lines), {}, lambda: pa.array(lines)).to_pylist() == [level_of(x, {}) or None for x in lines]
+
+
+def test_a_word_overrules_the_level_of_syslog_and_a_bare_number_does_not():
+    lines, severities = ["level=3 db gone", "level=error db gone", "level=3 db gone"], ["info", "info", None]
+    fields = [{"syslog.severity": severity} if severity else {} for severity in severities]
+    of_columns = derived(3, {"syslog.severity": pa.array(severities)}, lambda: pa.array(lines)).to_pylist()
+
+    assert ["info", "error", "error"] == of_columns == list(map(level_of, lines, fields))
