@@ -4,6 +4,7 @@ Every request may hold SMALL_BYTES. To hold more it needs one of a few medium sl
 only large slot. Slots are always taken in this order, so requests cannot deadlock.
 """
 
+from common.client.progress import LONGEST_QUESTION_S
 from common.errors import OverloadError, TooLargeError
 from facade.memory import ServerMemory
 from facade.scheduler import Scheduler, Semaphore
@@ -13,7 +14,6 @@ EXPANSION = 8  # the large slot is at least this multiple of `[limits] batch_byt
 FEWEST_SLOTS, MEDIUM_SLOTS = 3, 16  # the number of medium slots is between these, by the memory of the host
 MEDIUM_QUEUE = 80  # fewer than `[facade] threads`, so that small requests still run
 LARGE_QUEUE = 12  # fewer than MEDIUM_SLOTS, so that medium requests still run; on a small host they wait, too
-WAIT_S = 30.0  # for any request to release a slot
 
 
 class UploadSlots:
@@ -41,11 +41,11 @@ class Reservation:
         self._held: list[Semaphore] = []
 
     def grow_to(self, total_bytes: int) -> None:
-        """Wait until the request may hold this much.
+        """Wait until the request may hold this much. A holder that makes no progress is ended by its own deadline.
 
         Raises:
             TooLargeError: no request may.
-            OverloadError: too many requests wait, or no slot has become free for WAIT_S.
+            OverloadError: too many requests wait, or no slot has become free for LONGEST_QUESTION_S.
         """
         if total_bytes > self._budget.limit_bytes:
             raise TooLargeError(
@@ -54,7 +54,7 @@ class Reservation:
             )
         for above_bytes, slots in self._budget.tiers:
             if total_bytes > above_bytes and slots not in self._held:
-                if not slots.acquire(WAIT_S):
+                if not slots.acquire(LONGEST_QUESTION_S):
                     raise OverloadError("too many large batches are waiting; nothing was stored")
                 self._held.append(slots)
 
