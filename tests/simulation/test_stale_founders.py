@@ -2,8 +2,9 @@
 
 import pytest
 
+from common.protocol import alert_rules
 from common.protocol.content import Message
-from common.protocol.messages import Append
+from common.protocol.messages import Append, Appended
 from nodes.replication.core.machine import DEFAULT
 from tests.simulation.cluster import NODES, RARE_RETENTION_S, Disk, Node, Simulation
 from tests.simulation.world import both_ways
@@ -62,7 +63,14 @@ def restart(simulation, host):
     simulation.pass_time(5.0)
 
 
+def evaluate_alerts(simulation):
+    """Store more records about alerts than the founder lacks messages."""
+    entries = tuple(Message(simulation.new_id(), "state", topic=alert_rules.TOPIC) for _ in range(2 * len(MISSED)))
+    simulation.ask(Append(entries=entries, fresh=True), Appended)
+
+
 MEANWHILE = {
+    "it evaluates alerts": evaluate_alerts,
     "nothing": lambda _simulation: None,
     "it acknowledges less than it lacks": lambda simulation: write(simulation, ["on one disk"]),
     "it restarts": lambda simulation: restart(simulation, simulation.nodes[A]),

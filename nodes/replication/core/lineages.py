@@ -2,8 +2,9 @@
 
 from collections.abc import Collection, Sequence
 
+from common.protocol import alert_rules
 from common.protocol.messages import MEMBERS
-from common.protocol.replication import Lineage
+from common.protocol.replication import CUTOFF, Lineage, Record
 
 
 def of_founders(merged: Sequence[Lineage], absent: Collection[str], records: int) -> Lineage:
@@ -34,6 +35,11 @@ def reunited(lineage: Lineage, addresses: Collection[str]) -> Lineage:
     """A lineage that has got the records of some replicas. It is empty once it passes over none."""
     passed_over = tuple((address, term) for address, term in lineage.passed_over if address not in addresses)
     return lineage._replace(passed_over=passed_over) if passed_over else Lineage()
+
+
+def is_bookkeeping(records: Sequence[Record]) -> bool:
+    """True for what a cluster writes without any client. A set that stores nothing else still counts as idle."""
+    return bool(records) and all(record.topic == alert_rules.TOPIC or record.term == CUTOFF for record in records)
 
 
 def _latest(lineages: Sequence[Lineage]) -> Lineage:

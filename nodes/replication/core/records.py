@@ -9,6 +9,7 @@ from typing import NamedTuple
 from common.protocol.content import Message, content_bytes
 from common.protocol.packed import Packed, wire_fields
 from common.protocol.replication import Identity, PackedRecords, Record, Replicate, Replicated
+from nodes.replication.core import lineages
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, merge
 from nodes.storage.values import Range, covers, records_after
@@ -114,7 +115,10 @@ class Records:
         """Raise the vector for ranges that are on the disk, and answer the peers that wait for them."""
         replica, live = self.replica, self.replica.live_origins()
         for written in ranges:
-            replica.vector[written.origin] = max(written.upto, replica.vector.get(written.origin, 0))
+            added = max(written.upto - replica.vector.get(written.origin, 0), 0)
+            replica.vector[written.origin] = replica.vector.get(written.origin, 0) + added
+            if replica.inherited.passed_over and lineages.is_bookkeeping(written.records):
+                replica.inherited = replica.inherited._replace(records=replica.inherited.records + added)
             self._unstable.add(written.origin)
             if written.origin not in live:
                 for peer in replica.peers.values():
