@@ -48,6 +48,7 @@ class ResumableRequests:
         work = self._running.get(ticket)
         if work is None:
             work = self._running[ticket] = _Work(asyncio.ensure_future(start()), loop.time())
+            work.task.add_done_callback(_silence)
         elif work.expiry:
             work.expiry.cancel()
         try:
@@ -100,9 +101,13 @@ class ResumableRequests:
             return
         if work.expiry:
             work.expiry.cancel()
-        if _has_outcome(work.task):
-            work.task.exception()  # or asyncio would log an error that no client has fetched
         work.task.cancel()
+
+
+def _silence(task: "asyncio.Future[Reply]") -> None:
+    """Keep asyncio from logging an error that no client comes back for."""
+    if not task.cancelled():
+        task.exception()
 
 
 def _has_outcome(task: "asyncio.Future[Reply]") -> bool:

@@ -83,7 +83,8 @@ def _problems(run):
         shown = _read(simulation)
     if shown is None:
         return [f"no read during a lasting cut: {simulation.describe()}"]
-    complete = [address for address, node in run.nodes.items() if acknowledged <= _texts(node)]
+    keyed = {text for text, answers in simulation.history.keyed.items() if WriteOutcome.OK in (a[-1] for a in answers)}
+    complete = [address for address, node in run.nodes.items() if acknowledged | keyed <= _texts(node)]
     if complete and not acknowledged <= shown:
         return [f"a read lacks acknowledged messages, although {complete} have all: {simulation.describe()}"]
     return []
