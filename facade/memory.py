@@ -1,6 +1,7 @@
 """How a facade divides its share of the host's memory (`common.memory`), and the pool for its large answers."""
 
 import math
+import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -13,8 +14,11 @@ from facade.scheduler import Event, Scheduler
 
 CHECK_S = 1.0  # an answer that waits for memory checks so often whether its client still wants it
 SMALL_QUERIES = 16  # a LogQL query is small if so many of its size would fit into the pool for answers
-ROOMY_TURNS = 2  # large LogQL queries that run at once on a roomy host
+ROOMY_TURNS = 4  # large LogQL queries that are computed at once on a roomy host
+SMALL_HOST_QUERIES = 8  # LogQL queries that run at once on other hosts; each holds a page of messages, too
 LEAST_UPLOAD_BYTES = 24 * MIB  # enough for the default batches of common shippers
+
+Shrink = Callable[[int], None]
 
 
 class ServerMemory(NamedTuple):
@@ -25,6 +29,7 @@ class ServerMemory(NamedTuple):
         upload_bytes: of the one large upload. On a roomy host, only `[limits] batch_bytes` limits it.
         answer_bytes: of all tables of several pages that are being sent, and of all large LogQL queries.
         logql_bytes: of one LogQL query. On a roomy host, only the numbers of its lines and series limit it.
+        logql_queries: how many LogQL queries may run at once.
         sample_bytes: of the sample of one comparison.
     """
 
@@ -32,6 +37,7 @@ class ServerMemory(NamedTuple):
     upload_bytes: float
     answer_bytes: int
     logql_bytes: float
+    logql_queries: int
     sample_bytes: int
 
     @classmethod
@@ -42,6 +48,7 @@ class ServerMemory(NamedTuple):
             upload_bytes=math.inf if is_roomy else max(share_bytes * 3 // 4, LEAST_UPLOAD_BYTES),
             answer_bytes=share_bytes // 2,
             logql_bytes=math.inf if is_roomy else share_bytes // 2,
+            logql_queries=sys.maxsize if is_roomy else SMALL_HOST_QUERIES,
             sample_bytes=min(share_bytes // 5, 100 * MIB),
         )
 
@@ -55,8 +62,10 @@ class MemoryPool:
         self._waiting: deque[tuple[int, Event]] = deque()
 
     @contextmanager
-    def reserved(self, size_bytes: int, must_end: Callable[[], bool] = lambda: False) -> Iterator[None]:
+    def reserved(self, size_bytes: int, must_end: Callable[[], bool] = lambda: False) -> Iterator[Shrink]:
         """Run the block when so many bytes are free. Those who hold them make progress, or their own limits end them.
+
+        The block gets a function that lowers its reservation to some bytes.
 
         Raises:
             TableLimitError: the pool is smaller.
@@ -78,11 +87,18 @@ class MemoryPool:
                 self._waiting.remove((size_bytes, granted))
                 self._grant()
                 raise OverloadError("other large answers still hold the memory of the server")
-        try:
-            yield
-        finally:
-            self._free_bytes += size_bytes
+
+        def shrink(kept_bytes: int) -> None:
+            nonlocal size_bytes
+            kept_bytes = min(kept_bytes, size_bytes)
+            self._free_bytes += size_bytes - kept_bytes
+            size_bytes = kept_bytes
             self._grant()
+
+        try:
+            yield shrink
+        finally:
+            shrink(0)
 
     def _grant(self) -> None:
         while self._waiting and self._waiting[0][0] <= self._free_bytes:
@@ -102,9 +118,10 @@ class LogqlMemory:
     """
 
     def __init__(self, pool: MemoryPool, limits: ServerMemory, held: ExitStack, must_end: Callable[[], bool]) -> None:
-        self.held = held
+        self._held = held
         self._pool, self._limits, self._must_end = pool, limits, must_end
         self._bytes = 0
+        self._shrink: Shrink = lambda _bytes: None
 
     def add(self, size_bytes: int) -> None:
         """Count what the query is about to keep.
@@ -123,4 +140,9 @@ class LogqlMemory:
             )
         if self._bytes - size_bytes <= small_bytes < self._bytes:
             turn_bytes = pool_bytes // ROOMY_TURNS if math.isinf(limit_bytes) else pool_bytes
-            self.held.enter_context(self._pool.reserved(turn_bytes, self._must_end))
+            self._shrink = self._held.enter_context(self._pool.reserved(turn_bytes, self._must_end))
+
+    def kept_for_sending(self) -> ExitStack:
+        """Take over the reservation of a query that grows no more, and release what it does not need."""
+        self._shrink(self._bytes)
+        return self._held.pop_all()

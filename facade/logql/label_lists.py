@@ -1,5 +1,6 @@
 """The labels in use, and their values: what Grafana's label browser and variables list."""
 
+import sys
 from collections.abc import Iterable, Sequence
 
 from common.errors import RequestError, TableLimitError
@@ -48,7 +49,7 @@ def combinations(
     for query in source.paced(queries):
         try:
             for *values, _count in source.rows(Translation(query, source.labels).search, after, before, plan):
-                source.memory.add(sum(LABEL_BYTES + len(value or "") for value in values))
+                source.memory.add(sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
                 distinct[tuple(value or "" for value in values)] = None
         except TableLimitError as error:  # its advice is in the language of tables
             raise RequestError(_TOO_MANY) from error

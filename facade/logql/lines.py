@@ -1,6 +1,7 @@
 """Reads the lines of a log query: nodes search, and the facade applies the rest of the pipeline."""
 
 import math
+import sys
 from collections.abc import Generator, Iterable, Iterator
 from contextlib import closing
 from functools import partial
@@ -21,7 +22,7 @@ from facade.scheduler import connection_closed
 FORMATTED_LINES = 100_000  # limit on the messages that the facade processes for one pipeline, which takes seconds
 ANSWER_CHARACTERS = 64 * 2**20  # limit on the texts and labels that one request holds
 COPIES = 2  # of a line in memory: the text, and its JSON
-LINE_BYTES, LABEL_BYTES = 400, 130  # the objects of a line and of each label, without their texts
+LINE_BYTES, LABEL_BYTES = 400, 80  # the objects of a line and of a label, without their texts
 
 
 class StreamEntry(NamedTuple):
@@ -45,14 +46,14 @@ class LineScanner:
         with closing(self.scan(after, before, wanted, newest_first=newest_first)) as scan:
             for entry in islice(scan, limit):
                 labels = entry.line.labels
-                size = sum(map(len, (entry.line.text, *labels, *labels.values())))
-                characters += size
+                texts = (entry.line.text, *labels, *labels.values())
+                characters += sum(map(len, texts))
                 if characters > ANSWER_CHARACTERS:
                     raise RequestError(
                         f"the lines have over {ANSWER_CHARACTERS >> 20} MiB together; "
                         f"ask for fewer, such as limit={len(entries)}"
                     )
-                self._source.memory.add(COPIES * size + LINE_BYTES + LABEL_BYTES * len(labels))
+                self._source.memory.add(LINE_BYTES + COPIES * sum(map(sys.getsizeof, texts)))
                 entries.append(entry)
         return entries
 

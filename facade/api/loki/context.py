@@ -48,6 +48,7 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
     token = connection_closed.set(abandoned)  # once it is set, no request to a node or the regex thread continues
     try:
         with closed.calling(abandoned.set), ExitStack() as held:
+            held.enter_context(services.client.logql_queries.reserved(1, must_end))
             yield LogSource(services.client, request.context.timing, must_end, services.loki_labels, held)
     except ServiceError as error:
         if not expired.is_set():

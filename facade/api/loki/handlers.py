@@ -125,5 +125,5 @@ def _send(
 
 def _holding_memory(source: LogSource, chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
     """A stream outlives its handler, so with its first chunk it takes over the memory that its query has reserved."""
-    with source.memory.held.pop_all():
+    with source.memory.kept_for_sending():
         yield from chunks

@@ -53,8 +53,10 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     with closing(feed.batches(services.check_interval_s)) as batches:
         with reading(services, request) as source:
             history = LineScanner(source, pipeline).first(after, "", limit, newest_first=True)
-        sent, pinged_s = {entry.id for entry in history}, time.monotonic()
-        yield from _messages(scheduler.paced(reversed(history))) if history else [PING]
+            memory = source.memory.kept_for_sending()
+        with memory:
+            sent, pinged_s = {entry.id for entry in history}, time.monotonic()
+            yield from _messages(scheduler.paced(reversed(history))) if history else [PING]
         del history  # the stream may stay open for days
         for batch in batches:
             if batch.truncated:

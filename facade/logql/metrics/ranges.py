@@ -7,6 +7,7 @@ Only a value that the pipeline formats makes the facade read the lines themselve
 import functools
 import math
 import re
+import sys
 from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
 
@@ -149,6 +150,6 @@ class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
         if len(self) == INNER_SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"a range function has over {INNER_SERIES:,} series; {advice}")
-        self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + len(value) for value in values if value))
+        self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values if value))
         self[values] = frozenset((name, value) for name, value in zip(self.names, values, strict=True) if value)
         return self[values]

@@ -48,6 +48,21 @@ def test_large_logql_queries_take_turns_and_small_ones_pass(system):
     assert ["small", "large"] == order
 
 
+def test_a_logql_answer_that_is_being_sent_keeps_only_what_it_needs(system):
+    limits = ServerMemory.of(40 * MIB)
+    pool = MemoryPool(system.scheduler, limits.answer_bytes)
+    with ExitStack() as held:
+        memory = LogqlMemory(pool, limits, held, lambda: False)
+        memory.add(2 * MIB)
+        sending = memory.kept_for_sending()
+
+    with sending, pool.reserved(18 * MIB, must_end=lambda: True):
+        one_more = system.scheduler.started(lambda: ExitStack().enter_context(pool.reserved(1)))
+        system.scheduler.sleep(0.01)
+        assert not one_more.done()
+    system.scheduler.wait(one_more)
+
+
 def test_what_can_never_fit_is_refused_with_advice(system):
     with pytest.raises(TableLimitError, match="limit 1000"), MemoryPool(system.scheduler, 100).reserved(101):
         pass
