@@ -203,8 +203,8 @@ def test_a_lower_limit_is_confirmed_for_a_dead_host_on_a_full_disk(hosts, disk):
     assert 200 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
     (command,) = eventually(lambda: re.findall("`(threefold cluster .*?)`", warnings()))
     assert "retention_gb of the topic default is now 0.001" in hosts.run(1, command)
+    eventually(lambda: call(address, "GET", f"/v1/messages/{old[0]}")[0] == 404, timeout_s=LONGEST_S)
     eventually(lambda: post(address, "there is room again")[0] == 201, timeout_s=LONGEST_S)
-    assert 404 == call(address, "GET", f"/v1/messages/{old[0]}")[0]
 
     (disk / "other").unlink()
     hosts.running[1].kill()
