@@ -5,6 +5,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from common.query.dimensions import (
     END,
     ESCAPES,
@@ -20,7 +21,6 @@ from common.query.dimensions import (
 from common.query.labels import may_read_text
 from nodes.query import grouping, masking, sources
 from nodes.query.reducers import aggregates
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from common.protocol.content import Message
 from common.query.cost import STEP_WORK, TimeBudget, stage_cost
 from common.query.labels import Label, label_of
@@ -12,7 +13,6 @@ from common.query.stages import Stage
 from common.query.text import composed
 from nodes.query import labels
 from nodes.query.unwrapping import inner_texts
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, columns_named
 from nodes.storage.segments.arrow.fields import FieldArrays
 

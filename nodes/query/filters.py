@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
+from common.arrow import strings
 from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree, words
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
@@ -23,7 +24,6 @@ from common.query.tree import Builtin
 from nodes.query import masking, parsing_terms, pruning, sources, substrings
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch, spellings_of
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
 from nodes.storage.segments.index.parts import PartIndex

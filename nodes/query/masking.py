@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from common.query import masking
 from nodes.query.extraction import ExtractedBatch
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.index.shapes import shapes_of
 

@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from common.query import arrays, networks, tree
 from nodes.query import quantities
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet.columns import FIELD
 

@@ -11,6 +11,7 @@ from collections.abc import Callable
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from common.query.quantities import (
     AMOUNT_AND_UNIT,
     BLANKS,
@@ -22,7 +23,6 @@ from common.query.quantities import (
     SIZE_UNITS,
     ZERO,
 )
-from nodes.storage.segments.arrow import strings
 
 Reader = Callable[[pa.Array], pa.Array]
 

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.arrow import strings
 from nodes.query import threads
 from nodes.query.spill import Workspace, release_memory
-from nodes.storage.segments.arrow import strings
 
 SHARDS = 64  # a power of two up to 256
 DIVIDED_BYTES = 8_000_000  # of rows are divided at once, or less on a small host; that takes four times as much

@@ -12,12 +12,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
+from common.arrow import strings
 from common.protocol.search import Search, condition_of, stages_of
 from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from nodes.query import filters, pruning, substrings
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import Batch
 
 BRANCHES = 6  # into which a prefilter divides its terms

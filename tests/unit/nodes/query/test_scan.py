@@ -6,6 +6,7 @@ from contextlib import closing
 import pyarrow as pa
 
 from common import ids
+from common.arrow import strings
 from common.protocol.content import Message, canonical
 from common.protocol.search import Search
 from common.query.parser import parse
@@ -13,7 +14,6 @@ from common.query.text import folded
 from nodes.query import filters
 from nodes.storage import sqlite
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.segments.arrow import strings
 from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page

@@ -8,8 +8,8 @@ from decimal import Decimal
 import pyarrow as pa
 import pytest
 
+from common.arrow import strings
 from common.query.value_shapes import shape_of
-from nodes.storage.segments.arrow import strings
 
 SHAPES = {
     "/api/orders/13802": "/api/orders/*",
