@@ -8,6 +8,7 @@ from email.utils import parsedate_tz
 from typing import Literal
 from zoneinfo import ZoneInfo
 
+from common import durations
 from common.regex import lazy_regex
 
 Zone = tzinfo | Literal["local"]  # that of this machine, with its summer time
@@ -35,9 +36,7 @@ LONGEST = 200  # characters of a time, with such a remark; longer texts are not 
 _NUMBER = lazy_regex(r"\d{1,19}(\.\d{1,30})?", re.ASCII)
 # What people type: 1h30m, `90 min ago`, now-2d; 24.11.2026, 20261124 (as a number of seconds it is in 1970); and
 # `today`, `yesterday 8:00`, 14:30Z, 2026-11-24Z.
-_PART = r"(\d{1,9}(?:\.\d{1,9})?) ?(sec(?:ond)?s?|min(?:ute)?s?|hours?|hrs?|days?|weeks?|[smhdw])(?![a-z]) ?"
-_AGO = lazy_regex(rf"(?:now)? ?-? ?(?:{_PART})+(?:ago)?", re.ASCII)
-_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_AGO = lazy_regex(r"(?:now)? ?-? ?(?P<duration>[\d.].*?[a-z] ?)(?:(?<= )ago)?", re.ASCII)
 _DAY_FIRST = lazy_regex(r"^(\d\d?)\.(\d\d?)\.(\d{4})(?!\d)", re.ASCII)
 _COMPACT = lazy_regex(r"((?:19|20)\d\d)(\d\d)(\d\d)([Zz]?)", re.ASCII)
 _TYPED = lazy_regex(
@@ -94,9 +93,9 @@ def ns_of_typed(text: str, now_ns: int, zone: Zone | None = None) -> int:
     lowered = text.lower()
     if lowered == "now":
         return now_ns
-    if _AGO.fullmatch(lowered):
-        parts = re.findall(_PART, lowered)
-        return now_ns - int(sum(Decimal(count) * _SECONDS[unit[0]] for count, unit in parts) * 10**9)
+    # The text is in lower case, so here `5M` is five minutes, as earlier releases read it.
+    if (ago := _AGO.fullmatch(lowered)) and (ago_ns := durations.typed_ns(ago["duration"])) is not None:
+        return now_ns - ago_ns
     if not text or (found := _TYPED.fullmatch(lowered)) is None:
         return ns_of_text(text, zone)
     day, offset = found["day"], found["offset"] or ""

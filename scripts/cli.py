@@ -37,10 +37,10 @@ from scripts.commands.mcp import mcp
 from scripts.commands.patterns import patterns
 from scripts.commands.read import FOLLOW_S, get, read, tail
 from scripts.commands.search import query
-from scripts.commands.send import Duration, bench, send
+from scripts.commands.send import bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.table import table
-from scripts.commands.terminal import NAME, Terminal, connection_options, form_option
+from scripts.commands.terminal import NAME, Duration, Terminal, connection_options, form_option
 from scripts.shared import output, selection
 from scripts.shared.trust import PinnedContext, pinned_context
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from common import ids, times
+from common import durations, ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
@@ -30,6 +30,7 @@ SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select me
 EXTRAS = ("level", "matches", "text")  # what the parameter `with` can add to each message
 QUERIES = 4  # limit on the repetitions of `q`
 PARSE_S = 0.25  # of processor time after which no further `q` is parsed; compiling the patterns of one may take 0.2 s
+LONGEST_STEP_MS = 999_999 * 86_400_000  # the protocol has 48 bits for a step
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
 
 Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
@@ -214,6 +215,17 @@ def ms_of(text: str, name: str, now_ns: int | None) -> int:
             f"{name} must be a time, such as 2026-11-24T08:00:00Z, 14:30Z for today, 1h for an hour ago, "
             "or a number of seconds since 1970"
         ) from error
+
+
+def step_ms(text: str, least_ms: int = 1) -> int:
+    """The milliseconds of the parameter `step`, unless that is `all`; raises RequestError."""
+    milliseconds = durations.typed_ms(text)
+    if milliseconds is None or not least_ms <= milliseconds <= LONGEST_STEP_MS:
+        raise RequestError(
+            f"step must be all, or a duration from {durations.text_of_ms(least_ms)} to "
+            f"{durations.text_of_ms(LONGEST_STEP_MS)} in whole milliseconds, such as 5m or 1h30m, not {text[:40]!r}"
+        )
+    return milliseconds
 
 
 def limit(given: Mapping[str, str]) -> int:

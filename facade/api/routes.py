@@ -87,6 +87,7 @@ _Moment = Annotated[  # other forms are taken, too: common.times
         examples=["2026-11-24T08:00:00Z", "1795507200", "1h"],
     ),
 ]
+_Step = Annotated[str, Meta(examples=["5m", "1h30m", "all"])]  # common.durations
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
@@ -234,7 +235,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Counts}},
             (400, 414, 503),
             query={
-                "step": (Annotated[str, Meta(pattern="^([1-9][0-9]{0,4}[smhd]|all)$")], "Step length, by default 1h"),
+                "step": (_Step, "A duration of at least 1s, or `all`; by default 1h"),
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
                 "group": (str, "Group by up to 4 dimensions: fields, `@level`, `@topic`, `@pattern`, `@shape(NAME)`"),
                 "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
@@ -259,7 +260,7 @@ ROUTES: Mapping[str, Route] = {
             query={
                 **_SELECTION,
                 "q": (_SELECTION["q"][0], "A query with stats, such as `level>=warn | stats count() as n by host`"),
-                "step": (Annotated[str, Meta(pattern=f"^({table.STEP})?$")], "Also group by time, such as 100ms or 5m"),
+                "step": (_Step, "Also group by time, such as 100ms or 5m"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
             },
             response_headers=_NODE,

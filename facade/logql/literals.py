@@ -2,13 +2,12 @@
 
 import re
 
+from common import durations
 from common.errors import RequestError
-from common.query import quantities
 from facade.logql.syntax import Placeholder, Template, UnsupportedError
 
 PLACEHOLDERS = 200  # limit for one template
 
-_YEAR_MS = 365 * 86_400_000
 _YEARS = 200  # limit on a duration
 _ESCAPE = re.compile(rb"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}|.)")
 _CHARACTER_ESCAPES = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True))
@@ -29,14 +28,12 @@ def unquoted(literal: str) -> str:
 
 def duration_ms(text: str) -> int:
     """The milliseconds of a duration such as `1h30m`."""
-    years = re.match(r"([0-9]{1,3})y", text)
-    seconds = quantities.seconds(text[years.end() :] or "0") if years else quantities.seconds(text)
-    if seconds is None:
+    if (nanoseconds := durations.typed_ns(text)) is None:
         raise RequestError(f"expected a duration such as 500ms, 5m or 1h30m, not {text[:100]!r}")
-    milliseconds = round(seconds * 1_000, 6) + (int(years[1]) * _YEAR_MS if years else 0)
-    if abs(milliseconds) > _YEARS * _YEAR_MS or not milliseconds.is_integer():
+    milliseconds, remainder_ns = divmod(nanoseconds, durations.NS_PER_MS)
+    if remainder_ns or nanoseconds > _YEARS * durations.TYPED_NANOSECONDS["y"]:
         raise UnsupportedError(f"the duration {text[:100]}", f"use whole milliseconds, up to {_YEARS} years")
-    return int(milliseconds)
+    return milliseconds
 
 
 def field_of_path(path: str) -> str:

@@ -14,6 +14,7 @@ import click
 from rich.bar import Bar
 from rich.table import Column, Table
 
+from common import durations
 from common.query.dimensions import is_field
 from common.query.value_shapes import shape_of
 from common.times import zone_of
@@ -29,8 +30,6 @@ NAMED_SHIFTS = 5  # limit on the notes about changes
 DISPENSABLE = ("min", "sum", "p90", "mean", "max")  # statistics that a narrow terminal leaves out, in this order
 SHORTEST_BAR = 4  # columns
 SHORTER_STEPS = 60  # into which a step is divided to find the start of a change
-
-_UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}
 
 
 @click.command(cls=SearchCommand)
@@ -168,7 +167,7 @@ def _print_table(
 
 def _around(terminal: Terminal, parameters: Parameters, step: str, time: datetime) -> Sequence[Step]:
     """The same count in shorter steps, for the step that begins at a time and the one before it."""
-    length = timedelta(**{_UNITS[step[-1]]: int(step[:-1])})
+    length = timedelta(milliseconds=durations.typed_ms(step) or 0)  # the server has accepted the step
     shorter_s = min(max(length // SHORTER_STEPS, timedelta(seconds=1)), timedelta(days=1)) // timedelta(seconds=1)
     start = max(time - length, datetime.fromtimestamp(0, UTC))
     changes = {"from": start.isoformat(), "to": (time + length).isoformat(), "step": f"{shorter_s}s"}

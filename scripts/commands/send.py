@@ -16,7 +16,7 @@ from common import files, times
 from common.times import zone_of
 from scripts.api import LINE_BYTES, ApiError, field_options, stored
 from scripts.client.client import BATCH_MESSAGES
-from scripts.commands.terminal import NAME, Terminal, form_option, write_topic_option
+from scripts.commands.terminal import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load, output
 
 LARGE_BYTES = 1_000_000  # a file of this size gets a progress bar
@@ -24,18 +24,6 @@ PAUSE_S = 0.5  # without input, after which --parse no longer waits for the rest
 
 Results = Iterator[dict[str, Any]]
 Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks, and a test for a pause in the input
-
-
-class Duration(click.ParamType[float]):
-    """A time such as `60`, `60s`, `1.5m` or `2h`, in seconds without a unit."""
-
-    name = "duration"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        found = re.fullmatch(r"(\d+(?:\.\d+)?)(ms|s|m|h)?", str(value))
-        if found is None:
-            self.fail(f"{value!r} is not a duration such as 60s or 2m", param, ctx)
-        return float(found[1]) * {"ms": 0.001, "m": 60.0, "h": 3_600.0}.get(found[2], 1.0)
 
 
 @click.command()
@@ -157,7 +145,7 @@ def _parsed(arguments: tuple[str, ...], store: Store, report: _Report) -> Result
 
 @click.command()
 @click.option("--clients", type=click.IntRange(1, 128), default=8, show_default=True, help="Concurrent connections.")
-@click.option("--seconds", type=click.FloatRange(0.1, 600), default=5.0, show_default=True, help="Duration.")
+@click.option("--seconds", type=Duration(0.1, 600), default=5.0, show_default=True, help="How long, such as 30 or 2m.")
 @click.option(
     "--batch", type=click.IntRange(1, BATCH_MESSAGES), default=1, show_default=True, help="Messages per request."
 )

@@ -10,7 +10,7 @@ from typing import Any
 import click
 from rich.live import Live
 
-from scripts.commands.terminal import Terminal, form_option
+from scripts.commands.terminal import Duration, Terminal, form_option
 from scripts.shared import output
 
 DEGRADED = 3  # exit code of `status` and `top` when the cluster is not safe
@@ -32,7 +32,7 @@ def status(terminal: Terminal) -> None:
 
 
 @click.command()
-@click.option("--seconds", type=click.FloatRange(0.1), help="Stop after this time instead of at Ctrl-C.")
+@click.option("--seconds", type=Duration(0.1), help="Stop after this time instead of at Ctrl-C.")
 @form_option
 @click.pass_obj
 def top(terminal: Terminal, seconds: float | None) -> None:

@@ -1,10 +1,14 @@
 """What all commands share: the client, its topics and the output format."""
 
+import math
+import sys
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 import click
 
+from common import durations
 from scripts.client import Client
 from scripts.shared import output
 
@@ -26,6 +30,26 @@ class Terminal:
         made = self.new_client(retry_s)
         click.get_current_context().call_on_close(made.close)
         return made
+
+
+class Duration(click.ParamType[float]):
+    """The seconds of an option's value such as `60`, `500ms` or `1h30m`. A number without a unit is in seconds."""
+
+    name = "duration"
+
+    def __init__(self, least_s: float = 0.0, most_s: float = math.inf) -> None:
+        self._least_s, self._most_s = least_s, most_s
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        nanoseconds = durations.typed_ns(str(value), bare_seconds=True)
+        if nanoseconds is None or nanoseconds > sys.float_info.max:
+            self.fail(f"{value!r} is not a duration such as 60s or 2m", param, ctx)
+        seconds = nanoseconds / 10**9
+        if seconds < self._least_s:
+            self.fail(f"{value!r} is too short; use {self._least_s:g}s or more", param, ctx)
+        if seconds > self._most_s:
+            self.fail(f"{value!r} is too long; use {self._most_s:g}s or less", param, ctx)
+        return seconds
 
 
 def connection_options(*names: str) -> Callable[[click.Command], click.Command]:

@@ -6,6 +6,7 @@ from typing import cast, get_args
 
 import msgspec
 
+from common import durations
 from common.errors import CostlyQueryError, RequestError
 from common.protocol.alert_rules import LATE_MS, RULE_NAME, Group, Rule, Severity
 from common.protocol.content import MESSAGE_BYTES
@@ -28,8 +29,6 @@ MOST_OVERLAP = 1_440  # the windows that a record is in, and so how often it is 
 MOST_LABELS, LABEL_CHARACTERS = 20, 200
 RUNBOOK_CHARACTERS = 500
 
-_UNITS_MS = {"w": 7 * DAY_MS, "d": DAY_MS, "h": 3_600_000, "m": 60_000, "s": 1_000}
-_NUMBER = r"[0-9]{1,9}(?:\.[0-9]{1,3})?"
 _LABEL_NAME = "[A-Za-z][A-Za-z0-9_]{0,63}"  # valid in Alertmanager
 _TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
 
@@ -114,23 +113,13 @@ def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_
     """The milliseconds of a text such as 1h30m, or of a number of seconds; 0 for None."""
     if given is None:
         return 0
-    ms = -1.0
-    if not isinstance(given, str) or re.fullmatch(_NUMBER, given):
-        ms = 1_000 * float(given)
-    elif re.fullmatch(f"({_NUMBER}[wdhms]){{1,5}}", given):
-        ms = sum(float(count) * _UNITS_MS[unit] for count, unit in re.findall(f"({_NUMBER})([wdhms])", given))
-    if not least_ms <= ms <= most_ms:
+    nanoseconds = durations.typed_ns(str(given), bare_seconds=True)
+    if nanoseconds is None or not least_ms * durations.NS_PER_MS <= nanoseconds <= most_ms * durations.NS_PER_MS:
         raise RequestError(
-            f"{member} must be a duration from {duration_text(least_ms)} to {duration_text(most_ms)}, "
+            f"{member} must be a duration from {durations.text_of_ms(least_ms)} to {durations.text_of_ms(most_ms)}, "
             f"such as 30s, 5m or 1h30m, not {str(given)[:40]!r}"
         )
-    return round(ms)
-
-
-def duration_text(ms: int) -> str:
-    """A duration in the largest unit that divides it, such as 26h."""
-    unit = next((unit for unit in "dhms" if ms and not ms % _UNITS_MS[unit]), "s")
-    return f"{ms / _UNITS_MS[unit]:.3f}".rstrip("0").rstrip(".") + unit
+    return round(nanoseconds / durations.NS_PER_MS)
 
 
 def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:

@@ -7,12 +7,11 @@ import falcon
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from common import ids
+from common import durations, ids
 from common.client.objects import KEEP_MS
 from common.protocol.alert_rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
 from common.protocol.alerts import AlertReport, Delivery, Notified, RuleReport
 from common.topics import is_within, shown_name
-from facade.api.alerts import validation
 from facade.api.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 from facade.client import alerts
 
@@ -141,7 +140,7 @@ def _notification(notified: Notified) -> AlertNotification:
 
 
 def _duration(ms: int) -> str | None:
-    return validation.duration_text(ms) if ms else None
+    return durations.text_of_ms(ms) if ms else None
 
 
 def _time(ms: int) -> str | None:

@@ -8,11 +8,12 @@ import falcon
 from msgspec import UNSET, Struct
 from msgspec.json import encode
 
+from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.query.labels import LABEL_NAME
 from facade.api.loki import encoding
 from facade.api.loki.context import for_tenants, reading
-from facade.api.loki.parameters import NS_PER_MS, Parameters
+from facade.api.loki.parameters import Parameters
 from facade.api.loki.schema import LokiData, LokiList, LokiResult, LokiStats
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES, joined

@@ -8,17 +8,16 @@ from urllib.parse import parse_qsl
 
 import falcon
 
-from common import ids, times
+from common import durations, ids, times
+from common.durations import NS_PER_MS
 from common.errors import MediaTypeError, RequestError, TooLargeError
 from facade.api.read.table import FORM
 from facade.coding import type_and_charset
-from facade.logql import literals
 
 DEFAULT_LINES, MOST_LINES = 100, 5_000
 DEFAULT_RANGE_MS = 3_600_000
 DEFAULT_POINTS = 250
 FORM_BYTES = 262_144  # a query of 64 KiB fits even if every byte is escaped
-NS_PER_MS = 1_000_000
 
 _SECONDS = re.compile(r"-?[0-9]{1,10}(\.[0-9]{0,18})?")  # a whole number with more digits is in nanoseconds
 _NANOSECONDS = re.compile("-?[0-9]{11,19}")
@@ -109,10 +108,9 @@ class Parameters:
     def _duration_ms(self, name: str, default_ms: int) -> int:
         if not (text := self.text(name)):
             return default_ms
-        with suppress(RequestError):
-            duration_ms = Decimal(text) * 1_000 if _SECONDS.fullmatch(text) else literals.duration_ms(text)
-            if 0 < duration_ms <= ids.HIGHEST_MS and duration_ms == int(duration_ms):
-                return int(duration_ms)
+        duration_ms = durations.typed_ms(text, bare_seconds=True)
+        if duration_ms and duration_ms <= ids.HIGHEST_MS:
+            return duration_ms
         raise RequestError(
             f"{name} must be seconds or a duration, above 0 and in whole milliseconds, such as 15, 0.5 or 5m, "
             f"not {text[:40]!r}"

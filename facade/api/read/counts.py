@@ -36,8 +36,7 @@ PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
-
-_UNITS_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+SHORTEST_STEP_MS = 1_000  # nodes refuse a Count with shorter steps
 
 
 class _LossyDivisionError(Exception):
@@ -61,8 +60,8 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     """
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
-    if not (step := re.fullmatch("([1-9][0-9]{0,4})([smhd])|all", given.get("step", "1h"))):
-        raise RequestError(f"step must be a number of s, m, h or d, such as 5m, or all, not {given['step'][:40]!r}")
+    step = given.get("step", "1h")
+    step_ms = ALL_MS if step == "all" else query.step_ms(step, SHORTEST_STEP_MS)
     by, group = _names(given, "by", "level,severity"), _names(given, "group", "host,@shape(path)")
     if by and group:
         raise RequestError("give either by or group; group=host,status groups by both fields")
@@ -96,7 +95,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     listing = Listing(form, group, query.number(given, "top", COUNTED_VALUES), percents)
     unlisted = 2 if form == "by" and group else 0  # the keys of the absent and the empty value
     request = Count(
-        step_ms=int(step[1]) * _UNITS_MS[step[2]] if step[1] else ALL_MS,
+        step_ms=step_ms,
         after=wanted.after,
         before=wanted.before,
         search=wanted.search,
@@ -109,7 +108,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
         sort="" if sort == "messages" else sort,
         bins=bins,
     )
-    return Question(wanted, request, step[0], listing)
+    return Question(wanted, request, step, listing)
 
 
 def _names(given: Mapping[str, str], parameter: str, example: str) -> tuple[str, ...]:

@@ -1,6 +1,5 @@
 """Reading by position (`?position=`): a page, lines, or the batches behind an event stream."""
 
-import re
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -8,6 +7,7 @@ from contextlib import contextmanager, suppress
 import msgspec
 from msgspec.structs import replace
 
+from common import durations
 from common.errors import InvalidMessageError, RequestError, ServiceError
 from common.protocol.messages import PAGE_MESSAGES, Arrived
 from common.protocol.position import NOW, PREFIX, Position
@@ -179,7 +179,7 @@ def position(text: str, name: str, seal: Seal) -> str:
 
 def wait_s(given: Mapping[str, str]) -> float:
     """The seconds of the parameter `wait`, 0 without it; raises RequestError."""
-    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?)s?", given.get("wait", "0"))
-    if not found or float(found[1]) > WAIT_S:
-        raise RequestError(f"wait must be a number of seconds from 0 to {WAIT_S}, such as wait=10")
-    return float(found[1])
+    wait_ns = durations.typed_ns(given.get("wait", "0"), bare_seconds=True)
+    if wait_ns is None or wait_ns > WAIT_S * 10**9:
+        raise RequestError(f"wait must be seconds or a duration, from 0 to {WAIT_S}s, such as wait=10 or wait=500ms")
+    return wait_ns / 10**9

@@ -27,12 +27,10 @@ from facade.api.services import Services
 from facade.client.tables import tabulate
 
 PARAMETERS = ("step", "tz", "from", "to", *query.SEARCH)
-STEP = "([1-9][0-9]{0,5})(ms|[smhd])|all"
 DEFAULT_QUERY = "| stats count()"
 FORM = "application/x-www-form-urlencoded"
 BODY_BYTES = 65_536
 
-_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 _QUOTED = r'"(?:\\.|[^"\\])*"'
 _STATS, _CALL = r"(?i)(?:^|\|)\s*stats\s+", r"[\w.]+\("
 _BODY_EXAMPLE = '{"q": "| stats count() by host", "from": "1h"}'
@@ -74,8 +72,8 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     """
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
-    if not (step := re.fullmatch(STEP, given.get("step") or "all")):
-        raise RequestError(f"step must be a number of ms, s, m, h or d, such as 5m, not {given['step'][:40]!r}")
+    step = given.get("step") or "all"
+    step_ms = 0 if step == "all" else query.step_ms(step)
     if tz := given.get("tz", "")[:64]:
         try:
             zone_of(tz)
@@ -83,7 +81,6 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
             raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
     queries = parameters.get("q", DEFAULT_QUERY)
     *narrowing, text = [queries] if isinstance(queries, str) else queries
-    step_ms = int(step[1]) * _UNITS_MS[step[2]] if step[1] else 0
     table = parse_table(text, step_ms=step_ms, tz=tz if step_ms else "", has_topics=has_topics)
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
     wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics)

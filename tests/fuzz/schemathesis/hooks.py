@@ -26,7 +26,7 @@ def lines(_context, response):
 def keep_wrong_times_wrong(_context, case, _kwargs):
     """A facade takes more forms of times than the description has, so a negative case gets one that is in none."""
     if case.meta and not case.meta.generation.mode.is_positive:
-        for name in {"from", "to", "new_since"} & {*(case.query or {})}:
+        for name in {"from", "to", "new_since", "wait"} & {*(case.query or {})}:
             case.query[name] = "no time"
 
 
@@ -54,9 +54,9 @@ def keep_positions_valid(_context, case, _kwargs):
 
 @schemathesis.hook("before_call")
 def keep_queries_valid(_context, case, _kwargs):
-    """The description has neither the grammar of queries nor the names of zones and topics, nor what needs `of`."""
+    """The description has no grammar of queries and steps, no names of zones and topics, nor what needs `of`."""
     if case.meta and case.meta.generation.mode.is_positive and case.query:
-        valid = {"q": "level>=warn OR -disk", "tz": "Europe/Berlin", "topic": "default"}
+        valid = {"q": "level>=warn OR -disk", "tz": "Europe/Berlin", "topic": "default", "step": "1h30m"}
         case.query.update({name: valid[name] for name in valid.keys() & case.query.keys()})
         if case.query.keys() & {"percentiles", "bins", "sort"}:
             case.query["of"] = "took_ms"
