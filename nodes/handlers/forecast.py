@@ -9,7 +9,7 @@ from common.protocol.admin import Health
 from nodes.retention import DAY_MS, DAY_S, GB
 from nodes.storage.db.schema import ROWS
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import HOUR_MS, DiskUsage

@@ -1,6 +1,6 @@
 """Suggests where a client can cut the rest of a scan into splits of equal work.
 
-Only the catalog is read. The messages of a segment count as spread evenly over its ids, and SQLite rows do not count.
+Only extents are read. The messages of each count as spread evenly over its ids, and SQLite rows do not count.
 The speed of the scan so far gives the size of a split. A wrong guess costs only time: a long split is cut again.
 """
 
@@ -12,11 +12,10 @@ from collections import Counter
 from collections.abc import Iterable
 
 from common.protocol.messages import CUT_ROUNDS, ScanRequest
-from nodes.storage.log.snapshot import Log
-from nodes.storage.segments.catalog import Segment
+from nodes.storage.snapshot import SegmentExtent, Snapshot
 from nodes.storage.values import ABOVE_ALL
 
-MOST_SEGMENTS = 500  # limit on the entries of the catalog that are read on each side of the cursor
+MOST_SEGMENTS = 500  # limit on the extents that are read on each side of the cursor
 SHORTEST = 0.1  # of the usual split; the request for a shorter one costs more than it saves
 FEWEST_MESSAGES = 8_192  # of a split, unless segments are shorter: a node decodes whole row groups
 ARCHIVED_MESSAGES = 1_000_000  # the same for the bucket, so that a split has as much as a node fetches at once
@@ -24,11 +23,11 @@ SNAP = 0.2  # of a split; a cut moves this far to the bound of a segment, so tha
 _ONE = 1 << 160  # one message, in fixed point: slopes that differ by 2**128 must cancel exactly
 
 
-def suggest(log: Log, request: ScanRequest, cursor: str, split_ratio: float) -> tuple[str, ...]:
+def suggest(snapshot: Snapshot, request: ScanRequest, cursor: str, split_ratio: float) -> tuple[str, ...]:
     """The last id of each split that follows a cursor, in the direction of the scan; see `BaseScan.scanners`.
 
     Args:
-        log: the snapshot.
+        snapshot: the one that the scan has read.
         request: the scan.
         cursor: where it has ended.
         split_ratio: the time that a split should take, divided by the time that the scan has taken.
@@ -36,7 +35,7 @@ def suggest(log: Log, request: ScanRequest, cursor: str, split_ratio: float) -> 
     newest_first, sign = request.newest_first, -1 if request.newest_first else 1
     bounds = (request.after, cursor), (cursor, request.before or ABOVE_ALL)
     scanned, rest = (
-        list(itertools.islice(log.overlapping(*pair, newest_first=newest_first), MOST_SEGMENTS))
+        list(itertools.islice(snapshot.extents(*pair, newest_first=newest_first), MOST_SEGMENTS))
         for pair in bounds[::sign]
     )
     if not rest:
@@ -47,7 +46,7 @@ def suggest(log: Log, request: ScanRequest, cursor: str, split_ratio: float) -> 
     behind, ahead = _Density(scanned, sign), _Density(rest, sign)
     usual = split_ratio * (behind.until(cursor) - (behind.until(start) if start else 0))
     fewest: float = min(FEWEST_MESSAGES, max(segment.messages for segment in rest))
-    if any(map(log.segments.is_remote, rest[: request.scanners])):
+    if any(map(snapshot.is_remote, rest[: request.scanners])):
         fewest = ARCHIVED_MESSAGES
     usual, fewest = max(usual, fewest), max(SHORTEST * usual, fewest)
 
@@ -70,7 +69,7 @@ class _Density:
         messages: of all segments.
     """
 
-    def __init__(self, segments: Iterable[Segment], sign: int) -> None:
+    def __init__(self, segments: Iterable[SegmentExtent], sign: int) -> None:
         self._sign, changes = sign, Counter[int]()
         for segment in segments:
             first, last = sorted(map(self._place, (segment.first_id, segment.last_id)))

@@ -21,7 +21,7 @@ from common.query.dimensions import (
 from common.query.labels import may_read_text
 from nodes.query import grouping, masking, sources
 from nodes.query.reducers import aggregates
-from nodes.storage.segments.arrow.batch import Batch, columns_named
+from nodes.storage.batch import Batch, columns_named
 
 COMPUTED_COST = 8  # of a dimension that is computed from each value, in the unit of `common.query.cost`
 

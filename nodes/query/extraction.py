@@ -13,8 +13,7 @@ from common.query.stages import Stage
 from common.query.text import composed
 from nodes.query import labels
 from nodes.query.unwrapping import inner_texts
-from nodes.storage.segments.arrow.batch import Batch, columns_named
-from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.batch import Batch, FieldArrays, columns_named
 
 _NO_TEXT = pa.scalar(None, pa.string())
 

@@ -24,10 +24,8 @@ from common.query.tree import Builtin
 from nodes.query import masking, parsing_terms, pruning, sources, substrings
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import UNLIMITED_COST, ScanLimits
-from nodes.storage.segments.arrow.batch import Batch, spellings_of
-from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
-from nodes.storage.segments.index.parts import PartIndex
-from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.batch import Batch, spellings_of
+from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 SLICE_BYTES = 1_000_000  # of strings that are tested at once: they stay in the processor's cache
 LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word

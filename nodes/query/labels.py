@@ -8,10 +8,8 @@ import pyarrow.compute as pc
 from common.query.labels import DETECTED_LEVEL, Label
 from common.query.tree import Builtin, Subject
 from nodes.query.unwrapping import inner_texts
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.cubes import MOST_VALUES
-from nodes.storage.segments.index.layout import Cube
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch
+from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 
 
 def column(batch: Batch, label: Label) -> pa.Array:

@@ -6,8 +6,8 @@ import pyarrow.compute as pc
 from common.arrow import strings
 from common.query import masking
 from nodes.query.extraction import ExtractedBatch
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.shapes import shapes_of
+from nodes.storage.batch import Batch
+from nodes.storage.index import shapes_of
 
 SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the interpreter lock
 CACHE_BYTES, ENTRY_BYTES = 8_000_000, 150  # limit on the _FormCache; its memory for a shape, besides the characters

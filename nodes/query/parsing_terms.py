@@ -6,8 +6,7 @@ import pyarrow.compute as pc
 from common.arrow import strings
 from common.query import arrays, networks, tree
 from nodes.query import quantities
-from nodes.storage.segments.index.parts import PartIndex
-from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.index import FIELD, PartIndex
 
 RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}
 

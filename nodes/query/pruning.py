@@ -19,10 +19,7 @@ from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
 from nodes.query import labels, parsing_terms, sources
-from nodes.storage.segments.index import address_filter, id_filter, number_filter, shapes
-from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN
-from nodes.storage.segments.index.parts import PartIndex
-from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 # Work on an index has no time budget, so it is bounded instead.
 MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one
@@ -32,10 +29,6 @@ KeyT = TypeVar("KeyT")
 T = TypeVar("T")
 
 _FALSE = pa.scalar(value=False)
-_forms = functools.lru_cache(maxsize=4 * MOST_WORDS)(shapes.forms_of)
-_word_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(id_filter.keys_of_word)
-_number_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(number_filter.keys_of_word)
-_address_keys = functools.lru_cache(maxsize=4 * MOST_WORDS)(address_filter.keys_of_word)
 
 
 def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
@@ -96,10 +89,7 @@ def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
         return _columns_with_number(term, part)
     columns = part.entry.text_columns if term.subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
     if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
-        if not _word_keys(term.text) and not _may_be_in_texts(term.text, part):
-            return []
-        core, known = _forms(term.text).core, part.all_shapes()
-        columns = [column for column in columns if core in known.get(column, core)]
+        columns = part.candidates_for_word(columns, term.text)
     return [column for column in columns if may_pass_column(term, column, part)]
 
 
@@ -142,20 +132,14 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
 
 def may_pass_column(term: tree.Term, column: str, part: PartIndex) -> bool:
     """False if the shapes, the filters or the values of a column show that none of its values passes a term."""
-
-    def may_contain(word: str) -> bool:
-        return (
-            _may_have(_word_keys(word), column, part)
-            and ((joined := part.shapes(column)) is None or _forms(word).may_be_in(joined))
-            and (column not in part.entry.text_columns or _may_be_in_texts(word, part))
-        )
-
     if isinstance(term, tree.OneOf):
         return _may_be_one_of(term, column, part)
     if isinstance(term, tree.ParsingTerm) and not parsing_terms.may_pass(term, column, part):
         return False
     required = words.required_by(term)
-    if not _holds(required, may_contain) or (column == TEXT_COLUMN and not _may_share_a_shape(required, part)):
+    if not _holds(required, functools.partial(part.may_contain, column)):
+        return False
+    if column == TEXT_COLUMN and not _may_share_a_shape(required, part):
         return False
     return _may_have_value(term, required, column, part)
 
@@ -169,41 +153,32 @@ def _may_be_one_of(term: tree.OneOf, column: str, part: PartIndex) -> bool:
 
 def _may_have_value(term: tree.Term, required: Words, column: str, part: PartIndex) -> bool:
     """False if the listed values of a column, or the filters of its whole values, rule a term out."""
+    if isinstance(term, tree.Equals):
+        return part.may_equal(column, term.text)
     values = part.folded_values(column.removeprefix(FIELD)) if column.startswith(FIELD) and required.items else None
-    if not isinstance(term, tree.Equals):
-        return values is None or _holds(required, lambda word: word.encode() in values)
-    if values is not None:
-        return shapes.SEPARATOR + term.text.encode() + shapes.SEPARATOR in values
-    if column in part.entry.hashed_columns:
-        return _may_have(id_filter.keys_of_value(term.text), column, part)
-    return _may_have_digits(term.text[: number_filter.NUMBER_PREFIX], part)
+    return values is None or _holds(required, lambda word: word.encode() in values)
 
 
 def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
     """The columns of fields, and the overflow, that may have a value with the spelling of a number."""
-    entry, known, cores = part.entry, part.all_shapes(), {text: _forms(text).core for text in term.spellings}
+    entry = part.entry
     names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
     columns = [FIELD + name for name in names] + [OVERFLOW_COLUMN] * (entry.overflow_names != [])
     return [
         column
-        for spelling, core in cores.items()
-        for column in columns
-        if shapes.is_among(core, known.get(column, core))
-        and may_pass_column(tree.Equals(term.subject, spelling), column, part)
+        for spelling in dict.fromkeys(term.spellings)
+        for column in part.candidates_for_number(columns, spelling)
+        if may_pass_column(tree.Equals(term.subject, spelling), column, part)
     ]
 
 
 def by_shape(term: tree.Term, distinct: pa.Array, part: PartIndex) -> tuple[pa.Array, pa.Array]:
     """Two masks over the `distinct` shapes: all texts of the shape pass the term, or they must be tested."""
     possible = _shapes_with(words.required_by(term), part)
-    if not (isinstance(term, tree.Contains) and _forms(term.text).is_literal):
+    passes = part.shapes_proving(term.text) if isinstance(term, tree.Contains) else None
+    if passes is None:
         return pa.repeat(_FALSE, len(distinct)), possible
-    passes = part.shapes_containing(term.text.encode())
     return passes, pc.and_not(possible, passes)
-
-
-def _may_have(keys: list[id_filter.Alternatives], column: str, part: PartIndex) -> bool:
-    return not keys or (bits := part.ids(column)) is None or id_filter.may_have(bits, keys)
 
 
 def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
@@ -217,23 +192,11 @@ def _may_share_a_shape(required: Words, part: PartIndex) -> bool:
 def _shapes_with(required: Words | str, part: PartIndex) -> pa.Array:
     """Whether the texts of each of the distinct shapes may have some words."""
     if isinstance(required, str):
-        first, *others = map(part.shapes_containing, _forms(required).variants)
-        return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
+        return part.shapes_allowing(required)
     if not required.items:
         return pa.repeat(pa.scalar(required.needs_all, pa.bool_()), len(part.distinct_shapes()))
     masks = (_shapes_with(item, part) for item in required.items)
     return functools.reduce(pc.and_ if required.needs_all else pc.or_, masks)
-
-
-def _may_be_in_texts(word: str, part: PartIndex) -> bool:
-    """False if no text column has the addresses and the long numbers in a word."""
-    keys = _address_keys(word)
-    return (not keys or address_filter.may_have(part.addresses(), keys)) and _may_have_digits(word, part)
-
-
-@_once_per_part
-def _may_have_digits(word: str, part: PartIndex) -> bool:
-    return not (keys := _number_keys(word)) or number_filter.may_have(part.numbers(), keys)
 
 
 def _holds(required: Words | str, has: Callable[[str], bool]) -> bool:

@@ -13,8 +13,8 @@ from common.query.table.plan import Stats, conditions_of
 from common.query.text import composed
 from nodes.query import filters, parsing_terms, pruning
 from nodes.query.extraction import ExtractedBatch
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
 
 
 class ReadabilityCheck:

@@ -25,11 +25,9 @@ from common.query import tree
 from nodes.query import cuts, filters, pruning, reducers, threads
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
-from nodes.storage.log.snapshot import Log
-from nodes.storage.log.windows import ScanWindow, Shortcuts, windows
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.arrow.file_batch import FileBatch
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch, ScanWindow
+from nodes.storage.index import PartIndex, Shortcuts
+from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
@@ -76,13 +74,13 @@ class Scan:
             return earlier
         return cls(Reducer.by_request[type(request)](request, limits))
 
-    def advance(self, log: Log, limits: ScanLimits) -> None:
+    def advance(self, snapshot: Snapshot, limits: ScanLimits) -> None:
         """Add at least one window, and more until the scan is done or late, or its state becomes large."""
         self.reducer.limits = limits
         while not self.is_done:
             try:
                 with threads.pool() as pool:  # its threads end before the snapshot does
-                    return self._add_windows(log, pool)
+                    return self._add_windows(snapshot, pool)
             except WindowOverflowError:
                 self.is_done = self.cursor is not None  # then the next reply covers this window
                 if not self.is_done:
@@ -90,30 +88,31 @@ class Scan:
                     self.reducer.cost = NARROWING * max(self.reducer.cost, 1)
         return None
 
-    def reply(self, log: Log) -> BaseScanReply:
+    def reply(self, snapshot: Snapshot) -> BaseScanReply:
         """The reply so far. One that ends at its deadline suggests cuts, if the client would divide the rest."""
         request, limits, suggested = self.reducer.request, self.reducer.limits, tuple[str, ...]()
-        wants_cuts = request.scanners and self._gains_by_division(log)
+        wants_cuts = request.scanners and self._gains_by_division(snapshot)
         if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
-            suggested = cuts.suggest(log, request, self.cursor, limits.split_s / (time.perf_counter() - self._began_s))
+            split_ratio = limits.split_s / (time.perf_counter() - self._began_s)
+            suggested = cuts.suggest(snapshot, request, self.cursor, split_ratio)
         reply = self.reducer.finish(self.cursor)
         unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
         return replace(reply, cuts=suggested, unmatched=unmatched, is_readable=self.reducer.readability.is_readable)
 
-    def _gains_by_division(self, log: Log) -> bool:
+    def _gains_by_division(self, snapshot: Snapshot) -> bool:
         """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
         reducer = self.reducer
         is_parallel = isinstance(reducer, ParallelReducer) and reducer.limits.allows_threads
-        return not (self.fills_cluster and is_parallel and reducer.request.search and not log.segments.remote)
+        return not (self.fills_cluster and is_parallel and reducer.request.search and not snapshot.has_archive)
 
-    def _add_windows(self, log: Log, pool: Executor) -> None:
+    def _add_windows(self, snapshot: Snapshot, pool: Executor) -> None:
         reducer, limits = self.reducer, self.reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
         reads_texts = filters.reads_texts(reducer.request.search)
         reads_only_fields = is_parallel and not (reads_texts or reducer.reads_texts)  # which this node may have cached
-        if reads_only_fields or not self._gains_by_division(log):
+        if reads_only_fields or not self._gains_by_division(snapshot):
             limits.end_as_usual()
-        planned, started = _windows(log, reducer, self.cursor), deque[_Window]()
+        planned, started = _windows(snapshot, reducer, self.cursor), deque[_Window]()
         was_large = reducer.is_large()
         for added in itertools.count():
             # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
@@ -158,22 +157,20 @@ class Scan:
 
         results: list[Callable[[], object]] = []
         for batch in window.batches:
-            if isinstance(batch, FileBatch):
-                batch.caches_texts = False  # no message is decoded afterwards
+            batch.caches_texts = False  # no message is decoded afterwards
             work = partial(prepare, batch, reducer.limits.fork())
             results.append(pool.submit(work).result if self._is_worth_a_thread(batch) else work)
         return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched)
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
-        """Only files can be read without the connection, which belongs to the thread of the scan."""
-        if not isinstance(batch, FileBatch) or len(batch) < THREAD_ROWS:
+        if not batch.allows_threads or len(batch) < THREAD_ROWS:
             return False
         if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
             return True
         return not self.reducer.is_summarised(batch.index)
 
 
-def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
+def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request, search = reducer.request, reducer.request.search
     condition = condition_of(search) if pruning.uses_indexes(search) else tree.EVERYTHING
@@ -184,8 +181,7 @@ def _windows(log: Log, reducer: Reducer[Any], cursor: str | None) -> Iterator[Sc
         return is_wanted
 
     after, before = request.after, request.before or ABOVE_ALL
-    return windows(
-        log,
+    return snapshot.windows(
         *((after, cursor or before) if request.newest_first else (cursor or after, before)),
         newest_first=request.newest_first,
         cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,

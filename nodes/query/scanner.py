@@ -23,8 +23,7 @@ from nodes.query import feed, threads, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.query.memory import QueryMemory
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log import totals
-from nodes.storage.log.snapshot import Log
+from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL, HOUR_MS
 
 if TYPE_CHECKING:
@@ -58,17 +57,17 @@ class Scanner:
         scan: Scan | None = None
         ends_s = time.monotonic() + OVERTIME * self._journal.scan_s * bool(request.ticket)
 
-        def work(log: Log, limits: ScanLimits) -> BaseScanReply | None:
+        def work(snapshot: Snapshot, limits: ScanLimits) -> BaseScanReply | None:
             nonlocal scan
             if isinstance(request, Count) and not request.needs_scan:
-                return _count_whole_hours(log, request)
+                return _count_whole_hours(snapshot, request)
             from nodes.query.scan import Scan  # noqa: PLC0415 (imports pyarrow)
 
             scan = Scan.of(request, limits, scan)
             scan.fills_cluster = self._journal.shares_machine and threads.USES_ALL_PROCESSORS
-            scan.advance(log, limits)
+            scan.advance(snapshot, limits)
             scan.reducer.is_overdue = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
-            return None if scan.reducer.is_overdue else scan.reply(log)
+            return None if scan.reducer.is_overdue else scan.reply(snapshot)
 
         reply, is_large = await self._run(work, request, is_probe=request.brief), False
         async with contextlib.AsyncExitStack() as held:
@@ -143,8 +142,8 @@ class Scanner:
             live: the origins that may accept records now.
         """
 
-        def work(log: Log, limits: ScanLimits | None = None) -> feed.FeedPage:
-            return feed.read(log, request, limits, stored=stored, live=live)
+        def work(snapshot: Snapshot, limits: ScanLimits | None = None) -> feed.FeedPage:
+            return feed.read(snapshot, request, limits, stored=stored, live=live)
 
         if request.search:
             return await self._run(work, request)
@@ -153,16 +152,16 @@ class Scanner:
     async def match(self, request: Match, stored: Mapping[int, int], live: Sequence[int]) -> tuple[Watched, ...]:
         """The matches of each watch; the other arguments are those of `since`."""
 
-        def work(log: Log, limits: ScanLimits) -> tuple[Watched, ...]:
+        def work(snapshot: Snapshot, limits: ScanLimits) -> tuple[Watched, ...]:
             from nodes.query.watches import matching  # noqa: PLC0415 (imports pyarrow)
 
-            return matching.match(log, request, limits, stored=stored, live=live)
+            return matching.match(snapshot, request, limits, stored=stored, live=live)
 
         return await self._run(work, None)  # each watch has topics of its own
 
     async def _run(
         self,
-        work: Callable[[Log, ScanLimits], T],
+        work: Callable[[Snapshot, ScanLimits], T],
         request: ScanRequest | Tabulate | ReadSince | None,
         *,
         is_probe: bool = False,
@@ -170,26 +169,26 @@ class Scanner:
         """Run `work` on a snapshot that has only the topics in which a request may find something."""
         view = partial(views.of_request, topics=request.topics, search=request.search) if request else None
         return await self._queue.run(
-            lambda limits: self._journal.long_read(lambda log: work(log, limits), view),
+            lambda limits: self._journal.long_read(lambda snapshot: work(snapshot, limits), view),
             self._journal.scan_s,
             is_probe=is_probe,
         )
 
 
-def _count_whole_hours(log: Log, request: Count) -> Counted:
+def _count_whole_hours(snapshot: Snapshot, request: Count) -> Counted:
     """Answer an unfiltered count from the hourly sums. Only an hour with a bound inside it has to be counted."""
     after, before = request.after, request.before or ABOVE_ALL
     by_step, cursor = Counter[int](), None
     first_hour = ids.time_ms(after) // HOUR_MS if after else 0
     last_hour = (ids.time_ms(before) if request.before else ids.HIGHEST_MS) // HOUR_MS
-    for hour, messages, _ in totals.hours(log, first_hour, last_hour):
+    for hour, messages in snapshot.hourly_counts(first_hour, last_hour):
         begin_ms = hour * HOUR_MS // request.step_ms * request.step_ms
         if begin_ms not in by_step and len(by_step) == PAGE_MESSAGES:
             cursor = ids.last_id(begin_ms - 1)
             break
         if hour in (first_hour, last_hour):
             start, end = ids.previous(ids.first_id(hour * HOUR_MS)), ids.first_id((hour + 1) * HOUR_MS)
-            by_step[begin_ms] += totals.count_between(log, max(after, start), min(before, end))
+            by_step[begin_ms] += snapshot.count_between(max(after, start), min(before, end))
         else:
             by_step[begin_ms] += messages
     steps = tuple(StepCount(begin_ms, messages) for begin_ms, messages in by_step.items() if messages)

@@ -11,10 +11,8 @@ from common.query.sources import FIELDS, SUBJECTS, name_in, name_in_text
 from common.query.tree import Builtin, Subject
 from nodes.query import labels
 from nodes.query.extraction import ExtractedBatch
-from nodes.storage.segments.arrow.batch import Batch, columns_named
-from nodes.storage.segments.index.cubes import MOST_VALUES
-from nodes.storage.segments.index.layout import Cube
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch, columns_named
+from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 
 _MAY_NAME: dict[Subject, str] = {Builtin.SERVICE: MAY_NAME_SERVICE, Builtin.HOST: MAY_NAME_HOST}
 _ONLY_FIELDS = "only fields name {}"  # a claim about a part

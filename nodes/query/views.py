@@ -5,13 +5,13 @@ from functools import cache, lru_cache
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.query import tree
 from common.topics import Topics, shown_name
-from nodes.storage.log.snapshot import Log
+from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import EVERY_TOPIC
 
 
-def of_request(log: Log, topics: Topics, search: Search = NO_SEARCH) -> Log:
+def of_request(snapshot: Snapshot, topics: Topics, search: Search = NO_SEARCH) -> Snapshot:
     """The log within some topics, without those that the `@topic` terms of a search rule out."""
-    view = log if topics == EVERY_TOPIC else log.within(topics)
+    view = snapshot if topics == EVERY_TOPIC else snapshot.within(topics)
     if not names_topics(search):
         return view
     condition = staged_of(search).condition  # later conditions would change which messages count as unmatched

@@ -32,8 +32,7 @@ from common.rpc.client import Network
 from nodes.replication.repair import SegmentRepair, damage_of
 from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.segments.sums import last_id_of
-from nodes.storage.values import HOUR_MS
+from nodes.storage.values import HOUR_MS, last_id_of
 
 log = structlog.get_logger()
 

@@ -39,7 +39,7 @@ from nodes.storage.db.connections import (
 from nodes.storage.db.files import Files, FilesInMemory
 from nodes.storage.db.reserve import Reserve, reserve_of
 from nodes.storage.db.stalls import StallWatch
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.verification import MessageCheck
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.compactor import Compactor
@@ -110,7 +110,7 @@ class StorageEngine:
         broken: set when the content cannot be trusted any more.
         why: the reason for `broken`, "" before.
         client_pages: counts the pages that clients have requested, so that background work can yield to them.
-        scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
+        scan_s: seconds for which a scan should keep its connection; a scan then returns a cursor.
         shares_machine: all replicas run on this machine.
         local_bytes: the size to which an archiver limits the segment files.
         needs_scrub: the files may still hold removed messages, or the space that they took.
@@ -260,12 +260,12 @@ class StorageEngine:
 
     # Snapshots and threads
 
-    async def short_read(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
+    async def look_up(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
         """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
         view = None if topics == EVERY_TOPIC else lambda log: log.within(topics)
         return await self._read(self._readers, partial(self._watched, work), view=view)
 
-    async def long_read(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
+    async def scan(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
         """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
         return await self._read(self._scanners, partial(self._watched, work), view=view)
 

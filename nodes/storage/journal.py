@@ -2,8 +2,9 @@
 
 import sqlite3
 from collections import Counter
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Callable, Collection, Sequence, Set
 from functools import partial
+from typing import TypeVar
 
 import structlog
 
@@ -17,13 +18,14 @@ from nodes.storage.db import tables
 from nodes.storage.db.connections import UnusableError, is_full
 from nodes.storage.engine import StorageEngine
 from nodes.storage.log import tombstones, totals
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import excess
 from nodes.storage.maintenance.compaction import settling
 from nodes.storage.maintenance.opening import INHERITED
 from nodes.storage.read import lookups, ranges
 from nodes.storage.segments import catalog, claims
 from nodes.storage.segments.catalog import Tier
+from nodes.storage.snapshot import Snapshot, log_of
 from nodes.storage.values import (
     ABOVE_ALL,
     ALL_IDS,
@@ -41,6 +43,8 @@ logger = structlog.get_logger()
 
 PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
+
+T = TypeVar("T")
 
 
 class SqliteJournal(StorageEngine):
@@ -129,6 +133,15 @@ class SqliteJournal(StorageEngine):
 
     # Reads
 
+    async def short_read(self, work: Callable[[Snapshot], T], topics: Topics = EVERY_TOPIC) -> T:
+        """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
+        return await self.look_up(lambda log: work(Snapshot(log)), topics)
+
+    async def long_read(self, work: Callable[[Snapshot], T], view: Callable[[Snapshot], Snapshot] | None = None) -> T:
+        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
+        narrow = (lambda log: log_of(view(Snapshot(log)))) if view else None
+        return await self.scan(lambda log: work(Snapshot(log)), narrow)
+
     async def read(
         self,
         after: str,
@@ -144,23 +157,23 @@ class SqliteJournal(StorageEngine):
         accepted a message is known if it was in an in-sync set that was committed here.
         """
         bounds = (after, before or ABOVE_ALL, limit)
-        return await self.short_read(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
+        return await self.look_up(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
 
     async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
-        return await self.short_read(partial(lookups.get, message_ids=wanted), topics)
+        return await self.look_up(partial(lookups.get, message_ids=wanted), topics)
 
     async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self.short_read(lambda log: log.newest_bound(count), topics)
+        return await self.look_up(lambda log: log.newest_bound(count), topics)
 
     async def arrivals(self, after: int, upto: int, topics: Topics = EVERY_TOPIC) -> tuple[list[Message], int]:
         """The first messages with an arrival number in (after, upto], and the number up to which these are all.
 
         About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
         """
-        return await self.short_read(lambda log: lookups.arrivals(log, after, upto), topics)
+        return await self.look_up(lambda log: lookups.arrivals(log, after, upto), topics)
 
     async def load(
         self, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS, topics: Collection[str] | None = None
@@ -175,12 +188,12 @@ class SqliteJournal(StorageEngine):
             return ranges.load(log if topics is None else log.within(topics), origin, after, upto, needed)
 
         await self.require_checked_catalog()
-        return await self.short_read(read)
+        return await self.look_up(read)
 
     async def known_ids(self, message_ids: Collection[str]) -> set[str]:
         """The subset of the ids whose messages are stored, merged into others, or erased."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]
-        return set(message_ids) - await self.short_read(lambda log: log.unknown(wanted))
+        return set(message_ids) - await self.look_up(lambda log: log.unknown(wanted))
 
     @property
     def erased(self) -> Set[str]:
@@ -255,7 +268,7 @@ class SqliteJournal(StorageEngine):
         """Cut-offs for the records of a topic that a position covers; raises InvalidMessageError if that is none."""
         plan = partial(retention.plan_forgetting, topic=topic, position=Position.parse(position))
         await self.require_checked_catalog()
-        return await self.short_read(plan)
+        return await self.look_up(plan)
 
     async def plan_erasure(self, *message_ids: str, topics: Collection[str] | None = None) -> list[Record]:
         """Erasure records for these messages and their aliases. Ids that are unknown in `topics` are skipped."""
@@ -293,7 +306,7 @@ class SqliteJournal(StorageEngine):
 
     async def removals(self, after: str) -> list[Record]:
         """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
-        return await self.long_read(lambda log: erasures.page(log, after))
+        return await self.scan(lambda log: erasures.page(log, after))
 
     # Sizes
 
@@ -323,18 +336,18 @@ class SqliteJournal(StorageEngine):
                 erasure_bytes=self._erasure_size[1],
             )
 
-        return await self.short_read(measure)
+        return await self.look_up(measure)
 
     async def topic_totals(self) -> dict[str, dict[str, catalog.Totals]]:
         """`catalog.topic_totals`, which reads one small table."""
-        return await self.short_read(lambda log: catalog.topic_totals(log.sql))
+        return await self.look_up(lambda log: catalog.topic_totals(log.sql))
 
     async def usages(self, topics: Collection[str]) -> dict[str, totals.Usage]:
-        return await self.short_read(partial(totals.usages, topics=topics, limits=self.sizes))
+        return await self.look_up(partial(totals.usages, topics=topics, limits=self.sizes))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:
         """The size of `default`, and of each other topic that has messages, internal ones included."""
-        return await self.short_read(totals.topic_sizes)
+        return await self.look_up(totals.topic_sizes)
 
     # What the node remembers about its cluster
 

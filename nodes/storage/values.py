@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, get_type_hints
 
 import mmh3
 
-from common.ids import AHEAD_MS, time_ms
+from common.ids import AHEAD_MS, HIGHEST_MS, last_id, time_ms
 from common.protocol.content import Content, Message
 from common.protocol.replication import InSyncSet, Lineage, PackedRecords, Record
 from common.query.text import fields_of
@@ -23,6 +23,7 @@ KEY_S = 86_400  # lifetime of an idempotency key: a day, as long as clients are 
 SAME_USE_MS = 1_000 * KEY_S - 2 * AHEAD_MS
 LOAD_BYTES = 524_288  # of texts and fields in one `load`: half of what a frame may hold, because the last may be long
 HOUR_MS = 3_600_000  # journals are compared by digests of hours
+MERGED_ORIGINS = 6  # limit on the origins that one read by position merges, because its positions name them
 SCAN_S = 0.25  # after which a scan returns a cursor, so that other scans get their turn
 FINGERPRINT_DIGITS = 12
 MERGE_SOURCE_BYTES = 9_000_000  # memory for each source of a merge: a decoded row group, and two copies to sort it
@@ -195,6 +196,11 @@ class Stored(NamedTuple):
     arrival: int
 
 
+# A record in the order of arrival: the arrival number of its message, whether it is an alias, its origin and sequence
+# number, and its message. It is a plain tuple, because a feed makes and compares one for each record.
+ArrivedRecord = tuple[int, bool, int, int, Stored]
+
+
 class Cutoff(NamedTuple):
     """A decision of retention: it removes an origin's records of one topic, up to a sequence number and an id."""
 
@@ -298,6 +304,11 @@ def fingerprint_of(text: str, fields: str) -> str:
 def hour_of(message_id: str) -> int:
     """The hour in which an id was made, counted from 1970."""
     return time_ms(message_id) // HOUR_MS
+
+
+def last_id_of(hour: int) -> str:
+    """The highest possible id of an hour."""
+    return last_id(min((hour + 1) * HOUR_MS - 1, HIGHEST_MS))
 
 
 def checksum(message: Message | Record) -> int:

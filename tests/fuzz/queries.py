@@ -11,7 +11,7 @@ from common.query.message import DecodedMessage
 from common.query.stages import StagedQuery
 from common.query.tree import And, terms
 from nodes.query import filters
-from nodes.storage.segments.arrow.batch import MessageBatch
+from nodes.storage.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
 
 SYNTAX = (*' ()"\\-*=~<>!|[]{}^$.+?:\n\0', " ", " OR ", " AND ", "NOT ", "!=", ">=", "{999}", "(?i", "(" * 30)

@@ -27,6 +27,7 @@ from nodes.storage.archive import adoption
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.pending import PendingRemovals
+from nodes.storage.read import records as record_reads
 from nodes.storage.values import ABOVE_ALL, Range
 from nodes.storage.write import erasures, keys, retention, screening
 from registry import in_sync as registry_sets
@@ -465,7 +466,7 @@ def _in_the_default(record_of, *arguments):
     return record_of(*arguments)._replace(topic="")
 
 
-@mutant("a reader is told about other topics", feed, "gaps_ahead", (flood, "but had none"))
+@mutant("a reader is told about other topics", record_reads, "gaps_ahead", (flood, "but had none"))
 def _in_all_topics(gaps, log, *arguments):
     return gaps(SimpleNamespace(sql=log.sql, shows=lambda _topic: True), *arguments)
 

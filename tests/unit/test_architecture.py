@@ -23,7 +23,19 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {ROOT / CLIENT / "api.py", ROOT / STORAGE / "sqlite.py"}  # for other programs; they import upwards
-STORAGE_LAYERS = ("values", "db", "segments", "log", "write", "read", "maintenance", "engine", "journal", "archive")
+STORAGE_LAYERS = (
+    ("values",),
+    ("db",),
+    ("segments", "batch", "index"),
+    ("log",),
+    ("write",),
+    ("read",),
+    ("snapshot",),
+    ("maintenance",),
+    ("engine",),
+    ("journal",),
+    ("archive",),
+)
 
 
 @cache
@@ -132,7 +144,7 @@ def test_storage_has_layers():
     """Each module of nodes.storage imports only from its own layer and those below."""
 
     def layer(module):
-        return STORAGE_LAYERS.index(module.split(".")[2])
+        return [module.split(".")[2] in names for names in STORAGE_LAYERS].index(True)
 
     edges = [(module_of(file), name) for file, name in imports()]
     within = [edge for edge in edges if all(module.startswith("nodes.storage.") for module in edge)]

@@ -11,8 +11,8 @@ from common.protocol.tables import Tabulate
 from nodes.query import filters
 from nodes.query.limits import ScanLimits
 from nodes.query.readability import ReadabilityCheck
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
 
 RequestT = TypeVar("RequestT", bound=ScanRequest | Tabulate)
 PreparedT = TypeVar("PreparedT")

@@ -22,9 +22,8 @@ from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
 from nodes.query.spill import Workspace
 from nodes.query.steps import Steps
-from nodes.storage.segments.arrow.batch import Batch, columns_named
-from nodes.storage.segments.index.cubes import GRAINS_MS
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch, columns_named
+from nodes.storage.index import GRAINS_MS, PartIndex
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic

@@ -19,8 +19,7 @@ from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
 from common.topics import shown_name
 from nodes.query import labels, pruning, sources
-from nodes.storage.segments.index.layout import Cube
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.index import Cube, PartIndex
 
 KEPT_VALUES = 256  # limit on the values whose results a term keeps; most parts have the same ones
 KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number

@@ -15,9 +15,8 @@ from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.layout import Values
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex, Values
 
 REPLY_VALUES = 8_000  # limit on the values of all fields in a reply; each has at most 400 bytes
 

@@ -15,7 +15,7 @@ from common.query.steps import TREND_STEPS, trend_step_ms
 from nodes.query import filters, masking
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
-from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of the forms in a reply
 FORM_BYTES, STEP_BYTES = 70, 14  # in a reply: of a form without its text, and of one step of its trend

@@ -14,7 +14,7 @@ from nodes.query import dimensions, filters
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
 from nodes.query.table.rows import MessageRows
-from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of a reply
 OVERHEAD_BYTES = 8  # of a column in a reply

@@ -22,8 +22,8 @@ from nodes.query.spill import Workspace
 from nodes.query.steps import PhasedSteps, Steps
 from nodes.query.table.rows import MessageRows, Remarks
 from nodes.query.table.stats import MAIN, Aggregation, Partials
-from nodes.storage.segments.arrow.batch import Batch
-from nodes.storage.segments.index.parts import PartIndex
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
 
 CUBE_CONDITIONS = 4  # counting more conditions from cubes is no faster than reading the rows
 

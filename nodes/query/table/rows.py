@@ -16,7 +16,7 @@ from nodes.query import dimensions, filters, quantities
 from nodes.query.extraction import ExtractedBatch
 from nodes.query.grouping import plain
 from nodes.query.parsing_terms import RELATIONS
-from nodes.storage.segments.arrow.batch import Batch, MessageBatch
+from nodes.storage.batch import Batch, MessageBatch
 
 POSITION_CHARACTERS = 36  # those of an id
 FINE_BITS = 53 - COARSE_BITS  # the last bits of a float, which an approximate percentile ignores

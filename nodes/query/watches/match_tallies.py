@@ -11,7 +11,7 @@ from common.protocol.alerts import MatchTally, Watch
 from common.protocol.notifications import LINES
 from common.query.dimensions import values_of
 from nodes.query import dimensions
-from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.batch import Batch
 
 ENCODED_BYTES = 300  # limit on a MatchTally on the wire, besides the values of its group
 FEW_MATCHES = 100  # up to this many are tallied faster in Python than in Arrow

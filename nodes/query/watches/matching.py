@@ -23,10 +23,10 @@ from common.protocol.search import NO_SEARCH, TOO_COSTLY, Search, search_cost, u
 from common.topics import Topics
 from nodes.query import dimensions, feed, views
 from nodes.query.limits import BATCH_S, UNLIMITED_COST, ScanLimits
-from nodes.query.watches import chunks
 from nodes.query.watches.match_tallies import MatchTallies, Selector
 from nodes.query.watches.prefilter import SharedFilter, prefilter_of
-from nodes.storage.log.snapshot import Log
+from nodes.storage.batch import RecordChunk
+from nodes.storage.snapshot import Snapshot
 
 CHUNK_RECORDS = 32_768
 NARROWING = 32  # by which the chunks of a watch shrink whenever it is set aside
@@ -42,7 +42,7 @@ _Range = tuple[str, tuple[str, ...], str | None]  # `position`, `also` and `unti
 class _Watcher:
     """A valid Watch and its result so far; the constructor raises InvalidMessageError for any other."""
 
-    def __init__(self, watch: Watch, view_of: Callable[[Topics, Search], Log]) -> None:
+    def __init__(self, watch: Watch, view_of: Callable[[Topics, Search], Snapshot]) -> None:
         self.watch = watch
         self.view = view_of(watch.topics, watch.search if views.names_topics(watch.search) else NO_SEARCH)
         self.cost = search_cost(watch.search) + dimensions.cost_of(watch.by)
@@ -73,11 +73,11 @@ class _Cursor:
 
 
 def match(
-    log: Log, request: Match, limits: ScanLimits, *, stored: Mapping[int, int], live: Sequence[int]
+    snapshot: Snapshot, request: Match, limits: ScanLimits, *, stored: Mapping[int, int], live: Sequence[int]
 ) -> tuple[Watched, ...]:
     """The result of each watch, up to the version vector `stored`; `live` are the origins that may still grow."""
-    present = log.vector  # a position must not pass records that this snapshot lacks
-    scan = _Scan(log, {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present})
+    present = snapshot.vector  # a position must not pass records that this snapshot lacks
+    scan = _Scan(snapshot, {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present})
     watchers = list(map(scan.add, request.watches))
     scan.run(limits, request.ticket)
     results = scan.results(live)
@@ -87,12 +87,12 @@ def match(
 class _Scan:
     """The cursors of one request."""
 
-    def __init__(self, log: Log, stored: Mapping[int, int]) -> None:
-        self._log, self._stored = log, stored
+    def __init__(self, snapshot: Snapshot, stored: Mapping[int, int]) -> None:
+        self._snapshot, self._stored = snapshot, stored
         self._cursors: list[_Cursor] = []
         self._opened: dict[_Range, tuple[_Cursor, int, list[int], int]] = {}  # see `_open`
-        self._gaps: dict[tuple[_Range, Log], list[tuple[int, int, str]]] = {}
-        self._view_of = cache(partial(views.of_request, log))
+        self._gaps: dict[tuple[_Range, Snapshot], list[tuple[int, int, str]]] = {}
+        self._view_of = cache(partial(views.of_request, snapshot))
         self._used_bytes = 0
 
     def add(self, watch: Watch) -> _Watcher | Watched:
@@ -107,7 +107,7 @@ class _Scan:
         if lacking:
             key = asked, watcher.view
             if key not in self._gaps:
-                self._gaps[key] = feed.gaps_ahead(watcher.view, lacking, cursor.got)
+                self._gaps[key] = watcher.view.gaps_ahead(lacking, cursor.got)
             watcher.gaps = gaps = self._gaps[key]
             watcher.is_truncated = watch.position != BEGINNING and bool(gaps) and feed.hash_of(gaps) != told
         return watcher
@@ -117,7 +117,7 @@ class _Scan:
         waiting = _rotated([cursor for cursor in self._cursors if self._behind(cursor)], turn)
         limits.admit(max((watcher.cost for cursor in waiting for watcher in cursor.watchers), default=0))
         ends_s: float | None = None
-        with self._log.ending_early(self._has_moved):
+        with self._snapshot.ending_early(self._has_moved):
             while waiting:
                 cursor = waiting.pop(0)
                 if limits.is_late() or self._used_bytes > SHARED_BYTES:
@@ -186,9 +186,9 @@ class _Scan:
         """Move a cursor by one chunk; returns the cursors of the watchers that it has set aside."""
         watchers = sorted(cursor.watchers, key=lambda watcher: watcher.cost)
         wanted = {watcher.view for watcher in watchers}
-        log = self._log.narrowed(lambda topic: any(view.shows(topic) for view in wanted))
+        snapshot = self._snapshot.narrowed(lambda topic: any(view.shows(topic) for view in wanted))
         lacking = {origin: cursor.end[origin] for origin in self._lacking(cursor)}
-        chunk = chunks.read(log, cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
+        chunk = snapshot.chunk(cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
         found = _evaluate(chunk, watchers, limits, is_single=cursor.records == 1)
         for watcher in watchers:
             watcher.is_too_costly |= watcher not in found
@@ -229,7 +229,7 @@ class _Scan:
 
 
 def _evaluate(
-    chunk: chunks.RecordChunk, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
+    chunk: RecordChunk, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
 ) -> dict[_Watcher, MatchTallies]:
     """The matches of each watcher that can afford a chunk. A single message that is too costly counts as a match."""
     found = {watcher: watcher.tallies.addition() for watcher in watchers}

@@ -18,7 +18,7 @@ from common.query import tree, words
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
 from nodes.query import filters, pruning, substrings
-from nodes.storage.segments.arrow.batch import Batch
+from nodes.storage.batch import Batch
 
 BRANCHES = 6  # into which a prefilter divides its terms
 REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small

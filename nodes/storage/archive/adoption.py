@@ -16,7 +16,7 @@ from nodes.storage.archive.manifest import Slot
 from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.db.tables import ARCHIVED_ARRIVAL, raise_meta_number
 from nodes.storage.log import pending, tombstones, unsealed
-from nodes.storage.log.snapshot import Log, within
+from nodes.storage.log.reader import Log, within
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment

@@ -25,7 +25,7 @@ from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.archive.spool import Unarchived
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import ChangedError
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.segments import catalog

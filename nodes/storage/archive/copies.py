@@ -16,7 +16,7 @@ from nodes.storage.archive import checkpoints, manifest, slots
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import ArchiveManifest
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.segments.remote import Fetched

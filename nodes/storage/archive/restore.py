@@ -21,7 +21,7 @@ from nodes.storage.archive import copies, manifest, slots, spool
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance import backup
 from nodes.storage.segments import catalog

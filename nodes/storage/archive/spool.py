@@ -23,7 +23,7 @@ from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import SPOOL
 from nodes.storage.archive.manifest import download as download_object
 from nodes.storage.log import tombstones
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.maintenance.seal import backlog
 from nodes.storage.segments import catalog

@@ -33,7 +33,7 @@ from nodes.storage.archive.manifest import (
     Slot,
 )
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
 from nodes.storage.maintenance.compaction.compactor import EXPIRED_S, WASTE
 from nodes.storage.maintenance.compaction.indexing import UnindexedSegments

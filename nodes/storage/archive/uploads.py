@@ -17,7 +17,7 @@ from nodes.storage.archive import spool
 from nodes.storage.archive.manifest import SLOTS, Head, NewObject, Slot, merged, object_name
 from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.log import pending, tombstones, unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import rewriting
 from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
 from nodes.storage.segments import catalog

@@ -5,7 +5,7 @@ from collections.abc import Collection
 from functools import partial
 from operator import methodcaller
 
-from nodes.storage.log.snapshot import Course, Log
+from nodes.storage.log.reader import Course, Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.file_reader import INDEX_SHARE, FileReader, fetch_for
 from nodes.storage.segments.remote import Fetch, NotFetchedError

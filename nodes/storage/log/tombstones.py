@@ -9,7 +9,7 @@ from nodes.storage.db import erasure_pages
 from nodes.storage.db.erasure_pages import Tombstone
 from nodes.storage.db.schema import erasure_rows
 from nodes.storage.db.tables import IN_LIST, as_list, select_among
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 
 SAMPLED_PAGES = 8  # the origin of the next page is the most frequent one among the rows for so many pages

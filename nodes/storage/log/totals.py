@@ -11,12 +11,12 @@ from common.errors import StoreError
 from common.topics import is_internal
 from nodes.storage.db import schema
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log, together
+from nodes.storage.log.reader import Log, together
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier, Totals
-from nodes.storage.segments.sums import Sums, last_id_of, negated, sums_of, total
+from nodes.storage.segments.sums import Sums, negated, sums_of, total
 from nodes.storage.segments.topic_filter import TopicFilter
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, hour_of
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, hour_of, last_id_of
 
 
 class Usage(NamedTuple):

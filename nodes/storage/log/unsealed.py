@@ -11,12 +11,21 @@ from nodes.storage.db.connections import UnusableError, suspecting_damage
 from nodes.storage.db.schema import ROW_BYTES, ROWS
 from nodes.storage.db.tables import IN_LIST, as_list
 from nodes.storage.log.pending import ALIAS_TOPIC
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Tier, Totals
-from nodes.storage.segments.sums import Sums, last_id_of, sums_of
-from nodes.storage.values import ABOVE_ALL, BEFORE_ARRIVALS, RECORD_COLUMNS, Cutoff, SegmentLimits, checksum_of, hour_of
+from nodes.storage.segments.sums import Sums, sums_of
+from nodes.storage.values import (
+    ABOVE_ALL,
+    BEFORE_ARRIVALS,
+    RECORD_COLUMNS,
+    Cutoff,
+    SegmentLimits,
+    checksum_of,
+    hour_of,
+    last_id_of,
+)
 
 # A row hides the sealed copies of its id until they are looked up, so it must stay a row until then.
 _RESOLVED = """id NOT IN (SELECT id FROM unresolved)

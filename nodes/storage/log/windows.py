@@ -6,7 +6,7 @@ end where a row group ends, which saves reading ids. A window may span many part
 
 import bisect
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from operator import attrgetter
@@ -18,15 +18,15 @@ import pyarrow.compute as pc
 from common import ids
 from common.batches import batched
 from common.protocol.content import Message
+from nodes.storage.batch import Batch, JsonBatch, ScanWindow
 from nodes.storage.db.connections import UnusableError
-from nodes.storage.log.snapshot import Course, Log, together
+from nodes.storage.index import PartIndex, Shortcuts
+from nodes.storage.log.reader import Course, Log, together
 from nodes.storage.log.streams import Place, decoded, descending_id, merge
-from nodes.storage.segments.arrow.batch import Batch, JsonBatch
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.reader import Reader
 
 FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
@@ -45,30 +45,6 @@ _COLUMN = """SELECT CAST(coalesce(group_concat({0}, x'ff'), '') AS BLOB)
     FROM (SELECT {0} FROM messages WHERE id > ? AND id < ? AND {1} ORDER BY id)"""
 
 
-class ScanWindow(NamedTuple):
-    """All messages in a range of ids.
-
-    Attributes:
-        batches: each is ascending by id and not empty; they may overlap.
-        end: the last id of the range in the direction of the scan; None for the last window.
-    """
-
-    batches: Iterator[Batch]
-    end: str | None
-
-
-class Shortcuts(NamedTuple):
-    """What a scan can tell from the index of a part.
-
-    Attributes:
-        may_match: False if it can skip the part.
-        is_summarised: True if it needs no rows for a batch that is the whole part.
-    """
-
-    may_match: Callable[[PartIndex], bool] = lambda _part: True
-    is_summarised: Callable[[PartIndex], bool] = lambda _part: False
-
-
 def windows(
     log: Log,
     after: str,
@@ -79,22 +55,10 @@ def windows(
     usual_cost: int | None = None,
     reads_texts: bool = True,
     likely_end: str = "",
-    shortcuts: Shortcuts = Shortcuts(),  # noqa: B008 (immutable)
+    shortcuts: Shortcuts | None = None,
 ) -> Iterator[ScanWindow]:
-    """The windows between two exclusive ids.
-
-    Args:
-        log: the snapshot.
-        after: the lower bound.
-        before: the upper bound.
-        newest_first: the direction.
-        cost: the worst-case work for a message, in searches for one word.
-        usual_cost: a lower estimate, up to which the windows of segments grow while the caller asks for more.
-        reads_texts: the scan reads most columns, so archived segments are fetched whole.
-        likely_end: up to this id an ascending scan needs all, so windows start large, and one ends soon after it.
-        shortcuts: what indexes spare the scan.
-    """
-    shortcuts = Shortcuts(*map(cache, shortcuts))
+    """The windows between two exclusive ids; `Snapshot.windows` describes the arguments."""
+    shortcuts = Shortcuts(*map(cache, shortcuts or Shortcuts()))
     course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, most_groups if likely_end else min(1, most_groups)

@@ -18,7 +18,7 @@ from nodes.storage.db.tables import (
     set_meta,
 )
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.streams import by_reader, decoded
 from nodes.storage.segments import blocks, catalog
 from nodes.storage.segments.catalog import Entry, Segment, Span, Tier

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 from common import ids
 from common.errors import StoreError
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import fullness
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog

@@ -8,7 +8,7 @@ from typing import Protocol, TypeVar
 
 from common.notifier import Notifier
 from nodes.storage.db.cache import WriterCache
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import SegmentLimits

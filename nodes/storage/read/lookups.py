@@ -6,7 +6,7 @@ from common.errors import StoreError
 from common.protocol.content import Message, content_bytes
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.storage.db.tables import ARCHIVED_ARRIVAL, meta_number
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.values import Matches, Stored
 
 

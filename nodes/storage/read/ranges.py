@@ -7,7 +7,7 @@ from common.protocol.content import content_bytes
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.replication import Record
 from nodes.storage.db.schema import CUTOFF_COLUMNS
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.values import ALL_IDS, LOAD_BYTES, IdRange, Range
 from nodes.storage.write import aliases, erasures, retention
 

@@ -24,8 +24,9 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from common.errors import DamagedError, StoreError
+from nodes.storage.index import PartIndex
 from nodes.storage.segments.catalog import Segment, Span, is_intact
-from nodes.storage.segments.index.parts import PartIndex, parts_of
+from nodes.storage.segments.index.parts import parts_of
 from nodes.storage.segments.parquet import chunks, columns, footers, images, pages
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader

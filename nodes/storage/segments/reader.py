@@ -14,7 +14,7 @@ from nodes.storage.values import Cutoff, Stored, checksum
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from nodes.storage.segments.index.parts import PartIndex
+    from nodes.storage.index import PartIndex
 
 
 class Probe:

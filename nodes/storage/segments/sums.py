@@ -4,8 +4,7 @@ import bisect
 from collections.abc import Iterable
 from operator import itemgetter
 
-from common.ids import HIGHEST_MS, last_id
-from nodes.storage.values import HOUR_MS, hour_of
+from nodes.storage.values import hour_of, last_id_of
 
 Sums = tuple[int, int, int]  # an hour since 1970, a number of messages, and the sum of their checksums
 
@@ -34,8 +33,3 @@ def total(sums: Iterable[Sums]) -> list[Sums]:
 
 def negated(sums: Iterable[Sums]) -> list[Sums]:
     return [(hour, -messages, -digest) for hour, messages, digest in sums]
-
-
-def last_id_of(hour: int) -> str:
-    """The highest possible id of an hour."""
-    return last_id(min((hour + 1) * HOUR_MS - 1, HIGHEST_MS))

@@ -14,9 +14,9 @@ import pyarrow.parquet as pq
 
 from common.protocol.content import Message
 from common.query.level_versions import RULES
+from nodes.storage.batch import Batch, shown_names
 from nodes.storage.db.schema import INDEX_VERSION
 from nodes.storage.segments.arrow import fields
-from nodes.storage.segments.arrow.batch import Batch, shown_names
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.catalog import Segment, Span, name_of
 from nodes.storage.segments.index import building, layout

@@ -13,7 +13,7 @@ from common.protocol.replication import Record
 from nodes.storage.db.cache import Change
 from nodes.storage.db.tables import IN_LIST, as_list, insert_many, select_among
 from nodes.storage.log.pending import ALIAS_TOPIC
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.streams import READ_AHEAD
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments.catalog import Span

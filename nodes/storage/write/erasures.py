@@ -22,7 +22,7 @@ from nodes.storage.db.erasure_pages import Tombstone
 from nodes.storage.db.schema import ERASURE_FORMAT, erasure_rows
 from nodes.storage.db.tables import insert_many, raise_format
 from nodes.storage.log import tombstones
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.values import Unresolved, is_same_use, key_time_ms
 from nodes.storage.write import aliases, keys

@@ -15,7 +15,7 @@ from nodes.storage.db.cache import Change
 from nodes.storage.db.schema import SEGMENT_FORMAT
 from nodes.storage.db.tables import IN_LIST, as_list, insert_many, meta_number, raise_format, select_among, set_meta
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log, with_keys_between
+from nodes.storage.log.reader import Log, with_keys_between
 from nodes.storage.log.streams import decoded
 from nodes.storage.log.writer import LogWriter, Numbered
 from nodes.storage.segments import catalog, claims

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from common.errors import StoreError
 from nodes.storage.db.cache import Change, WriterCache
-from nodes.storage.log.snapshot import Log, together, within
+from nodes.storage.log.reader import Log, together, within
 from nodes.storage.log.streams import Place, decoded
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments.catalog import SEALED, Segment

@@ -19,7 +19,7 @@ from common.protocol.replication import CUTOFF, Record
 from nodes.storage.db.cache import Change
 from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.log import pending, unsealed
-from nodes.storage.log.snapshot import Log, together
+from nodes.storage.log.reader import Log, together
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment

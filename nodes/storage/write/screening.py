@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from common.errors import StoreError
 from common.protocol.replication import PackedRecords, Record
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
-from nodes.storage.log.snapshot import Log, within
+from nodes.storage.log.reader import Log, within
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment
 from nodes.storage.segments.reader import Probe

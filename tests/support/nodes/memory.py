@@ -16,7 +16,7 @@ from common.protocol.replication import Record
 from nodes.storage.db.cache import Change
 from nodes.storage.db.connections import STATEMENTS
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.segments.store import Segments
 from nodes.storage.values import ABOVE_ALL, KEEP_ALL

@@ -5,7 +5,7 @@ import contextlib
 import itertools
 
 from common.errors import StoreError
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction.merge_policy import is_large
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog

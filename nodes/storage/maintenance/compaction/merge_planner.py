@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
 from nodes.storage.maintenance.compaction.merge_policy import LONGEST_RUN, Merge
 from nodes.storage.maintenance.jobs import JobHost

@@ -8,7 +8,7 @@ from common.batches import batched
 from common.errors import StoreError
 from nodes.storage.db.cache import Change
 from nodes.storage.log import pending
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog, claims

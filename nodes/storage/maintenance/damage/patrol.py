@@ -5,7 +5,7 @@ import itertools
 from collections.abc import AsyncIterator
 from functools import partial
 
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment

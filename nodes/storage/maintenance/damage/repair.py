@@ -16,7 +16,7 @@ from common.protocol.replication import Record
 from nodes.storage.db.schema import HAS_TOPICS
 from nodes.storage.db.tables import meta_number
 from nodes.storage.log import pending, tombstones, unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.compactor import Compactor
 from nodes.storage.maintenance.compaction.merge_policy import is_large

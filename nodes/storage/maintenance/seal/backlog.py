@@ -11,7 +11,7 @@ from typing import NamedTuple
 from common.topics import is_internal
 from nodes.storage.db.schema import ROWS
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier, Totals
 from nodes.storage.values import SegmentLimits

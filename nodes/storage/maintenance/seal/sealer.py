@@ -18,7 +18,7 @@ from common.errors import StoreError
 from nodes.storage.db.schema import HAS_TOPICS
 from nodes.storage.db.tables import RECENT_AFTER, meta_number, raise_meta_number
 from nodes.storage.log import unsealed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.maintenance.pace import Pace

@@ -11,11 +11,11 @@ from common.protocol.content import Message
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
+from nodes.storage.batch import Batch
+from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
-from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index.parts import PartIndex
 from nodes.storage.segments.parquet import columns
 from nodes.storage.segments.parquet.columns import FIELD
 from nodes.storage.values import Stored
@@ -24,13 +24,9 @@ _LEVEL_TYPE = pa.dictionary(pa.int32(), pa.string())  # as the column is read
 
 
 class FileBatch(Batch):
-    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts.
+    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts."""
 
-    Attributes:
-        caches_texts: the texts of a few row groups may stay in the cache of decoded rows.
-    """
-
-    caches_texts = True
+    allows_threads = True
 
     def __init__(
         self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None

@@ -9,7 +9,7 @@ from typing import TypeVar
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.arrow.batch import times_of
+from nodes.storage.batch import times_of
 from nodes.storage.segments.reader import Reader
 from nodes.storage.segments.writer import content_sizes
 from nodes.storage.values import SegmentLimits

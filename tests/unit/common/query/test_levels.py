@@ -4,7 +4,7 @@ import pytest
 
 from common.protocol.content import Message, canonical
 from common.query.levels import level_of
-from nodes.storage.segments.arrow.batch import MessageBatch
+from nodes.storage.batch import MessageBatch
 
 VALUES = (
     '192.0.2.1 - - [20/Dec/2026:10:00:04 +0100] "GET /search?level=error HTTP/1.1" 200 9 "-" "ERROR"',

@@ -22,13 +22,13 @@ def log_of(bounds_ms, *, is_remote=False):
     """A catalog with a segment for each pair of times; `read` counts the entries that were read."""
     segments = [SimpleNamespace(first_id=id_of(a), last_id=id_of(b), messages=LENGTH) for a, b in bounds_ms]
 
-    def overlapping(after, before, *, newest_first):
+    def extents(after, before, *, newest_first):
         for segment in segments[:: -1 if newest_first else 1]:
             if segment.last_id > after and segment.first_id < before:
                 log.read += 1
                 yield segment
 
-    log = SimpleNamespace(overlapping=overlapping, read=0, segments=SimpleNamespace(is_remote=lambda _: is_remote))
+    log = SimpleNamespace(extents=extents, read=0, is_remote=lambda _: is_remote)
     return log
 
 

@@ -18,8 +18,8 @@ from common.query.message import DecodedMessage
 from common.query.parser import parse
 from nodes.query import filters
 from nodes.query.watches.prefilter import SharedFilter, prefilter_of
+from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0

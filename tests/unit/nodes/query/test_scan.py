@@ -13,8 +13,8 @@ from common.query.parser import parse
 from common.query.text import folded
 from nodes.query import filters
 from nodes.storage import sqlite
+from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.segments.arrow.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import range_of, search_page
 

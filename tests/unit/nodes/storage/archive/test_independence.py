@@ -16,7 +16,7 @@ from nodes.query.scanner import Scanner
 from nodes.storage.archive import manifest
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
-from nodes.storage.log import snapshot
+from nodes.storage.log import reader as log_reader
 from nodes.storage.log.read_ahead import MOST_SEGMENTS
 from nodes.storage.maintenance.compaction import settling
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of, search_page
@@ -162,7 +162,7 @@ async def test_a_page_in_the_order_of_records_ends_when_it_has_fetched_enough(no
     entries = messages(320)
     backfill = [message for host in range(16) for message in entries[host::16]]
     first, _ = await archived(node, entries=backfill)
-    monkeypatch.setattr(snapshot, "ENOUGH_BYTES", 1)
+    monkeypatch.setattr(log_reader, "ENOUGH_BYTES", 1)
     first.open()
     assert 0 < len((await first.journal.load(ORIGIN, 0, 320)).records) < 20
     first.open()

@@ -14,8 +14,8 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
+from nodes.storage.batch import Batch
 from nodes.storage.segments import writer
-from nodes.storage.segments.arrow.batch import Batch
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.index import building
 from nodes.storage.values import SegmentLimits

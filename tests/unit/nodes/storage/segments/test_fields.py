@@ -8,8 +8,8 @@ import pytest
 from common import ids
 from common.protocol.content import Message, canonical
 from common.query.text import as_text
+from nodes.storage.batch import MessageBatch
 from nodes.storage.segments.arrow import fields as field_arrays
-from nodes.storage.segments.arrow.batch import MessageBatch
 
 PIECES = [*'",:\\{}\n\0\x1f\x7faA1é😀', ',"', '":', "\\u0041", "true"]
 NUMBERS = [1, 1.0, -0.0, 1e30, 2**80, True, False]

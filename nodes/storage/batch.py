@@ -1,8 +1,16 @@
-"""Batches: messages as Arrow columns. A scan sees rows and segments only in this form."""
+"""The batch: messages as Arrow columns. It is the second part of the read interface.
+
+A scan sees rows, blocks, files and objects only in this form. A snapshot returns batches in a `ScanWindow` for a range
+of ids, or in a `RecordChunk` for the records beyond a version vector. They read their columns on demand, so they are
+valid only while that snapshot lasts. `MessageBatch` makes a batch of messages that are already in memory.
+
+This module imports pyarrow.
+"""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cache
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -11,21 +19,19 @@ from common.protocol.content import Message
 from common.query.level_fields import is_read, names_read
 from common.query.text import composed
 from common.topics import shown_name
+from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays, split
-from nodes.storage.segments.index.parts import PartIndex
 
-
-def times_of(message_ids: pa.Array) -> pa.Array:
-    """The times in some ids, in milliseconds since 1970."""
-    digits = pc.binary_replace_slice(pc.binary_replace_slice(message_ids, 13, 36, ""), 8, 9, "")
-    return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
-
-
-def shown_names(topics: pa.Array) -> pa.Array:
-    """The names by which users know some topics, as a dictionary array."""
-    stored = topics.dictionary_encode()
-    return pa.DictionaryArray.from_arrays(stored.indices, list(map(shown_name, stored.dictionary.to_pylist())))
+__all__ = [
+    "Batch",
+    "FieldArrays",  # fields in long form: equally long arrays `rows`, `names`, `values` and `is_text`
+    "MessageBatch",
+    "RecordChunk",
+    "ScanWindow",
+    "columns_named",
+    "spellings_of",
+]
 
 
 class Batch(ABC):
@@ -35,11 +41,15 @@ class Batch(ABC):
         columns: the names of the fields that have a column of their own. All others are in `overflow`.
         index: of the part of a file that has these messages, and maybe others.
         is_whole_part: it has no others.
+        allows_threads: another thread may read it. Otherwise it needs the connection of the snapshot's thread.
+        caches_texts: decoded texts may stay in a cache. Clear it if `messages` will not be called.
     """
 
     columns: Collection[str] = ()
     index: PartIndex | None = None
     is_whole_part = False
+    allows_threads = False
+    caches_texts = True
 
     @abstractmethod
     def __len__(self) -> int: ...
@@ -129,6 +139,25 @@ class Batch(ABC):
         raise KeyError(name)
 
 
+class ScanWindow(NamedTuple):
+    """All messages in a range of ids.
+
+    Attributes:
+        batches: each is ascending by id and not empty; they may overlap.
+        end: the last id of the range in the direction of the scan; None for the last window.
+    """
+
+    batches: Iterator[Batch]
+    end: str | None
+
+
+class RecordChunk(NamedTuple):
+    """The messages up to some entries of a version vector, as batches that are not empty, each with its one topic."""
+
+    upto: dict[int, int]
+    batches: Iterable[tuple[str, Batch]]
+
+
 def columns_named(batch: Batch, name: str) -> list[pa.Array]:
     """The values of a field; there are several columns if its name is stored in several Unicode compositions."""
     return [column for column in map(batch.field, spellings_of(batch, name)) if column is not None]
@@ -198,3 +227,15 @@ class MessageBatch(JsonBatch):
             lambda name: pa.array([getattr(message, name) for message in messages], pa.string()),
             lambda rows: [messages[row] for row in rows],
         )
+
+
+def times_of(message_ids: pa.Array) -> pa.Array:
+    """The times in some ids, in milliseconds since 1970."""
+    digits = pc.binary_replace_slice(pc.binary_replace_slice(message_ids, 13, 36, ""), 8, 9, "")
+    return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
+
+
+def shown_names(topics: pa.Array) -> pa.Array:
+    """The names by which users know some topics, as a dictionary array."""
+    stored = topics.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(stored.indices, list(map(shown_name, stored.dictionary.to_pylist())))

@@ -1,40 +1,33 @@
 """Reads the messages that follow a version vector as batches, in no particular order.
 
-They are those that `feed` returns. Whole columns of blocks and files are taken where each message has one record.
-Around aliases and unresolved rows, and in the bucket, the records are read one by one, as `feed` reads them.
+They are the messages of `records`. Whole columns of blocks and files are taken where each message has one record.
+Around aliases and unresolved rows, and in the bucket, the records are read one by one.
 """
 
 import itertools
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.content import Message, content_bytes
-from nodes.query import feed
-from nodes.storage.log.snapshot import Log
+from nodes.storage.batch import Batch, JsonBatch, RecordChunk
+from nodes.storage.log.reader import Log
 from nodes.storage.log.streams import READ_AHEAD
+from nodes.storage.read.records import is_repeat, merged, next_origins
 from nodes.storage.segments import catalog
-from nodes.storage.segments.arrow.batch import Batch, JsonBatch
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.values import MERGED_ORIGINS
 from nodes.storage.write import aliases
 
 CHUNK_BYTES = 8_000_000  # of texts and fields, roughly
 FILE_FACTOR = 4  # a chunk of files is so much longer: it cuts fewer of them, and reads one batch at a time
 SINGLE_RECORDS = 8_192  # limit on a chunk that is read record by record
 _COLUMNS = ("id", "msg", "fields")
-
-
-class RecordChunk(NamedTuple):
-    """The messages up to some entries of a version vector, as batches that are not empty, each with its one topic."""
-
-    upto: dict[int, int]
-    batches: Iterable[tuple[str, Batch]]
 
 
 def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int, *, is_exact: bool) -> RecordChunk:
@@ -44,7 +37,7 @@ def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: i
     """
     if not (is_exact or log.pending.has_unresolved):
         # A position names all origins that are begun, so those are finished first.
-        origins = sorted(stored, key=lambda origin: origin not in got)[: feed.MERGED]
+        origins = sorted(stored, key=lambda origin: origin not in got)[:MERGED_ORIGINS]
         if chunk := _by_columns(log, got, {origin: stored[origin] for origin in origins}, records):
             return chunk
     return _by_records(log, got, stored, min(records, SINGLE_RECORDS))
@@ -133,12 +126,12 @@ def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
     reached, messages, size_bytes = dict(got), list[Message](), 0
     has_aliases, ahead = aliases.exist(log), min(records, READ_AHEAD)
     with log.ending_early(lambda: reached != got):
-        origins, last_arrival = feed.next_origins(log, list(stored), reached, stored)
-        for count, record in enumerate(feed.merged(log, origins, reached, stored, ahead), 1):
+        origins, last_arrival = next_origins(log, list(stored), reached, stored)
+        for count, record in enumerate(merged(log, origins, reached, stored, ahead), 1):
             arrival, _, origin, sequence, holder = record
             if arrival > last_arrival:
                 break
-            if not feed.is_repeat(log, record, reached, has_aliases=has_aliases):
+            if not is_repeat(log, record, reached, has_aliases=has_aliases):
                 messages.append(log.message(holder))
             reached[origin] = sequence
             size_bytes += content_bytes(holder.record)

@@ -1,0 +1,338 @@
+"""The index: what storage knows about some messages without reading them. It is the third part of the read interface.
+
+A file consists of *parts* of up to 65,536 messages, and each part has a `PartIndex`. Recent messages have none. A scan
+meets an index twice: its `Shortcuts` decide whether the part is read at all, and `Batch.index` helps to filter it.
+
+- **Pruning.** The `may_…` methods return False only if no message of the part matches. True promises nothing.
+- **Exact answers.** `values` has the frequent values of a field, and `cube` has counts by time, level and fields. Both
+  include removed messages, so they describe only a batch that `is_whole_part`.
+- **Shapes.** The shape of a text is its folded form with "0" for each number and hexadecimal id. Logs have few shapes,
+  so a word is tested once for each shape, not for each text.
+
+A *column* is TEXT_COLUMN, FIELD followed by a name in `entry.fields`, or OVERFLOW_COLUMN for all other fields. Words
+and values are passed in folded form. `segments/index/layout` documents the attributes of `PartEntry`, `Values` and
+`Cube`, because they are also the stored format. This module imports pyarrow.
+"""
+
+import functools
+import zlib
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.level_fields import LEVELS, names_read, stated_by
+from common.query.level_versions import CHANGES_SINCE, RULES
+from common.query.text import folded
+from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
+from nodes.storage.segments.index.cubes import GRAINS_MS, MOST_VALUES
+from nodes.storage.segments.index.id_filter import EVERYTHING
+from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, Cube, PartEntry, Values
+from nodes.storage.segments.index.shapes import shapes_of
+from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.store import Segments
+
+__all__ = [
+    "FIELD",
+    "GRAINS_MS",  # the lengths that the intervals of a cube may have
+    "MOST_VALUES",  # of one field in a cube
+    "OVERFLOW_COLUMN",
+    "TEXT_COLUMN",
+    "Cube",
+    "PartEntry",
+    "PartIndex",
+    "Shortcuts",
+    "Values",
+    "shapes_of",
+]
+
+CACHED_WORDS = 800  # whose keys are kept: those of four of the longest searches that use indexes
+OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
+SMALL_CUBE_BYTES = 2_000
+ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
+ARRAY_BYTES = 1_000  # the same if it is an Arrow array
+
+T = TypeVar("T")
+ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
+
+_ZSTD = pa.Codec("zstd")
+_SHAPES = msgspec.msgpack.Decoder(dict[str, bytes]).decode
+_VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
+_forms = functools.lru_cache(maxsize=CACHED_WORDS)(shapes.forms_of)
+_word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_filter.keys_of_word)
+_number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(number_filter.keys_of_word)
+_address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(address_filter.keys_of_word)
+
+
+class PartIndex:
+    """The index of a part, valid while its snapshot lasts. Its methods raise StoreError if the file cannot be read.
+
+    Attributes:
+        entry: what is known without reading a section.
+        rows: those of the part in its file.
+        topic: of its messages.
+    """
+
+    def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
+        self._source, self.entry, self.rows, self.topic = source, entry, rows, topic
+        self._has_digits: dict[str, bool] = {}  # by word; planning a window and filtering it ask the same
+
+    # Bounds, fields and levels
+
+    def is_between(self, after: str, before: str) -> bool:
+        """True if all rows lie between two exclusive ids."""
+        return after < self.entry.first_id and self.entry.last_id < before
+
+    def overlaps(self, after: str, before: str) -> bool:
+        """True if some rows may lie between two exclusive ids."""
+        return after < self.entry.last_id and self.entry.first_id < before
+
+    def lacks(self, field: str) -> bool:
+        """True if no message has a field."""
+        others = self.entry.overflow_names
+        return field not in self.entry.fields and others is not None and field not in others
+
+    def levels(self) -> Collection[str]:
+        """The levels that its messages may have."""
+        return self.entry.levels if self.has_current_levels() else LEVELS
+
+    def has_current_levels(self) -> bool:
+        """True if the levels in the file and in the cubes are known to be those that this release would derive."""
+        if self.entry.level_rules == RULES:
+            return True
+        return self.is_proven("current levels", self._proves_levels)
+
+    # Pruning by words and values
+
+    def may_contain(self, column: str, word: str) -> bool:
+        """False if no value of a column contains a word."""
+        return (
+            self._may_have_ids(column, _word_keys(word))
+            and ((joined := self.shapes(column)) is None or _forms(word).may_be_in(joined))
+            and (column not in self.entry.text_columns or self._may_be_in_texts(word))
+        )
+
+    def may_equal(self, column: str, value: str) -> bool:
+        """False if no whole value of a column equals a value. It does not repeat the tests of `may_contain`."""
+        if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
+            return shapes.SEPARATOR + value.encode() + shapes.SEPARATOR in listed
+        if column in self.entry.hashed_columns:
+            return self._may_have_ids(column, id_filter.keys_of_value(value))
+        return self._may_have_digits(value[: number_filter.NUMBER_PREFIX])
+
+    def candidates_for_word(self, columns: Iterable[str], word: str) -> list[str]:
+        """The text columns that may contain a word. It is faster than `may_contain` for each, and rules out fewer."""
+        if not _word_keys(word) and not self._may_be_in_texts(word):
+            return []
+        core, known = _forms(word).core, self._all_shapes()
+        return [column for column in columns if core in known.get(column, core)]
+
+    def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
+        """The columns that may have a whole value with the shape of a number."""
+        core, known = _forms(spelling).core, self._all_shapes()
+        return [column for column in columns if shapes.is_among(core, known.get(column, core))]
+
+    # Exact answers
+
+    def values(self, field: str) -> Values:
+        """The values of one of `entry.fields`."""
+        return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
+
+    def folded_values(self, field: str) -> bytes | None:
+        """All folded values of one of `entry.fields`, each between two separators; None if some are unknown."""
+
+        def load() -> tuple[bytes | None, int]:
+            if not (known := self.values(field)).is_complete:
+                return None, ENTRY_BYTES
+            joined = shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in known.values), b""])
+            return joined, len(joined) + ENTRY_BYTES
+
+        return self._source.segments.indexes.get((self._source.name, self.rows.start, "folded", field), load)
+
+    def cube(self, fields: Collection[str]) -> tuple[list[str], Cube] | None:
+        """The names of the fields of the smallest cube that covers `fields`, and that cube; None if there is none."""
+        wanted = set(fields)
+        for number, names in enumerate(self.entry.cubes):
+            if wanted.issubset(names):
+                return names, self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+        return None
+
+    # Shapes
+
+    def shapes(self, column: str) -> bytes | None:
+        """The joined shapes of a column; None if they are unknown."""
+        return self._all_shapes().get(column)
+
+    def may_have_shape(self, pattern: str) -> bool:
+        """False if no text has a shape that matches an RE2 pattern."""
+        joined = self.shapes(TEXT_COLUMN)
+        return joined is None or bool(pc.match_substring_regex(shapes.split(joined), pattern).true_count)
+
+    def text_shapes(self) -> pa.Array | None:
+        """The shape of each text, as a dictionary array; None if they are unknown."""
+        if self.shapes(TEXT_COLUMN) is None:
+            return None
+        codes = [None, self._section(layout.SHAPE_CODES, pa.py_buffer)]
+        indices = pa.Array.from_buffers(pa.int16(), len(self.rows), codes)
+        return pa.DictionaryArray.from_arrays(indices, self.distinct_shapes(), safe=False)
+
+    def distinct_shapes(self) -> pa.Array:
+        """The dictionary of `text_shapes`, which must be known."""
+        return self.derived(b"shapes", lambda: shapes.split(self._all_shapes()[TEXT_COLUMN]))
+
+    def shapes_allowing(self, word: str) -> pa.Array:
+        """A mask over `distinct_shapes`: the texts of the shape may contain a word."""
+        first, *others = map(self._shapes_containing, _forms(word).variants)
+        return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
+
+    def shapes_proving(self, word: str) -> pa.Array | None:
+        """A mask over `distinct_shapes`: all texts of the shape contain a word. None if shapes cannot show that."""
+        return self._shapes_containing(word.encode()) if _forms(word).is_literal else None
+
+    # What a scan has learnt, for later scans
+
+    def is_proven(self, claim: str, prove: Callable[[], bool]) -> bool:
+        """True if `prove` shows a claim from the index alone, or if a scan has confirmed it. The result is cached."""
+        key = self._source.name, self.rows.start, "claim", claim
+        return self._source.segments.indexes.get(key, lambda: (prove(), ENTRY_BYTES))
+
+    def confirm(self, claim: str) -> None:
+        """Note that a claim holds for all rows."""
+        key = self._source.name, self.rows.start, "claim", claim
+        self._source.segments.indexes.discard(key)
+        self._source.segments.indexes.put(key, value=True, size=ENTRY_BYTES)
+
+    def derived(self, key: bytes, compute: Callable[[], pa.Array]) -> pa.Array:
+        """Cache an array for later scans. It uses the cache of decoded rows, so it evicts no index."""
+
+        def load() -> tuple[pa.Array, int]:
+            array = compute()
+            return array, array.get_total_buffer_size() + len(key) + ARRAY_BYTES
+
+        return self._source.segments.decoded.get((self._source.name, (key, self.rows.start)), load)
+
+    # For the rest of storage
+
+    @property
+    def is_current(self) -> bool:
+        """False for an index of 0.3.0, which lacks the filters of numbers and addresses."""
+        return layout.NUMBERS in self.entry.sections
+
+    def confirm_levels(self) -> None:
+        """Note that the levels of all rows were derived again, and that none has changed."""
+        self.confirm("current levels")
+
+    def preload(self) -> int:
+        """Cache the shapes and the small cubes; returns the memory that they take."""
+        self._all_shapes()
+        size = self.entry.sections[layout.SHAPES].full_size
+        for number in range(len(self.entry.cubes)):
+            if (cube_bytes := self.entry.sections[f"{layout.CUBE}{number}"].full_size) <= SMALL_CUBE_BYTES:
+                self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
+                size += OBJECT_GROWTH * cube_bytes
+        return size
+
+    # Internals
+
+    def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
+        return not keys or (bits := self._ids(column)) is None or id_filter.may_have(bits, keys)
+
+    def _may_be_in_texts(self, word: str) -> bool:
+        """False if no text column has the addresses and the long numbers in a word."""
+        keys = _address_keys(word)
+        return (not keys or address_filter.may_have(self._addresses(), keys)) and self._may_have_digits(word)
+
+    def _may_have_digits(self, word: str) -> bool:
+        if word not in self._has_digits:
+            keys = _number_keys(word)
+            self._has_digits[word] = not keys or number_filter.may_have(self._numbers(), keys)
+        return self._has_digits[word]
+
+    def _all_shapes(self) -> dict[str, bytes]:
+        """The joined shapes of each column whose shapes are known."""
+        return self._section(layout.SHAPES, _SHAPES)
+
+    def _shapes_containing(self, word: bytes) -> pa.Array:
+        """Whether each shape in the dictionary of `text_shapes` contains a word."""
+
+        def search() -> pa.Array:
+            distinct = self.distinct_shapes()
+            if word in self._all_shapes()[TEXT_COLUMN]:
+                return pc.match_substring(distinct, word)
+            return pa.repeat(pa.scalar(value=False), len(distinct))
+
+        return self.derived(b"containing " + word, search)
+
+    def _ids(self, column: str) -> bytes | None:
+        """The filter of the ids in a column; None if they are unknown."""
+        if layout.IDS + column in self.entry.sections:
+            return self._section(layout.IDS + column, bytes)
+        return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
+
+    def _numbers(self) -> bytes:
+        """The `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
+        return self._section(layout.NUMBERS, bytes, is_bulky=True) if self.is_current else EVERYTHING
+
+    def _addresses(self) -> bytes:
+        """The `address_filter` of the text columns."""
+        return self._section(layout.ADDRESSES, bytes) if self.is_current else EVERYTHING
+
+    def _proves_levels(self) -> bool:
+        """True if a cube and the shapes show that the rules of its writer gave each message its present level."""
+        changes = CHANGES_SINCE.get(self.entry.level_rules)
+        if changes is None or self.entry.overflow_names is None:
+            return False
+        all_names = (*self.entry.fields, *self.entry.overflow_names)
+        if not any(map(changes.affects_field, all_names)):
+            return not self.may_have_shape(changes.texts)
+        if not (found := self.cube(names_read(all_names))):
+            return False
+        (names, cube), needs_texts = found, False
+        axes = [[*values, None] for values in cube.values]
+        for codes in set(zip(*cube.codes, strict=True)):
+            level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
+            fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
+            if not any(map(changes.affects_field, fields)):
+                needs_texts = True
+            elif stated_by(fields) != (level, True):
+                return False
+        return not (needs_texts and self.may_have_shape(changes.texts))
+
+    def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
+        """A decoded section. A bulky one is cached like `derived`."""
+        (segments, file, read_at, end), section = self._source, self.entry.sections[name]
+
+        def load() -> tuple[T, int]:
+            data = read_at(end - section.offset, end - section.offset + section.size) if section.size else b""
+            if zlib.crc32(data) != section.crc:
+                raise segments.report(file, "the checksum of its index is wrong")
+            if section.size < section.full_size:
+                data = _ZSTD.decompress(data, section.full_size, asbytes=True)
+            return decode(data), growth * section.full_size + ENTRY_BYTES
+
+        if is_bulky:
+            return segments.decoded.get((file, (name, self.rows.start)), load)
+        return segments.indexes.get((file, self.rows.start, name), load)
+
+
+class Shortcuts(NamedTuple):
+    """What a scan can tell from the index of a part.
+
+    Attributes:
+        may_match: False if it can skip the part.
+        is_summarised: True if it needs no rows for a batch that is the whole part.
+    """
+
+    may_match: Callable[[PartIndex], bool] = lambda _part: True
+    is_summarised: Callable[[PartIndex], bool] = lambda _part: False
+
+
+class IndexSource(NamedTuple):
+    """The file from which a PartIndex reads its sections. Only storage makes one."""
+
+    segments: Segments
+    name: str
+    read_at: ReadAt
+    directory_start: int

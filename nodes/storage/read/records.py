@@ -1,0 +1,119 @@
+"""Reads the records that a version vector lacks, in the order in which this journal received them.
+
+A message that was sent twice has two records. Journals differ in which of them is the alias, and in which comes first.
+So a reader passes over a record if its vector covers another record of the same message.
+"""
+
+import contextlib
+import heapq
+import itertools
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from common.batches import batched
+from common.errors import StoreError
+from common.protocol.content import content_bytes
+from common.protocol.messages import PAGE_BYTES
+from common.protocol.replication import Record
+from nodes.storage.log import pending
+from nodes.storage.log.reader import Log
+from nodes.storage.log.streams import decoded
+from nodes.storage.segments.catalog import SEALED
+from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord, Stored
+from nodes.storage.write import aliases
+
+COMPARED = 256  # limit on the origins, the oldest first, among which those of a page are chosen
+
+
+def merged(
+    log: Log, origins: Iterable[int], got: Mapping[int, int], stored: Mapping[int, int], ahead: int
+) -> Iterator[ArrivedRecord]:
+    """The records of some origins between two vectors, by arrival; `ahead` of each are decoded at once."""
+    return iter(heapq.merge(*(_records(log, origin, got.get(origin, 0), stored[origin], ahead) for origin in origins)))
+
+
+def is_repeat(log: Log, record: ArrivedRecord, got: Mapping[int, int], *, has_aliases: bool) -> bool:
+    """True if a vector covers another record of the same message."""
+    _, is_alias, _, _, holder = record
+    if is_alias and holder.record.sequence <= got.get(holder.origin, 0):
+        return True
+    return has_aliases and _was_read_as_alias(log, holder.record, got)
+
+
+def gaps_ahead(log: Log, lacking: Sequence[int], got: Mapping[int, int]) -> list[tuple[int, int, str]]:
+    """(origin, sequence, bound) of each cut-off in the log's topics that the vector `got` has not passed."""
+    cutoffs = pending.cutoffs_of_origins(log.sql, lacking) if lacking else []
+    return sorted(
+        (origin, upto, bound)
+        for origin, upto, bound, topic in cutoffs
+        if upto > got.get(origin, 0) and log.shows(topic)
+    )
+
+
+def next_origins(
+    log: Log, lacking: list[int], got: dict[int, int], stored: Mapping[int, int]
+) -> tuple[list[int], float]:
+    """The origins of a page, and the arrival at which it must end. Like `_earliest`, it may advance `got`."""
+    if len(lacking) <= MERGED_ORIGINS:
+        return lacking, math.inf
+    begun = [origin for origin in lacking if got.get(origin)]
+    if len(begun) <= MERGED_ORIGINS:
+        return _earliest(log, lacking[:COMPARED], got, stored)
+    if log.topic_filter.topics is not None:  # else `more` would be true for the messages of other topics
+        _earliest(log, lacking[:COMPARED], got, stored)
+    # A position names each of them, so they are finished before others are begun.
+    return [origin for origin in begun if got[origin] < stored[origin]][:MERGED_ORIGINS], math.inf
+
+
+def _was_read_as_alias(log: Log, record: Record, got: Mapping[int, int]) -> bool:
+    """True if a vector covers an alias of a message. A reader may have passed an expired one without getting it."""
+    return any(
+        sequence <= got.get(origin, 0)
+        and not any(
+            cutoff.covers(record._replace(sequence=sequence))
+            for cutoff in pending.cutoffs_of_origins(log.sql, [origin])
+        )
+        for origin, sequence in aliases.with_id(log, record.id)
+    )
+
+
+def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[ArrivedRecord]:
+    """The records of one origin in (after, upto]."""
+    records = aliases.of_origin(log, origin, after, upto, read_ahead=ahead)
+    if log.pending.has_unresolved:
+        chunks = batched(records, lambda pair: content_bytes(pair[0]), max_bytes=PAGE_BYTES, max_items=ahead)
+        records = itertools.chain.from_iterable(_with_sealed_holders(log, chunk) for chunk in chunks)
+    for record, holder in records:
+        yield holder.arrival, record is not holder.record, origin, record.sequence, holder
+
+
+def _with_sealed_holders(log: Log, records: Sequence[tuple[Record, Stored]]) -> Iterator[tuple[Record, Stored]]:
+    """Treat unresolved rows as the aliases of their sealed copies, which they will become.
+
+    While those cannot be read, a consumer gets such a message again rather than nothing at all.
+    """
+    copies: dict[str, Stored] = {}
+    unresolved = pending.unresolved_among(log.sql, (holder.record.id for _, holder in records))
+    with contextlib.suppress(StoreError):
+        places = dict(log.find(log.containing(unresolved, SEALED), "id", unresolved, log.unexpired_reader))
+        copies = dict(zip(places, decoded(places.values()), strict=True))
+    for record, holder in records:
+        copy = copies.get(holder.record.id, holder)
+        yield record, holder if (copy.origin, copy.record.sequence) == (holder.origin, holder.record.sequence) else copy
+
+
+def _earliest(
+    log: Log, origins: Sequence[int], got: dict[int, int], stored: Mapping[int, int]
+) -> tuple[list[int], float]:
+    """The MERGED_ORIGINS whose next messages arrived first, and the arrival at which another origin has its turn.
+
+    Origins without any further message are entered into `got` as read.
+    """
+    arrivals = {}
+    for origin in origins:
+        if row := next(_records(log, origin, got.get(origin, 0), stored[origin], 1), None):
+            arrivals[origin] = row[0]
+        else:
+            got[origin] = stored[origin]
+    ordered = sorted(arrivals, key=arrivals.__getitem__)
+    return ordered[:MERGED_ORIGINS], arrivals[ordered[MERGED_ORIGINS]] if len(ordered) > MERGED_ORIGINS else math.inf
