@@ -11,6 +11,7 @@ from typing import Never
 import structlog
 from msgspec import structs
 
+from common.backoff import Backoff
 from common.cluster import ids
 from common.cluster.gate import NetworkGate
 from common.cluster.identity import Mismatch, ProcessIdentity
@@ -26,7 +27,7 @@ from nodes.storage.journal import SqliteJournal
 
 log = structlog.get_logger()
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 1.0  # between two rounds; doubled each time
+BACKOFF = Backoff(0.05, 1.0)  # between two rounds
 
 
 @cache
@@ -139,13 +140,12 @@ class IdKeeper(ProcessIdentity):
             present = {self.profile.address, *(member.address for member in in_sync().members)}
             return [node for node in self._active if node not in present]
 
-        pause_s = FIRST_PAUSE_S
+        pauses = BACKOFF.pauses()
         while True:
             if self.profile.certainty is Certainty.FINAL and not (self._lacks_nodes or self._is_unstored or absent()):
                 await self.changes.wait()
             else:
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                await asyncio.sleep(next(pauses))
             await self._ask(gate)
             await self._store()
             if self.profile.certainty is Certainty.FINAL:

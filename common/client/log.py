@@ -9,6 +9,7 @@ only node. A slow node answers PENDING in time, and the deadline begins again wh
 """
 
 import asyncio
+import itertools
 import math
 import random
 import secrets
@@ -19,6 +20,7 @@ import structlog
 from msgspec import Struct, field, structs
 
 from common import ids
+from common.backoff import Backoff
 from common.client.discovery import LOGGING, Discovery, ReplyType
 from common.client.progress import Progress
 from common.client.quarantine import Quarantine
@@ -47,8 +49,7 @@ from common.topics import Topics
 
 log = structlog.get_logger()
 
-FIRST_PAUSE_S = 0.05  # after the first round in which every address failed ...
-LONGEST_PAUSE_S = 0.4  # ... doubled after each further round, up to this
+BACKOFF = Backoff(0.05, 0.4)  # after each round in which every address failed
 RESUME_S = 1.5 * PENDING_S  # a request is not resumed in less time: a timeout would make its node a suspect
 FRESH_S = 10.0  # a third of the time for which nodes recognise the retry of a fresh id
 AHEAD_S = ids.AHEAD_MS // 1_000  # nodes refuse a message that is further ahead of their clocks
@@ -75,11 +76,8 @@ class RetryPolicy(Struct, frozen=True):
     is_optional: bool = False
 
     def pauses(self) -> Iterator[float]:
-        """Yield the seconds to wait before each round."""
-        pause_s = 0.0
-        for _ in range(self.rounds):
-            yield pause_s
-            pause_s = min(max(2 * pause_s, FIRST_PAUSE_S), LONGEST_PAUSE_S)
+        """The seconds to wait before each round."""
+        return itertools.islice(itertools.chain([0.0], BACKOFF.pauses()), self.rounds)
 
 
 class AheadError(UnavailableError):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import structlog
 
+from common.backoff import Backoff
 from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
@@ -22,7 +23,7 @@ log = structlog.get_logger()
 
 RETRY_S = 86_400.0  # a delivery is given up when it has been tried for this long
 PAUSE_S = 1.0  # after a failure of the destination, and before the first retry of a delivery
-BACKOFF_S = 30.0  # longest pause between two attempts at one delivery
+BACKOFF = Backoff(PAUSE_S, 30.0)  # between two attempts at one delivery
 OVERTAKE_ATTEMPTS = 4  # after so many failures of unknown cause, the next state of the group is tried too
 COMMIT_S = 2.0  # a new delivery waits this long for its commit, and is then sent unstored
 POLL_S = 1.0  # interval at which mutes and the configuration are checked
@@ -224,7 +225,7 @@ class DeliveryQueue:
         if waiting.failed_s is not None:
             delivery.tried_s += now_s - waiting.failed_s
         waiting.failed_s = now_s
-        waiting.turn_s = now_s + min(PAUSE_S * 2 ** min(delivery.attempts - 1, 10), BACKOFF_S)
+        waiting.turn_s = now_s + BACKOFF.pause_s(delivery.attempts)
         if delivery.tried_s >= RETRY_S and delivery.state == "pending":
             self._give_up(delivery)
 

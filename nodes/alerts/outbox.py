@@ -12,6 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from common import process
+from common.backoff import Backoff
 from common.client.log import LogClient, loop_time
 from common.errors import UnavailableError
 from common.protocol.alert_rules import Rule
@@ -30,7 +31,7 @@ from nodes.alerts.store import AlertStore, RuleProgress
 log = structlog.get_logger()
 
 STOP_S = 2.0  # limit on finishing the requests under way, and on storing their results
-WRITE_RETRY_S = (0.25, 8.0)  # first and longest pause after a commit that has failed
+WRITE_BACKOFF = Backoff(0.25, 8.0)  # after a commit that has failed
 PROBLEM_S = 5.0  # commits that fail for this long are reported
 RECONCILE_S = 15.0  # between two comparisons of what the destinations were told with the states of the groups
 
@@ -259,7 +260,7 @@ class Outbox:
 
     async def _write(self) -> None:
         """Commit, and compact if that is due. Retries until it succeeds."""
-        began_s, pause_s = loop_time(), WRITE_RETRY_S[0]
+        began_s, pauses = loop_time(), WRITE_BACKOFF.pauses()
         while True:
             try:
                 await self._commit()
@@ -271,8 +272,7 @@ class Outbox:
                         log.warning("notifications cannot be stored, and are sent all the same", reason=str(error))
                     self.problem, self._must_compact = str(error), True
                     self._ledger.prune(self._removed_origins(), self._now_ms())  # bounds the memory
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, WRITE_RETRY_S[1])
+                await asyncio.sleep(next(pauses))
             else:
                 self.problem = ""
                 if not self._progress:

@@ -12,7 +12,7 @@ from common.client.log import loop_time
 from common.protocol.alert_rules import Rule
 from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH
-from nodes.alerts.delivery_queue import BACKOFF_S, RETRY_S
+from nodes.alerts.delivery_queue import BACKOFF, RETRY_S
 from nodes.alerts.destinations import DeliveryError, Destinations, NotificationContent
 from nodes.alerts.destinations.content import digest
 
@@ -53,6 +53,6 @@ async def _deliver(notice: Notification, destinations: Destinations, name: str) 
         except DeliveryError as error:
             log.warning("the notice of a restore was not delivered", destination=name, reason=str(error))
             content = content._replace(delivered_to=error.delivered_to or content.delivered_to)
-            await asyncio.sleep(max(error.retry_after_s, BACKOFF_S))
+            await asyncio.sleep(max(error.retry_after_s, BACKOFF.longest_s))
         else:
             return

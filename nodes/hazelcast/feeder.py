@@ -14,6 +14,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from common import ids
+from common.backoff import Backoff
 from common.batches import batched
 from common.errors import StoreError
 from common.protocol.content import Message
@@ -30,7 +31,8 @@ FILL_S = 0.25  # duration of one step of that
 COUNT_S = 4.0  # interval between two counts of the map while nothing changes
 AUDIT_S = 30.0  # shortest interval between two routine audits
 AUDITED_PER_S = 100  # a larger map is audited less often: 300,000 messages every 50 minutes
-LONGEST_BACKOFF_S = 60.0  # between audits that do not correct the size of the map
+# Between audits that do not correct the size of the map. `_check` subtracts the first pause: 0, 1, 3, 7 ... 60 s.
+AUDIT_BACKOFF = Backoff(1.0, 61.0)
 FLOOD_MESSAGES, FLOOD_BYTES = 1_000, 2_000_000  # arrivals a second from which the feeder yields fully to ingestion
 FLOOD_REST = 15  # in a flood, each step is followed by a rest of so many times its duration
 READER_REST = 3  # the same after a step during which a client has read a page; both need the interpreter lock
@@ -122,7 +124,7 @@ class Feeder:
         self._foreign = 0  # entries of other programs at the last audit
         self._members = client.addresses()
         self._audit: AsyncIterator[None] | None = None
-        self._backoff_s = 0.0
+        self._audits = 0  # since the size of the map was last right
 
     async def run(self) -> None:
         """Feed the map; return when it is so far behind that a new feeder, which skips ahead, is faster.
@@ -309,12 +311,12 @@ class Feeder:
             return
         # Nodes put occasional posts themselves, so the map may have messages that the cursor has not reached.
         if 0 <= surplus <= self._journal.last_arrival() - self._cursor:
-            self._backoff_s, interval_s = 0.0, max(AUDIT_S, len(self.window) / AUDITED_PER_S)
+            self._audits, interval_s = 0, max(AUDIT_S, len(self.window) / AUDITED_PER_S)
         else:
-            interval_s = self._backoff_s
+            interval_s = AUDIT_BACKOFF.pause_s(self._audits + 1) - AUDIT_BACKOFF.first_s
         if self._clock() - self._audited_s >= interval_s or self._members != self._client.addresses():
             self._members, self._audit = self._client.addresses(), self._audit_steps()
-            self._backoff_s = min(2 * self._backoff_s + 1, LONGEST_BACKOFF_S)
+            self._audits += 1
 
     async def _audit_steps(self) -> AsyncIterator[None]:
         """Compare each partition with the window: remove what does not belong, then put what is missing or altered."""

@@ -12,6 +12,7 @@ import msgspec
 import structlog
 
 from common import hostport
+from common.backoff import Backoff
 from common.cluster.registry_client import ANSWER_S
 from common.cluster.roster import Roster, ports_of
 from common.errors import FatalError, PeerError
@@ -32,7 +33,7 @@ HEALTH_S = 5.0  # timeout of a health check
 CHECK_S = 40.0  # between two health checks of a member that has started
 HUNG_CHECKS = 3  # a member that fails so many in a row, in 2 to 3 minutes, is killed and started again
 STOP_S = 5.0  # from SIGTERM to SIGKILL; a member needs 0.2 s, because the others have all entries
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 60.0  # before a member is started again; doubled each time
+BACKOFF = Backoff(1.0, 60.0)  # before a member is started again
 STEADY_S = 300.0  # a member that ran for so long is started again after the first pause
 # A batch is one request for each partition: with Hazelcast's default, 271, batches cost the members twice as much.
 PARTITIONS = 31
@@ -96,7 +97,7 @@ class MemberProcess:
 async def keep_running(start: Callable[[], AbstractAsyncContextManager[MemberProcess]]) -> Never:
     """Run a member until this is cancelled: start it again, after a pause, when it ended, hangs or could not start."""
     loop = asyncio.get_running_loop()
-    pause_s = FIRST_PAUSE_S
+    pauses = BACKOFF.pauses()
     while True:
         began_s = loop.time()
         try:
@@ -107,10 +108,10 @@ async def keep_running(start: Callable[[], AbstractAsyncContextManager[MemberPro
         except FatalError as error:
             reason = str(error)
         if loop.time() - began_s > STEADY_S:
-            pause_s = FIRST_PAUSE_S
+            pauses = BACKOFF.pauses()
+        pause_s = next(pauses)
         log.warning("the Hazelcast member will be started again", reason=reason, pause_s=pause_s)
         await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
 
 
 @contextlib.asynccontextmanager

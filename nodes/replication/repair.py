@@ -4,6 +4,7 @@ import asyncio
 
 import structlog
 
+from common.backoff import Backoff
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply
 from common.protocol.messages import Code, failure
@@ -16,8 +17,7 @@ from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
 
-CHECK_S = 0.5  # least pause between two looks at the list of damaged segments
-RETRY_MAX_S = 30.0  # the pause doubles up to this while a repair fails
+BACKOFF = Backoff(0.5, 30.0)  # before each attempt to repair the damaged segments
 FETCH_S = 10.0  # timeout for one page of records
 
 
@@ -47,13 +47,14 @@ class SegmentRepair:
 
     async def run(self) -> None:
         """Repair segments as soon as they are found damaged, until cancelled."""
-        pause_s = CHECK_S
+        pauses = BACKOFF.pauses()
         while True:
             if not self._journal.segments.damaged:
                 await self._journal.changes.wait(self._journal.changes.count)
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(next(pauses))
             await self.repair_all()
-            pause_s = min(2 * pause_s, RETRY_MAX_S) if self._journal.segments.damaged else CHECK_S
+            if not self._journal.segments.damaged:
+                pauses = BACKOFF.pauses()
 
     async def repair_all(self) -> int:
         """Try once to rebuild each damaged segment; return the number of records in those that were rebuilt."""

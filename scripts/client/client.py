@@ -16,7 +16,7 @@ from urllib.parse import quote
 from . import alerts, erasures, tokens
 from .alerts import Duration
 from .comparisons import COMPARISON_TIMEOUT_S, FINDINGS, Comparison
-from .connection import EVENTS, FIRST_PAUSE_S, LINES, Connection, split_urls
+from .connection import BACKOFF, EVENTS, LINES, Connection, split_urls
 from .errors import BrokenStreamError, HintWarning, TruncatedWarning, UnavailableError
 from .keys import new_key, new_keys
 from .messages import BATCH_BYTES, BATCH_MESSAGES, Lookahead, Message, Sent, Value, batches, encoded, message_line
@@ -94,7 +94,7 @@ class Client:
         proxy_loopback: bool = True,
         on_truncated: Callable[[], object] | None = None,
         parse_float: Callable[[str], object] | None = None,
-        pause_s: float = FIRST_PAUSE_S,
+        pause_s: float = BACKOFF.first_s,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:

@@ -6,13 +6,13 @@ import http.client
 import ipaddress
 import json
 import os
-import random
 import re
 import ssl
 import sys
 import time
 import urllib.request
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from typing import Any, NamedTuple, TypeVar
@@ -22,13 +22,14 @@ import urllib3
 from urllib3 import exceptions
 
 from . import patience
+from .backoff import Backoff
 from .errors import BrokenStreamError, Error, HttpsRequiredError, RefusedError, UnavailableError
 
 __all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_url"]
 
 ANSWER_S = 15.0  # timeout of one attempt; a server answers within 10 s unless it is slow, which a health check tells
 HEALTH_S = 5.0  # timeout of that check
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.2, 5.0  # between two rounds of attempts; doubled each time
+BACKOFF = Backoff(0.2, 5.0, jitter=0.5)  # between two rounds of attempts
 AGAIN = (408, 429, 500, 502, 503, 504)  # statuses that are worth a retry
 NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the response names messages
 EVENTS, LINES = "text/event-stream", "application/x-ndjson"
@@ -62,7 +63,7 @@ class Connection:
         retry_s: float,
         proxy_loopback: bool = True,
         parse_float: Callable[[str], object] | None = None,
-        pause_s: float = FIRST_PAUSE_S,
+        pause_s: float = BACKOFF.first_s,
         sleep: Callable[[float], object] = time.sleep,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -81,7 +82,7 @@ class Connection:
         self._context = _context(self._ca_file)
         self.parse_float = parse_float
         self._retry_s = retry_s
-        self._pause_s = pause_s
+        self._backoff = replace(BACKOFF, first_s=pause_s, longest_s=max(pause_s, BACKOFF.longest_s))
         self._sleep = sleep
         self._clock = clock
         self._current = 0  # the index of the server that answered last
@@ -187,7 +188,7 @@ class Connection:
 
     def pause(self) -> None:
         """Wait before reconnecting."""
-        self._sleep(self._pause_s)
+        self._sleep(self._backoff.first_s)
 
     def close(self) -> None:
         """Close the connections; the next request opens new ones."""
@@ -198,7 +199,7 @@ class Connection:
     ) -> Result:
         """Call `send` for each server until one succeeds, in rounds with pauses; the last round is after `retry_s`."""
         now_s, count, first = self._clock(), len(self._endpoints), self._current
-        ends_s, pause_s, may_be_stored = now_s + retry_s, self._pause_s, False
+        ends_s, pauses, may_be_stored = now_s + retry_s, self._backoff.pauses(), False
         not_before_s = {(first + step) % count: now_s for step in range(count)}  # by server, in the order of attempts
         while True:
             for index in [index for index, due_s in not_before_s.items() if due_s <= now_s]:
@@ -222,10 +223,9 @@ class Connection:
             now_s = max(now_s, self._clock())
             if now_s >= ends_s or not not_before_s:
                 raise failure
-            jittered_s = pause_s * random.uniform(0.5, 1.0)  # so that clients that failed together spread
-            next_s = min(max(now_s + jittered_s, min(not_before_s.values())), ends_s)
+            next_s = min(max(now_s + next(pauses), min(not_before_s.values())), ends_s)
             self._sleep(next_s - now_s)
-            now_s, pause_s = next_s, min(2 * pause_s, LONGEST_PAUSE_S)
+            now_s = next_s
 
     def _is_alive(self, endpoint: Endpoint) -> bool:
         """True if a server answers a health check, which it does under any load."""

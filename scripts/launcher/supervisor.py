@@ -7,13 +7,14 @@ from dataclasses import dataclass
 
 import structlog
 
+from common.backoff import Backoff
 from common.errors import FatalError
 from common.process import die_with_parent
 from scripts.launcher.processes import END_S, spawn
 
 log = structlog.get_logger()
 
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.25, 30.0  # before a restart; doubled each time
+BACKOFF = Backoff(0.25, 30.0)  # before a restart
 STEADY_S = 60.0  # a process that ran for this long is restarted after the first pause again
 
 
@@ -24,7 +25,7 @@ class _Child:
     arguments: Sequence[str]
     process: subprocess.Popen[bytes] | None = None
     since_s: float = float("-inf")
-    pause_s: float = FIRST_PAUSE_S
+    failures: int = 0  # since it last ran for STEADY_S
 
 
 class Supervisor:
@@ -86,7 +87,8 @@ class Supervisor:
     def _schedule(self, name: str, child: _Child, reason: str) -> None:
         now_s = time.monotonic()
         if now_s - child.since_s > STEADY_S:
-            child.pause_s = FIRST_PAUSE_S
-        log.warning("a process ended and will be restarted", process=name, reason=reason, pause_s=child.pause_s)
-        child.process, child.since_s = None, now_s + child.pause_s
-        child.pause_s = min(2 * child.pause_s, LONGEST_PAUSE_S)
+            child.failures = 0
+        child.failures += 1
+        pause_s = BACKOFF.pause_s(child.failures)
+        log.warning("a process ended and will be restarted", process=name, reason=reason, pause_s=pause_s)
+        child.process, child.since_s = None, now_s + pause_s

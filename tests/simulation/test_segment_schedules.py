@@ -5,7 +5,7 @@ import pytest
 from common.protocol.admin import Compact, Compacted, Inspect, Sealing
 from common.protocol.messages import WIRE, Code, Erase, Erased, Read
 from common.protocol.replication import Verify
-from nodes.replication.repair import RETRY_MAX_S
+from nodes.replication.repair import BACKOFF
 from nodes.replication.sealing import DECIDE_S
 from nodes.storage.maintenance.opening import INHERITED
 from tests.simulation.cluster import Disk, Node, Simulation
@@ -122,5 +122,5 @@ def test_a_node_without_its_segments_says_so_until_a_peer_returns(sealed):
     assert "damaged or missing" in simulation.reply_of(A, Verify(until=simulation.new_id())).reason
     assert Code.FAILED is simulation.reply_of(A, Read(after="", limit=1_000)).code
     simulation.nodes[C].start()
-    assert simulation.becomes_safe(RETRY_MAX_S + 5)
+    assert simulation.becomes_safe(BACKOFF.longest_s + 5)
     assert [sorted(message_ids)] * 3 == on_disks(simulation)

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from common.backoff import Backoff
 from common.protocol.content import VECTOR_ENTRIES
 from common.protocol.messages import UPGRADE_ADVICE
 from common.protocol.replication import (
@@ -324,7 +325,7 @@ class Membership:
     def held_down_s(self, address: str) -> float:
         """Until when the replica at an address is kept out of the in-sync set."""
         settings, failures_s = self.replica.settings, self._failures_s.get(address, [float("-inf")])
-        hold_s: float = min(settings.hold_down_s * 2 ** (len(failures_s) - 1), settings.hold_down_max_s)
+        hold_s = Backoff(settings.hold_down_s, settings.hold_down_max_s).pause_s(len(failures_s))
         return failures_s[-1] + hold_s
 
     # Joiners

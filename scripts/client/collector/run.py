@@ -2,7 +2,6 @@
 
 import json
 import math
-import random
 import resource
 import signal
 import threading
@@ -12,7 +11,7 @@ from contextlib import ExitStack, closing, suppress
 from http import HTTPStatus
 from typing import Any
 
-from ..connection import FIRST_PAUSE_S, LONGEST_PAUSE_S, Connection
+from ..connection import BACKOFF, Connection
 from ..errors import Error, RefusedError, UnavailableError
 from ..keys import new_key
 from .delivery import Delivery
@@ -86,7 +85,7 @@ class _Loop:
             self._reports.warn(f"{error}; retrying", "delivery")
 
     def run(self, *, once: bool) -> None:
-        pause_s, worked_s = FIRST_PAUSE_S, time.monotonic()
+        pauses, worked_s = BACKOFF.pauses(), time.monotonic()
         poll_at_s = retry_at_s = 0.0
         while (now_s := time.monotonic()) < self._ends_s:
             if self._ends_s < math.inf:
@@ -99,7 +98,7 @@ class _Loop:
             try:
                 if now_s >= retry_at_s:
                     has_sent = self._delivery.step(self._post)
-                    pause_s, worked_s = FIRST_PAUSE_S, time.monotonic()
+                    pauses, worked_s = BACKOFF.pauses(), time.monotonic()
                     if has_sent:
                         self._reports.resolved("records are stored again", "delivery")
                         continue
@@ -110,8 +109,7 @@ class _Loop:
                     raise
                 self._reports.warn(f"{error}; retrying", "delivery" if isinstance(error, UnavailableError) else "")
                 asked_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
-                retry_at_s = time.monotonic() + max(asked_s, pause_s * random.uniform(0.5, 1.0))
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                retry_at_s = time.monotonic() + max(asked_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
 
     def _post(self, query: str, body: bytes) -> dict[str, Any]:

@@ -4,15 +4,14 @@ import collections
 import contextlib
 import logging
 import math
-import random
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from http import HTTPStatus
 
+from ..backoff import Backoff
 from ..client import Client
-from ..connection import FIRST_PAUSE_S
 from ..errors import Error, RefusedError, UnavailableError
 from ..records import line_of
 
@@ -22,7 +21,7 @@ BATCH, BATCH_BYTES = 500, 524_288  # a request ends at either limit
 GATHER_S = 0.05  # for which the first record of a batch waits for others
 IDLE_S = 5.0  # without a record; then the thread ends, so that a discarded handler leaves nothing behind
 STALLED_S = 3.0  # after which log calls stop waiting for a request; far longer than a failover
-LONGEST_PAUSE_S = 2.0  # between retries: several fit into the time that an exit waits
+BACKOFF = Backoff(0.2, 2.0, jitter=0.5)  # between retries: several fit into the time that an exit waits
 LONGEST_RETRY_AFTER_S = 300.0  # limit on the pause that a server may ask for
 REPORT_S = 60.0  # between two lines on stderr about the same kind of failure
 
@@ -189,7 +188,7 @@ class Sender:
 
     def _deliver(self, batch: list[bytes], first: int) -> int:
         """Retry a batch while it is at the head of the queue; returns the number of its lines that are stored."""
-        lost, notice, pause_s = self.lost, [], FIRST_PAUSE_S
+        lost, notice, pauses = self.lost, [], BACKOFF.pauses()
         if lost > self._lost_in_log:
             record = logging.LogRecord("threefold", logging.WARNING, "", 0, "", (), None)
             notice = [
@@ -204,9 +203,7 @@ class Sender:
                 with self._changed:
                     self._is_failing = True
                     self._changed.notify_all()
-                    jittered_s = pause_s * random.uniform(0.5, 1.0)
-                    self._changed.wait_for(lambda: self._finished != first, max(jittered_s, asked_s))
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                    self._changed.wait_for(lambda: self._finished != first, max(next(pauses), asked_s))
             else:
                 self._has_given_up = False
                 if all(stored[len(batch) :]):

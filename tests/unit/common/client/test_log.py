@@ -6,7 +6,7 @@ from itertools import islice
 import pytest
 
 from common.client.discovery import LOGGING, Discovery
-from common.client.log import LONGEST_PAUSE_S, LogClient, RetryPolicy, loop_time
+from common.client.log import BACKOFF, LogClient, RetryPolicy, loop_time
 from common.client.quarantine import QUARANTINE_S
 from common.client.session import Session
 from common.errors import (
@@ -79,7 +79,7 @@ async def test_a_request_ends_at_its_deadline(nodes, attempt_s):
     with pytest.raises(UnavailableError):
         await network.read()
 
-    assert POLICY.deadline_s - LONGEST_PAUSE_S <= loop_time() <= POLICY.deadline_s + 1e-6
+    assert POLICY.deadline_s - BACKOFF.longest_s <= loop_time() <= POLICY.deadline_s + 1e-6
 
 
 @pytest.mark.parametrize(
