@@ -11,6 +11,7 @@ from msgspec import Meta, Struct
 
 DEFAULT = "default"
 MOST_TOPICS = 100  # limit on the declared topics
+MOST_RETENTION_DAYS, MOST_RETENTION_GB = 36_500, 1_000_000
 NAME = "[a-z0-9][a-z0-9_-]{0,63}"  # of a declared topic; it is safe in file names, SQL literals and URLs
 NAME_RULE = "1 to 64 lower-case letters, digits, `-` and `_`, beginning with a letter or a digit"
 INTERNAL = "_"  # begins the name of a topic for the cluster's own records, which a read covers only by name
@@ -23,21 +24,19 @@ STORED_NAME = f"{INTERNAL}?{NAME}"
 Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 # The topics that a request covers. None: all that are not internal, also undeclared ones. Empty: none at all.
 Topics = Annotated[tuple[Topic, ...], Meta(max_length=2 * MOST_TOPICS)] | None
+RetentionDays = Annotated[float, Meta(ge=0, le=MOST_RETENTION_DAYS)]
+RetentionGb = Annotated[float, Meta(ge=0, le=MOST_RETENTION_GB)]
 
 
 class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A topic: a part of the log with its own limits, files and readers. `default` has the limits of `[storage]`."""
 
     retention_days: Annotated[
-        float, Meta(ge=0, le=36_500, description="days after which a message of the topic is deleted; 0: never")
+        RetentionDays, Meta(description="days after which a message of the topic is deleted; 0: never")
     ] = 0.0
     retention_gb: Annotated[
-        float,
-        Meta(
-            ge=0,
-            le=1_000_000,
-            description="GB of the topic, archive included, above which its oldest messages are deleted; 0: off",
-        ),
+        RetentionGb,
+        Meta(description="GB of the topic, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     erasable: Annotated[bool, Meta(description="false: no message of the topic can be erased, by id or by query")] = (
         True

@@ -9,7 +9,7 @@ from msgspec.structs import fields
 
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
-from common.topics import MOST_TOPICS, TopicSettings
+from common.topics import MOST_TOPICS, RetentionDays, RetentionGb, TopicSettings
 from common.topics import NAME as TOPIC_NAME
 
 PREFIX = "THREEFOLD_"  # of the environment variables that override keys
@@ -162,15 +162,11 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="folder of journals and logs; relative to the folder of config.toml"),
     ] = "data"
     retention_days: Annotated[
-        float, Meta(ge=0, le=36_500, description="days after which a message of `default` is deleted; 0: never")
+        RetentionDays, Meta(description="days after which a message of `default` is deleted; 0: never")
     ] = 0.0
     retention_gb: Annotated[
-        float,
-        Meta(
-            ge=0,
-            le=1_000_000,
-            description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off",
-        ),
+        RetentionGb,
+        Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     seal: Annotated[
         bool | Literal["auto"],

@@ -10,11 +10,11 @@ from common.cluster.settings import LIMIT_KEYS, as_written
 from common.config import TopicSettings
 from common.errors import FatalError
 from common.protocol.admin import ConfirmedLimit, ConfirmLimits, Report
-from common.topics import shown_name, stored_name
+from common.topics import MOST_RETENTION_DAYS, MOST_RETENTION_GB, shown_name, stored_name
 from facade.status import topics
 
 EXAMPLE = "such as retention_gb=50 for the topic default, or debug.retention_days=3 for the topic debug"
-RANGES = {"retention_days": "0 to 36500", "retention_gb": "0 to 1000000"}
+RANGES = {"retention_days": f"0 to {MOST_RETENTION_DAYS}", "retention_gb": f"0 to {MOST_RETENTION_GB}"}
 
 
 def node_named(name: str, nodes: Sequence[str]) -> str:
