@@ -231,12 +231,7 @@ class Scheduler:
 
     def paced(self, items: Iterable[T]) -> Iterator[T]:
         """Yield the items, and let other greenlets run whenever the caller has worked on them for PACE_S."""
-        ends_s = time.perf_counter() + PACE_S
-        for item in items:
-            if time.perf_counter() > ends_s:
-                self.sleep(0.0)
-                ends_s = time.perf_counter() + PACE_S
-            yield item
+        return TimeSlices(self).paced(items)
 
     def _switch_until(self, future: "asyncio.Future[Any]", timeout_s: float | None) -> None:
         """Let the loop run until the future is done, or until `timeout_s` have passed."""
@@ -364,3 +359,20 @@ class SingleFlight(Generic[Result]):
         self._began, self._last = now, result
         set_from_call(result, self._call)
         return result.result()
+
+
+class TimeSlices:
+    """Lets other greenlets run after each PACE_S of a computation. All loops that use one object share its slices."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._scheduler = scheduler
+        self._ends_s = time.perf_counter() + PACE_S
+
+    def paced(self, items: Iterable[T], check: Callable[[], object] = lambda: None) -> Iterator[T]:
+        """Yield the items. `check` is called between two slices, and raises to end the computation."""
+        for item in items:
+            if time.perf_counter() > self._ends_s:
+                self._scheduler.sleep(0.0)
+                check()
+                self._ends_s = time.perf_counter() + PACE_S
+            yield item

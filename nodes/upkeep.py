@@ -7,6 +7,7 @@ import zlib
 import structlog
 
 from common.errors import StoreError
+from common.pacing import Pacer
 from nodes.replication.runtime import Replicator
 from nodes.retention import DAY_S
 from nodes.storage.journal import SqliteJournal
@@ -77,4 +78,4 @@ async def _check_database(journal: SqliteJournal, pause_s: float) -> None:
         else:
             report("the whole journal was read, and no message in its SQLite file is damaged")
             report = log.debug
-            await asyncio.sleep(min(max(CHECK_REST * (clock() - began_s), pause_s), DAY_S))
+            await asyncio.sleep(Pacer(CHECK_REST, pause_s, DAY_S).rest_s(clock() - began_s))

@@ -35,7 +35,7 @@ from facade.compare.model import FEWEST_MATCHES, Against, Group, Shares
 from facade.compare.sample import Columns, MessageSample
 from facade.compare.statistics import MatchCounts
 from facade.compare.terms import Terms, is_clock, states_level
-from facade.scheduler import PACE_S
+from facade.scheduler import TimeSlices
 
 SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
 INDEX_S = 1.0  # a field list that takes longer does not come from indexes
@@ -75,7 +75,8 @@ class ClusterSource:
         self, client: Client, search: Search, timing: Timing, must_end: Callable[[], bool], *, has_topics: bool
     ) -> None:
         self._client, self._timing, self._has_left = client, timing, must_end
-        self._ends_s, self._pause_s = time.monotonic() + LONGEST_QUESTION_S, 0.0
+        self._ends_s = time.monotonic() + LONGEST_QUESTION_S
+        self._slices = TimeSlices(client.scheduler)
         staged = staged_of(search)
         stages = tuple(replace(stage, condition=EVERYTHING) for stage in staged.stages)
         self._search, self._selection = search, staged.conditions
@@ -148,12 +149,7 @@ class ClusterSource:
 
     def paced(self, items: Iterable[Any]) -> Iterator[Any]:
         """Yield items while letting other requests run. Nested loops share one pace, and end at the deadline."""
-        for item in items:
-            if time.monotonic() >= self._pause_s:
-                self._client.scheduler.sleep(0.0)
-                self._must_end()
-                self._pause_s = time.monotonic() + PACE_S
-            yield item
+        return self._slices.paced(items, self._must_end)
 
     def notes(self) -> Iterator[str]:
         """A sentence for each reason for which something was not compared."""

@@ -1,6 +1,5 @@
 """Where a query gets its tables and messages."""
 
-import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any, TypeVar
@@ -18,7 +17,7 @@ from facade.client.client import Client
 from facade.client.scans import DividedScan
 from facade.client.tables import fetch_table
 from facade.memory import LogqlMemory
-from facade.scheduler import PACE_S
+from facade.scheduler import TimeSlices
 
 T = TypeVar("T")
 
@@ -42,7 +41,7 @@ class LogSource:
         self._client, self._timing, self._must_end = client, timing, must_end
         self.labels, self.scheduler = labels, client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
-        self._pause_s = time.perf_counter() + PACE_S
+        self._slices = TimeSlices(client.scheduler)
 
     def rows(self, search: Search, after: str, before: str, plan: Plan) -> Iterator[tuple[Any, ...]]:
         """The rows of a table about the matches between two ids. Its pages are decoded one by one."""
@@ -59,10 +58,8 @@ class LogSource:
 
     def paced(self, items: Iterable[T], /) -> Iterator[T]:
         """Yield items while letting other requests run. All loops of a query share one pace."""
-        for item in items:
-            if time.perf_counter() > self._pause_s:
-                self.scheduler.sleep(0.0)
-                if self._must_end():
-                    raise UnavailableError(LOGGING, "the request was ended before the query was complete")
-                self._pause_s = time.perf_counter() + PACE_S
-            yield item
+        return self._slices.paced(items, self._raise_if_ended)
+
+    def _raise_if_ended(self) -> None:
+        if self._must_end():
+            raise UnavailableError(LOGGING, "the request was ended before the query was complete")

@@ -3,6 +3,7 @@
 import asyncio
 
 from common.client.log import LogClient
+from common.pacing import RateMeter
 from common.protocol.messages import Tail, Tailed
 
 RATE_S = 1.0  # least time over which the rate of arrivals is measured
@@ -24,7 +25,7 @@ class Arrivals:
         self._client = client
         self._end = "", 0
         self.is_idle = False
-        self._measured = asyncio.get_running_loop().time(), 0
+        self._meter = RateMeter(RATE_S, asyncio.get_running_loop().time())
 
     async def poll(self, *, may_wait: bool) -> bool:
         """True if the log has changed since the last call. Only an idle log is waited for, for up to TAIL_S."""
@@ -34,7 +35,5 @@ class Arrivals:
         self.is_idle = (reply.journal, reply.next) == self._end and not reply.more
         self._end = reply.journal, reply.next
         self.count += max(reply.next - after, 0) if reply.journal == journal else bool(journal)
-        now_s, (since_s, count) = asyncio.get_running_loop().time(), self._measured
-        if now_s - since_s >= RATE_S:
-            self.is_fast, self._measured = self.count - count > FAST_RATE * (now_s - since_s), (now_s, self.count)
+        self.is_fast = self._meter.per_second(asyncio.get_running_loop().time(), self.count) > FAST_RATE
         return not self.is_idle

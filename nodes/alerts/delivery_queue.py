@@ -12,6 +12,7 @@ from common.backoff import Backoff
 from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
+from common.pacing import TokenBucket
 from common.protocol.messages import REASON_CHARACTERS
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog
 from nodes.alerts.courier import Courier
@@ -46,7 +47,7 @@ class DeliveryQueue:
         self._resends: dict[str, list[Subject]] = {}  # by rule, what remains of the current re-sending
         self._resent_s = -math.inf
         self._paused_s = 0.0  # no request begins before this time
-        self._refilled_s = 0.0  # when the token bucket of the rate limit is full again
+        self._bucket = TokenBucket()
         self._is_closed = False
         self._wake = Notifier()
 
@@ -116,7 +117,7 @@ class DeliveryQueue:
 
     def _wait_s(self, limits: DeliveryLimits) -> float:
         """The time until the destination takes the next request."""
-        return round(max(self._paused_s, self._refilled_s - (limits.burst - 1) * limits.interval_s) - loop_time(), 3)
+        return round(max(self._paused_s, self._bucket.ready_s(limits.rate)) - loop_time(), 3)
 
     async def _sleep(self, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
@@ -185,7 +186,7 @@ class DeliveryQueue:
         try:
             return await self._courier.send(deliveries)
         finally:
-            self._refilled_s = max(self._refilled_s, loop_time()) + limits.interval_s
+            self._bucket.take(limits.rate, loop_time())
 
     def _pause(self, error: DeliveryError) -> None:
         if error.scope in (FailureScope.DESTINATION, FailureScope.UNKNOWN):

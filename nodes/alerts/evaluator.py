@@ -18,6 +18,7 @@ from common import process
 from common.batches import batched
 from common.client.log import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
+from common.pacing import Pacer
 from common.protocol.alert_rules import RuleKind
 from common.protocol.alerts import LISTED_GROUPS, WATCHES, FiringGroup, Match, Matched, RuleReport
 from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
@@ -37,13 +38,14 @@ from nodes.alerts.store import AlertStore
 log = structlog.get_logger()
 
 ROUND_S = (0.1, 0.5)  # pause after a round that found no new records, and while they trickle in
-REST_FACTOR = 9  # while records arrive fast, it rests this many times as long as its Match took ...
-TABLE_REST_FACTOR = 19  # ... and as a table took ...
 LONGEST_REST_S = 8.0
-PACED_LAG_S = 180.0  # ... unless a rule is this far behind
+MATCH_PACER = Pacer(9, ROUND_S[1], LONGEST_REST_S)  # rests after the Match of a round while records arrive fast
+TABLE_PACER = Pacer(19, longest_s=LONGEST_REST_S)  # rests after a table while records arrive fast
+PACED_LAG_S = 180.0  # these two rests end when a rule is this far behind
+QUERY_PACER = Pacer(9, longest_s=LONGEST_REST_S)  # rests between two queries of one rule
 QUERY_WAIT_S = 0.2  # a round waits this long for table queries, and then goes on beside them
 CLOCK_STEP_MS = 200  # a larger change between the clock and the event loop's time means that the clock was set
-ERASED_S = 5.0  # least time between two looks for groups whose messages were erased ...
+ERASED_PACER = Pacer(9, shortest_s=5.0)  # rests between two looks for groups whose messages were erased ...
 ERASED_RATE = 500  # ... which check at most this many ids a second
 
 
@@ -201,7 +203,7 @@ class RuleEvaluator:
         # A rule that has not advanced is not asked again at once, because that would be a busy loop.
         behind = [active for active, watch in watched if active.behind and active.position != watch.position]
         if self._arrivals.is_fast and all(active.lag_s < PACED_LAG_S for active in behind):
-            self._rest_s = min(max(REST_FACTOR * worked_s, ROUND_S[1]), LONGEST_REST_S)
+            self._rest_s = MATCH_PACER.rest_s(worked_s)
         elif not behind:
             self._rest_s = ROUND_S[0] if self._arrivals.is_idle else ROUND_S[1]
 
@@ -252,14 +254,14 @@ class RuleEvaluator:
             log.exception("a query of an alert rule has crashed", rule=active.entry.name)
             active.query_error, active.query_s = DEFECT, active.fail()
         else:
-            rest_s = 0.0 if active.condition.lag_ms else min(REST_FACTOR * (loop_time() - began_s), LONGEST_REST_S)
+            rest_s = 0.0 if active.condition.lag_ms else QUERY_PACER.rest_s(loop_time() - began_s)
             active.query_error, active.query_s = "", loop_time() + rest_s
 
     def _table_rest_s(self, worked_s: float) -> float:
         if not self._arrivals.is_fast:
             return 0.0
         is_late = any(active.lag_s >= PACED_LAG_S and not active.error for active in self._rules.values())
-        return 0.0 if is_late else min(TABLE_REST_FACTOR * worked_s, LONGEST_REST_S)
+        return 0.0 if is_late else TABLE_PACER.rest_s(worked_s)
 
     async def _forget_erased(self) -> None:
         """Now and then, drop the groups and computed texts whose messages were erased."""
@@ -273,7 +275,7 @@ class RuleEvaluator:
         try:
             erased, quoted = await erased_values(self._client, held)
         finally:  # without a pause, a hanging archive would fail every round before it notifies
-            pause_s = max(ERASED_S, len(held) / ERASED_RATE, REST_FACTOR * (loop_time() - began_s))
+            pause_s = max(ERASED_PACER.rest_s(loop_time() - began_s), len(held) / ERASED_RATE)
             self._erasure_check_s = loop_time() + pause_s
         self.outbox.forget(erased)
         for message_ids in quoted.values():

@@ -17,6 +17,7 @@ from common import ids
 from common.backoff import Backoff
 from common.batches import batched
 from common.errors import StoreError
+from common.pacing import Pacer
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_BYTES, PAGE_MESSAGES
 from nodes.hazelcast.client import MapClient, MapEntry
@@ -139,7 +140,7 @@ class Feeder:
             if self._is_swamped() or (load < 1 and lag_bytes > self._budget.size_bytes):
                 return
             factor = max(FLOOD_REST * load, READER_REST if pages != self._journal.client_pages else 0)
-            rest_s = min((self._clock() - began_s) * factor, LONGEST_REST_S)
+            rest_s = Pacer(factor, longest_s=LONGEST_REST_S).rest_s(self._clock() - began_s)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
             if is_idle:
                 await self._wait_for_work()

@@ -14,6 +14,7 @@ import structlog
 from hazelcast.errors import HazelcastError
 
 from common.errors import StoreError
+from common.pacing import RateLimit, TokenBucket
 from common.protocol.admin import HazelcastMember, MapReport
 from common.protocol.content import Message
 from common.protocol.packed import Packed
@@ -29,7 +30,8 @@ READ_S = 0.03  # how long a read waits for the map
 READ_MESSAGES = 1_000  # the newest messages whose texts a read of the whole log takes from the map
 HUNG_S = 0.5  # while a request has been open for longer, posts and reads bypass the map
 # A node puts posts itself up to this burst and rate. A long text counts once more for each OCCASIONAL_CHARACTERS.
-OCCASIONAL_BURST, OCCASIONAL_PER_S, OCCASIONAL_CHARACTERS = 15, 6, 8_192
+OCCASIONAL, OCCASIONAL_CHARACTERS = RateLimit(burst=15, interval_s=1 / 6), 8_192
+LONGEST_DEBT_S = 0.5  # after frequent posts have ended, the bucket of that limit begins to fill within this time
 ELECTION_S = 0.5  # between two checks of whether this node is the feeder, if nobody reports changes
 RETRY_S = 2.0  # pause after a feeder has failed
 SIZE_S = 10.0  # a node that is not the feeder counts the map for its report at most this often
@@ -67,7 +69,7 @@ class MessageMap:
         self._feeder: Feeder | None = None
         self._complete_s = 0.0  # when this node was elected, or an earlier feeder of it last saw a complete map
         self._requests: dict[asyncio.Task[bool], float] = {}  # when each open request began, the oldest first
-        self._credit, self._posted_s = float(OCCASIONAL_BURST), self._loop.time()
+        self._bucket = TokenBucket()
         self._size, self._counted_s = -1, float("-inf")
 
     # Posts and reads
@@ -82,11 +84,11 @@ class MessageMap:
         else:
             messages = [message for message in messages if message.topic in MAPPED]
         began_s = self._loop.time()
-        cost = sum(1 + len(message.msg) // OCCASIONAL_CHARACTERS for message in messages[: 2 * OCCASIONAL_BURST])
-        credit = min(self._credit + (began_s - self._posted_s) * OCCASIONAL_PER_S, OCCASIONAL_BURST) - cost
-        # Posts that are not put use up credit too, so that none is put while the rate stays high.
-        self._credit, self._posted_s = max(credit, -OCCASIONAL_PER_S / 2), began_s
-        if credit < 0 or not messages:
+        cost = sum(1 + len(message.msg) // OCCASIONAL_CHARACTERS for message in messages[: 2 * OCCASIONAL.burst])
+        is_occasional = self._bucket.ready_s(OCCASIONAL, cost) <= began_s
+        # Posts that are not put use up tokens too, so that none is put while the rate stays high.
+        self._bucket.take(OCCASIONAL, began_s, cost, longest_debt_s=LONGEST_DEBT_S)
+        if not is_occasional or not messages:
             return
         if self._is_responsive():
             request = self._start(self._put(messages))

@@ -18,6 +18,7 @@ import structlog
 from common import ids
 from common.errors import FatalError, StoreError
 from common.memory import ROOMY, MemoryShares
+from common.pacing import Pacer
 from common.protocol.position import draw_incarnation
 from common.protocol.replication import InSyncSet
 from common.topics import Topics
@@ -468,12 +469,12 @@ class StorageEngine:
 
     async def check_database(self, *, share: float = 1.0) -> None:
         """Check the SQLite file for damage, its rows in a `share` of the time; raises StoreError."""
+        pacer = Pacer(1 / share - 1)
         check, began_s = MessageCheck(), time.perf_counter()
         try:
             with self._files.checker() as checker, suspecting_damage():
                 while await checker.start(check.step):
-                    took_s = time.perf_counter() - began_s
-                    await asyncio.sleep(took_s / share - took_s)
+                    await asyncio.sleep(pacer.rest_s(time.perf_counter() - began_s))
                     began_s = time.perf_counter()
                 self._checks_structure = True
                 await checker.start(integrity.check_structure)

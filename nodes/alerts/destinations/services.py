@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from common.config import NotifySettings
 from common.errors import FailureScope
+from common.pacing import RateLimit
 from nodes.alerts.destinations import chats, mail, pagers, webhook
 from nodes.alerts.destinations.content import Contents, Envelope, Post
 
@@ -36,6 +37,10 @@ class DeliveryLimits(NamedTuple):
     batch: int = 1_000
     flood: int = 3
     resend_s: float = 0.0
+
+    @property
+    def rate(self) -> RateLimit:
+        return RateLimit(self.burst, self.interval_s)
 
 
 class Service(NamedTuple):

@@ -4,12 +4,13 @@ import math
 import time
 from collections.abc import Callable
 
+from common.pacing import Pacer, RateMeter
+
 LIGHT_RATE = 2_000  # messages a second with which the sealer keeps up although it rests
 REST = 3  # duration of a rest, as a multiple of the work before it
 LONGEST_S = 0.04  # limit on one rest, because steps take long on a busy machine
 MEASURE_S = 0.5  # interval in which the rate is measured
-# These replace REST and LONGEST_S while clients read pages. They are long, because three nodes may seal on one host.
-READER_REST, LONGEST_READER_S = 24, 0.8
+READER_PACER = Pacer(24, longest_s=0.8)  # while clients read pages; long, because three nodes may seal on one host
 READING_S, WRITING_S = 0.2, 0.05  # how long readers count as active after a page, and writers after a message
 URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave the files within minutes
 BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
@@ -38,23 +39,20 @@ class Pace:
         factor: float = REST,
         pages: Callable[[], int] = lambda: 0,
     ) -> None:
-        self._factor = factor
+        self._pacer = Pacer(factor, longest_s=LONGEST_S)
         self._reads, self._writes = _Activity(pages), _Activity(last_arrival)
         self._last_arrival, self._sleep, self._clock = last_arrival, sleep, clock
-        self._arrival, self._rate = last_arrival(), 0.0
-        self._measured_s = self._rested_s = clock()
+        self._rested_s = clock()
+        self._arrivals = RateMeter(MEASURE_S, self._rested_s, last_arrival())
 
     def rest(self, *, for_readers: bool = True) -> None:
         """Call this in the sealer's thread after each step."""
-        now_s, arrival = self._clock(), self._last_arrival()
-        if now_s - self._measured_s >= MEASURE_S:
-            self._rate = (arrival - self._arrival) / (now_s - self._measured_s)
-            self._arrival, self._measured_s = arrival, now_s
+        now_s = self._clock()
         worked_s = now_s - self._rested_s
-        if 0 < self._rate < LIGHT_RATE:
-            self._sleep(min(self._factor * worked_s, LONGEST_S))
+        if 0 < self._arrivals.per_second(now_s, self._last_arrival()) < LIGHT_RATE:
+            self._sleep(self._pacer.rest_s(worked_s))
         elif for_readers:
-            self._yield_to_readers(min(READER_REST * worked_s, LONGEST_READER_S))
+            self._yield_to_readers(READER_PACER.rest_s(worked_s))
         self._rested_s = self._clock()
 
     def _yield_to_readers(self, rest_s: float) -> None:
@@ -85,16 +83,14 @@ class LargeMergePace:
 
     def __init__(self, last_arrival: Callable[[], int], clock: Callable[[], float]) -> None:
         self._last_arrival, self._clock = last_arrival, clock
-        self._arrival, self._rate = 0, 0.0
-        self._measured_s = self._allowed_s = -math.inf
+        self._arrivals = RateMeter(MEASURE_S)
+        self._allowed_s = -math.inf
 
     def allows(self, parts: int) -> bool:
         """True if some parts may be merged now; the caller then does so."""
-        now_s, arrival = self._clock(), self._last_arrival()
-        if now_s - self._measured_s >= MEASURE_S:
-            self._rate = (arrival - self._arrival) / (now_s - self._measured_s)
-            self._arrival, self._measured_s = arrival, now_s
-        if self._rate >= HEAVY_RATE and now_s - self._allowed_s < parts * HEAVY_PAUSE_S:
+        now_s = self._clock()
+        is_heavy = self._arrivals.per_second(now_s, self._last_arrival()) >= HEAVY_RATE
+        if is_heavy and now_s - self._allowed_s < parts * HEAVY_PAUSE_S:
             return False
         self._allowed_s = now_s
         return True

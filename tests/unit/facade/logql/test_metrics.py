@@ -121,6 +121,6 @@ def test_a_query_is_answered_up_to_a_limit_and_refused_beyond_it(ask, monkeypatc
 
 
 def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
-    monkeypatch.setattr(source, "PACE_S", 0)
+    monkeypatch.setattr("facade.scheduler.PACE_S", 0)
     with pytest.raises(UnavailableError):
         ask("vector(1)", MINUTES, must_end=lambda: True)
