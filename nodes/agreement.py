@@ -54,7 +54,7 @@ class Agreement:
         self._replicator = replicator
         self._network = network
         self._journal = journal
-        stored = known_hosts.from_stored(journal.peer_topics)
+        stored = known_hosts.from_stored(journal.cluster.peer_topics)
         self._known = {address: stored[address] for address in peers if address in stored}
         self._answered: dict[str, int] = {}  # the incarnation of each peer when it last answered as a member
         self._configured = set(peers)  # all that `peers` has had, to tell a removed host from an unlisted node
@@ -136,7 +136,9 @@ class Agreement:
         async with self._storing:
             before = self._known.get(host)
             confirmed = (before or KnownHost(self._without_limits())).after_confirmation(request.limits)
-            await self._journal.store_peer_topics(known_hosts.to_stored(self._known_peers() | {host: confirmed}))
+            await self._journal.cluster.store_peer_topics(
+                known_hosts.to_stored(self._known_peers() | {host: confirmed})
+            )
             if self._known.get(host) is not before:  # it has answered meanwhile, and `run` stores that
                 return is_running
             self._remember(host, confirmed)
@@ -232,8 +234,8 @@ class Agreement:
         async with self._storing:
             text = known_hosts.to_stored(self._known_peers())
             try:
-                if text != self._journal.peer_topics:
-                    await self._journal.store_peer_topics(text)
+                if text != self._journal.cluster.peer_topics:
+                    await self._journal.cluster.store_peer_topics(text)
             except StoreError:  # the status reports a journal that cannot be written
                 return False
             return True

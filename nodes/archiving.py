@@ -15,8 +15,7 @@ from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 
 if TYPE_CHECKING:
-    from nodes.storage.archive.archiver import ArchiveLimits
-    from nodes.storage.archive.bucket import Bucket
+    from nodes.storage.archive import ArchiveLimits, Bucket
 
 CONFIRM_S = 10.0  # wait for the peers to confirm the records that are to be uploaded
 
@@ -25,8 +24,8 @@ async def bucket_of(settings: Archive) -> "Bucket | None":
     """The bucket of the configured archive, if there is one. This sends no request."""
     if not settings.url:
         return None
-    await asyncio.to_thread(importlib.import_module, "nodes.storage.archive.archiver")
-    from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415
+    await asyncio.to_thread(importlib.import_module, "nodes.storage.archive")
+    from nodes.storage.archive import Bucket  # noqa: PLC0415
 
     return Bucket(settings.url.rstrip("/"))
 
@@ -41,7 +40,7 @@ async def run(
     peers: Sequence[str],
 ) -> None:
     """Keep the node in step with the configured archive until cancelled."""
-    from nodes.storage.archive.archiver import ArchiveLimits  # noqa: PLC0415
+    from nodes.storage.archive import ArchiveLimits  # noqa: PLC0415
 
     limits = ArchiveLimits(local_bytes=int(settings.local_gb * GB), interval_s=60 * settings.interval_minutes)
     await run_archiver(limits, bucket, journal, replicator, node, peers=peers)
@@ -58,7 +57,7 @@ async def run_archiver(
     now_ms: Callable[[], int] = ids.now_ms,
 ) -> None:
     """Run a node's archiver on the clock of the event loop, until cancelled. The first listed node uploads."""
-    from nodes.storage.archive.archiver import Archiver, ArchiveRole  # noqa: PLC0415
+    from nodes.storage.archive import Archiver, ArchiveRole  # noqa: PLC0415
 
     def is_in_sync() -> bool:
         return node.state() is State.READY

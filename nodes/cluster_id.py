@@ -70,9 +70,11 @@ class IdKeeper(ProcessIdentity):
         self._active = roster.nodes if roster else () if self._lacks_nodes else profile.nodes
         self.strangers: set[str] = set()
         self._refusal = ""  # why this node must not join the cluster that it has found
-        is_copy = journal.holder not in (profile.address, *profile.nodes)
+        is_copy = journal.cluster.holder not in (profile.address, *profile.nodes)
         self.opened = replace(journal.opened, in_sync=None) if is_copy else journal.opened
-        self.hold(ids.id_at_start(journal.cluster_id, is_copy=is_copy, of_host=profile.cluster_id, fresh=draw()))
+        self.hold(
+            ids.id_at_start(journal.cluster.cluster_id, is_copy=is_copy, of_host=profile.cluster_id, fresh=draw())
+        )
 
     @property
     def held(self) -> ClusterId:
@@ -166,13 +168,13 @@ class IdKeeper(ProcessIdentity):
 
     @property
     def _is_unstored(self) -> bool:
-        return (self._journal.cluster_id, self._journal.holder) != (self.held, self.profile.address)
+        return (self._journal.cluster.cluster_id, self._journal.cluster.holder) != (self.held, self.profile.address)
 
     async def _store(self) -> None:
         """Store the id. On a full disk it is used all the same: after a restart, the peers have it."""
         if self._is_unstored:
             try:
-                await self._journal.store_cluster_id(held := self.held)
+                await self._journal.cluster.store_cluster_id(held := self.held)
             except StoreError as error:
                 log.debug("the cluster id is not stored yet", reason=str(error))
             else:

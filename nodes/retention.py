@@ -23,7 +23,7 @@ from nodes.agreement import Agreement
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log import totals
+from nodes.storage.values import Usage
 
 log = structlog.get_logger()
 
@@ -47,7 +47,7 @@ class _RoughSize:
 
     def __init__(self) -> None:
         self.limit_bytes = 0  # the limit in force; 0 for none
-        self.usage = totals.Usage(0, 0, 0)
+        self.usage = Usage(0, 0, 0)
         self.accepted_bytes = 0  # the size that the last round has left
         self.measuring, self._changed = asyncio.Lock(), Notifier()
 
@@ -78,7 +78,7 @@ class _RoughSize:
             return min(self.limit_bytes // 100, self.step_bytes)
         return 3 * max(self.step_bytes, self.usage.segment_bytes // 4)
 
-    def note(self, usage: totals.Usage) -> None:
+    def note(self, usage: Usage) -> None:
         """Record the current size, and wake `grows_by_step` if it has changed."""
         if usage != self.usage:
             self.usage, self.accepted_bytes = usage, min(self.accepted_bytes, usage.stored_bytes)
@@ -145,7 +145,7 @@ class RetentionJob:
                 await self._clock.look()
                 if trusted_ms := self._clock.steady_ms or self._clock.confirmed_ms:
                     with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                        await self._journal.forget_keys(trusted_ms / 1_000)
+                        await self._journal.maintenance.forget_keys(trusted_ms / 1_000)
                 self._looked.notify()
                 await asyncio.sleep(pause_s)
 
@@ -195,7 +195,7 @@ class RetentionJob:
             least_bytes = min(SMALL_BYTES, size.step_bytes) if request.exact else size.step_bytes // 2
             if size.usage.stored_bytes > limit_bytes and size.usage.unsealed_bytes > least_bytes:
                 with contextlib.suppress(StoreError):  # on a full disk, they are measured in memory
-                    await self._journal.sealer.hurry(request.topic)
+                    await self._journal.maintenance.seal_topic(request.topic)
             seals = not self._gate.is_off
             until = await self._journal.find_excess(request.topic, limit_bytes, tolerance_bytes, seals=seals)
             return Excess(until=until)
@@ -221,7 +221,9 @@ class RetentionJob:
             self._note_limits([topic])
             if topic and size.limit_bytes:  # the keys of a day's flood could fill the disk
                 with contextlib.suppress(StoreError):  # the status reports a journal that fails
-                    await self._journal.forget_removed_keys(topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES))
+                    await self._journal.maintenance.forget_removed_keys(
+                        topic, max(KEY_SHARE * size.limit_bytes, KEY_BYTES)
+                    )
             await self._note_sizes()
             if size.limit_bytes != limit_bytes:  # the round may have used the earlier limit
                 continue
@@ -333,7 +335,7 @@ async def expire(
         last = cutoffs
         if cutoffs[0].id == until:  # what arrives from now on needs a decision of its own
             with contextlib.suppress(StoreError):  # the compactor reports it
-                await journal.compactor.expire()
+                await journal.maintenance.apply_cutoffs()
             break
     if last and logs.shows_writes():  # if this line is shipped, it expires, too
         log.info("expired", until=ids.time_text(last[0].id), **({"topic": topic} if topic else {}))

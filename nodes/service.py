@@ -67,7 +67,7 @@ from nodes.storage.values import DiskUsage
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
-    from nodes.storage.archive.archiver import Archiver
+    from nodes.storage.archive import Archiver
 
 # Limit of appends and reads in flight, including those that peers forward. The rest of IN_FLIGHT is for replication,
 # because a node that a flood of clients keeps from answering its peers is fenced.
@@ -266,7 +266,7 @@ class LoggingNode:
     async def report(self) -> Report:
         core, size = self._replicator.core, await self._journal.size()
         state = self.state()
-        sealing_reason = self._gate.reason or self._journal.sealer.error or self._journal.compactor.error
+        sealing_reason = self._gate.reason or self._journal.maintenance.error
         return report(
             "logging-service",
             state,
@@ -280,18 +280,18 @@ class LoggingNode:
             map=self._map.report() if self._map else None,
             messages=size.messages,
             journal_bytes=size.bytes,
-            key_bytes=self._journal.key_bytes,
+            key_bytes=self._journal.maintenance.key_bytes,
             erasure_bytes=size.erasure_bytes,
             retention_bytes=int(self._agreement.of_topic("").retention_gb * GB),
             segments=size.segments,
             sealed_messages=size.sealed_messages,
             sealed_bytes=size.sealed_bytes,
-            damaged_segments=len(self._journal.segments.damaged),
+            damaged_segments=len(self._journal.repairs.damaged),
             sealing=self._gate.state,
             sealing_reason=sealing_reason[:REASON_CHARACTERS],
-            inherited=self._journal.inherited,
+            inherited=self._journal.cluster.inherited,
             topics=await topic_reports.of_journal(self._journal, size, self._agreement, self._retention),
-            has_alerts=ALERTS_TOPIC in await self._journal.topic_totals(),
+            has_alerts=ALERTS_TOPIC in await self._journal.stored_topics(),
             archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
@@ -301,13 +301,13 @@ class LoggingNode:
         )
 
     def _missing_archive(self, size: DiskUsage) -> str:
-        if self._journal.segments.remote or not size.archived_messages:
+        if self._journal.health.has_archive or not size.archived_messages:
             return ""
         return f"it cannot read {size.archived_messages:,} archived messages, because [archive] url is not set"
 
     def _reason(self, state: State) -> str:
         core = self._replicator.core
-        if state is not State.LEAVING and (full := self._journal.why_full()):
+        if state is not State.LEAVING and (full := self._journal.health.why_full()):
             return f"nothing can be written: {full}"[:REASON_CHARACTERS]
         if state is State.JOINING and not core.replica.read_only:
             return core.membership.why_joining()[:REASON_CHARACTERS]

@@ -11,7 +11,6 @@ from common.pacing import Pacer
 from nodes.replication.runtime import Replicator
 from nodes.retention import DAY_S
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.damage import patrol
 
 log = structlog.get_logger()
 
@@ -26,13 +25,13 @@ CATALOG_SEGMENTS, CATALOG_REST_S = 1_000, 300.0
 async def scrub(journal: SqliteJournal, replicator: Replicator) -> None:
     """Scrub the files after removals, and tell the other replicas further ids of erased messages, until cancelled."""
     while True:
-        if not (journal.needs_scrub or journal.unannounced):
+        if not (journal.maintenance.needs_scrub or journal.maintenance.unannounced):
             await journal.changes.wait(journal.changes.count)
         await asyncio.sleep(SCRUB_S)
         try:
-            if journal.needs_scrub:
-                await journal.scrub()
-            for message_id in sorted(journal.unannounced):
+            if journal.maintenance.needs_scrub:
+                await journal.maintenance.scrub()
+            for message_id in sorted(journal.maintenance.unannounced):
                 await replicator.append(await journal.plan_erasure(message_id))  # repeated until it is stored
         except StoreError as error:
             log.warning("erased messages could not be removed from the files", reason=str(error))
@@ -40,11 +39,11 @@ async def scrub(journal: SqliteJournal, replicator: Replicator) -> None:
 
 
 async def measure_keys(journal: SqliteJournal) -> None:
-    """Keep `journal.key_bytes` up to date for the status, until cancelled."""
+    """Keep `journal.maintenance.key_bytes` up to date for the status, until cancelled."""
     while True:
         seen = journal.changes.count
         with contextlib.suppress(StoreError):  # `check` reports a journal that cannot be read
-            await journal.measure_keys()
+            await journal.maintenance.measure_keys()
         await asyncio.sleep(PAUSE_S)
         await journal.changes.wait(seen)
 
@@ -61,17 +60,17 @@ async def _check_files(journal: SqliteJournal, pause_s: float) -> None:
     start = zlib.crc32(str(journal.opened.incarnation).encode()) / 2**32
     while True:
         with contextlib.suppress(StoreError):  # the other check reports a journal that cannot be read
-            await patrol.verify_slowly(journal, start)
+            await journal.maintenance.check_files(start)
         await asyncio.sleep(pause_s)
 
 
 async def _check_database(journal: SqliteJournal, pause_s: float) -> None:
     clock, report = asyncio.get_running_loop().time, log.info
-    while not journal.broken.is_set():
+    while not journal.health.broken.is_set():
         try:
             await asyncio.sleep(min((await journal.size()).segments // CATALOG_SEGMENTS * CATALOG_REST_S, DAY_S))
             began_s = clock()
-            await journal.check_database(share=CHECK_SHARE)
+            await journal.maintenance.check_database(share=CHECK_SHARE)
         except StoreError as error:
             log.warning("the journal could not be read", reason=str(error))
             await asyncio.sleep(pause_s)

@@ -84,11 +84,10 @@ def _restore_backup(folder: Path, journal: Path, name: str) -> None:
 
 def _restore_archive(url: str, journal: Path, settings: config.Config) -> None:
     processor.check()
-    from nodes.storage.archive.bucket import Bucket  # noqa: PLC0415 (a backup needs neither obstore nor pyarrow)
-    from nodes.storage.archive.restore import restore  # noqa: PLC0415
+    from nodes.storage.archive import Bucket, restore_journal  # noqa: PLC0415 (imports obstore and pyarrow)
 
     url = config.check({"archive": {"url": url}}).archive.url
-    manifest, head = asyncio.run(restore(Bucket(url), settings.hazelcast.cluster_name, journal))
+    manifest, head = asyncio.run(restore_journal(Bucket(url), settings.hazelcast.cluster_name, journal))
     click.echo(f"restored {manifest.messages:,} messages to {journal}; now start all nodes")
     if head.until_ms:
         click.echo(f"the archive is complete up to {ids.text_of_ms(head.until_ms)}; later messages may be missing")

@@ -57,7 +57,7 @@ class AppendHandler:
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
         if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
             return refusal
-        if (reason := self._journal.why_full()) and not self._may_use_reserve(request):
+        if (reason := self._journal.health.why_full()) and not self._may_use_reserve(request):
             return failure(Code.STARTING, f"nothing can be written: {reason}")
         known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
         if not known:
@@ -74,7 +74,7 @@ class AppendHandler:
     def _may_use_reserve(self, request: Append) -> bool:
         """True for a forwarded message, which only this node can store, and for the record of an erasure or a token."""
         is_record = bool(request.entries) and all(entry.topic in URGENT_TOPICS for entry in request.messages)
-        return request.forwarded or (is_record and not self._journal.is_in_memory)
+        return request.forwarded or (is_record and not self._journal.health.is_in_memory)
 
     async def _known_ids(self, request: Append) -> tuple[set[str], Vector]:
         """The ids of a request that are stored, merged or erased, and a vector that covers their records.
@@ -86,7 +86,7 @@ class AppendHandler:
         """
         message_ids = ids_of(request.messages)
         # A client of the wire need not say `fresh`, and its new posts must not wait for a lookup.
-        if not message_ids or (not request.ticket and min(message_ids) > self._journal.segments.last_id):
+        if not message_ids or (not request.ticket and self._journal.is_above_history(min(message_ids))):
             return set(), ()
         try:
             return await self._barrier.read(request, lambda: self._journal.known_ids(message_ids))
@@ -98,7 +98,7 @@ class AppendHandler:
         """Append all messages of a request that began at `began_s`, a time of `time.perf_counter`."""
         entries, flooded = request.messages, tuple[str, ...]()
         if request.is_batch and not request.forwarded:
-            await self._journal.sealer.wait_if_behind()
+            await self._journal.maintenance.wait_for_sealer()
             flooded = self._retention.flooded(request.topics_written)
             await self._retention.wait_if_behind(request.topics_written)
         arrived_ms = min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)

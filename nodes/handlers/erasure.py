@@ -91,16 +91,16 @@ async def room_refusal(journal: SqliteJournal) -> Failure | None:
 
     On such a disk it first waits for earlier batches to be settled, because they take six times the space until then.
     """
-    if not journal.why_full():
+    if not journal.health.why_full():
         return None
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(SETTLE_S):
-            while await journal.in_writer(lambda log: log.pending.has_unresolved):
+            while await journal.maintenance.has_unsettled():
                 await asyncio.sleep(POLL_S)
-    if journal.segments.reserve.is_low():
-        await journal.scrub()
-    if journal.segments.reserve.is_low():
-        return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.why_full()}")
+    if journal.health.is_reserve_low():
+        await journal.maintenance.scrub()
+    if journal.health.is_reserve_low():
+        return failure(Code.STARTING, f"the reserve has no room for more erasures; {journal.health.why_full()}")
     return None
 
 

@@ -7,11 +7,7 @@ from common import ids
 from common.config import TopicSettings
 from common.protocol.admin import Health
 from nodes.retention import DAY_MS, DAY_S, GB
-from nodes.storage.db.schema import ROWS
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.log.reader import Log
-from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import HOUR_MS, DiskUsage
 
 # Smaller samples say little about the size of a message.
@@ -27,7 +23,7 @@ async def health(journal: SqliteJournal, now_ms: int, topics: Mapping[str, Topic
 
 async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]) -> int:
     """Seconds until the disk is full if messages keep arriving as in the last day; -1 if it will not be."""
-    message_bytes = _message_bytes(size, sealing=journal.sealing)
+    message_bytes = _message_bytes(size, sealing=journal.maintenance.sealing)
     if size.free_bytes < 0 or not message_bytes:
         return -1
     # Whole hours are precomputed, so no segment is read.
@@ -36,11 +32,11 @@ async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: 
     messages = sum(hour.messages for hour in hours.values())
     if messages >= size.messages:  # the log is younger than a day
         from_hour = min(hours)
-    if size.archived_messages and journal.local_bytes - size.bytes <= size.free_bytes:
+    if size.archived_messages and journal.maintenance.local_bytes - size.bytes <= size.free_bytes:
         return -1
-    others = await journal.in_background(lambda log: _declared_topics(log, from_hour)) if any(topics) else {}
+    others = await journal.topic_growth(from_hour) if any(topics) else {}
     recent, stored_bytes = (sum(sums[index] for sums in others.values()) for index in (0, 1))
-    default_bytes = max(size.bytes - stored_bytes - size.erasure_bytes - journal.key_bytes, 0)
+    default_bytes = max(size.bytes - stored_bytes - size.erasure_bytes - journal.maintenance.key_bytes, 0)
     growths = []
     for topic, (count, size_bytes) in {**others, "": (messages - recent, default_bytes)}.items():
         day_bytes = count * message_bytes * DAY_MS / max(now_ms - from_hour * HOUR_MS, HOUR_MS)
@@ -48,19 +44,6 @@ async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: 
         largest = min(limits.retention_days * day_bytes or math.inf, limits.retention_gb * GB or math.inf)
         growths += [(day_bytes, max(largest - size_bytes, 0))] if day_bytes > 0 else []
     return _seconds_to_fill(size.free_bytes, growths)
-
-
-def _declared_topics(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
-    """For each topic but `default`: its number of messages since `from_hour`, and its size on disk in bytes."""
-    sealed = catalog.messages_by_topic(log.sql, from_hour)
-    return {
-        topic: (
-            sealed.get(topic, 0) + (tiers[ROWS].messages if ROWS in tiers else 0),
-            sum(sums.visible_bytes for tier, sums in tiers.items() if tier != Tier.OBJECT),
-        )
-        for topic, tiers in catalog.topic_totals(log.sql).items()
-        if topic
-    }
 
 
 def _seconds_to_fill(free_bytes: float, growths: Sequence[tuple[float, float]]) -> int:

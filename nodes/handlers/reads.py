@@ -60,7 +60,7 @@ class ReadHandler:
 
     async def read(self, request: Read) -> Reply:
         began_s = time.perf_counter()
-        self._journal.client_pages += 1
+        self._journal.maintenance.client_pages += 1
         if request.needs_scan:
             page = await self.scan(request)
             self.counts["disk"] += page.results

@@ -88,7 +88,7 @@ class ResumableRequests:
             raise StoreError(stuck)
         stalled = stuck
         if is_read and not stuck:  # writes do not queue behind reads
-            stalled = self._journal.stalls.reason(now_s)
+            stalled = self._journal.health.why_stalled(now_s)
         if stalled:
             return failure(Code.PENDING, f"{self._address} is waiting: {stalled}")
         return failure(Code.PENDING, f"{self._address} is still working on the request", Cause.PROGRESS)

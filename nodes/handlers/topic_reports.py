@@ -18,7 +18,7 @@ async def of_journal(
     Raises:
         StoreError: the journal cannot be read.
     """
-    stored = sorted(topic for topic in await journal.topic_totals() if not is_internal(topic))
+    stored = sorted(topic for topic in await journal.stored_topics() if not is_internal(topic))
     if any(agreement.known_settings()) or any(stored):
         sizes = await journal.topic_sizes()
     else:  # the status shows no topics, so no file is opened for the oldest time

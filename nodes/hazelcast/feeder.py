@@ -133,18 +133,18 @@ class Feeder:
         Raises:
             StoreError: a request to the map or the journal failed.
         """
-        began_s, pages = self._clock(), self._journal.client_pages
+        began_s, pages = self._clock(), self._journal.maintenance.client_pages
         async for is_idle in self._steps():
             load = self._rate.load(self._clock(), self._journal.last_arrival())
             lag_bytes = (self._journal.last_arrival() - self._cursor) * (ENTRY_BYTES + self._rate.text_bytes)
             if self._is_swamped() or (load < 1 and lag_bytes > self._budget.size_bytes):
                 return
-            factor = max(FLOOD_REST * load, READER_REST if pages != self._journal.client_pages else 0)
+            factor = max(FLOOD_REST * load, READER_REST if pages != self._journal.maintenance.client_pages else 0)
             rest_s = Pacer(factor, longest_s=LONGEST_REST_S).rest_s(self._clock() - began_s)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
             if is_idle:
                 await self._wait_for_work()
-            began_s, pages = self._clock(), self._journal.client_pages
+            began_s, pages = self._clock(), self._journal.maintenance.client_pages
             await self._refresh_dirty()
 
     def removed(self, message_ids: Collection[str]) -> None:

@@ -148,8 +148,8 @@ class MessageMap:
 
     async def run(self) -> Never:
         """Run a feeder whenever this node is elected, until this is cancelled."""
-        self._client.on_overwritten, self._journal.on_removed = self._overwritten, self._removed
-        self._journal.on_expired = self._expired
+        self._client.on_overwritten = self._overwritten
+        self._journal.watch_removals(self._removed, self._expired)
         while True:
             while not self._is_elected():
                 await self._changed()

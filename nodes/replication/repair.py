@@ -1,18 +1,22 @@
 """Rebuilds damaged and missing segments from the records of peers, whose own segments may have other boundaries."""
 
 import asyncio
+from collections.abc import Iterator, Sequence
+from typing import Any
 
+import cramjam
+import msgspec
 import structlog
 
 from common.backoff import Backoff
 from common.errors import PeerError, StoreError
 from common.protocol.codec import Reply
 from common.protocol.messages import Code, failure
+from common.protocol.replication import Record
 from common.protocol.transfer import FetchedRecords, FetchRecords
 from common.rpc.client import AsyncTransport, expected
 from nodes.replication.core.machine import Core
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.damage.repair import CompressedRecords
 from nodes.storage.values import ABOVE_ALL, IdRange, Range
 
 log = structlog.get_logger()
@@ -23,7 +27,7 @@ FETCH_S = 10.0  # timeout for one page of records
 
 def damage_of(journal: SqliteJournal) -> str:
     """Describe the damaged segments of a journal for operators; empty if there are none."""
-    if not (damaged := sorted(journal.segments.damaged)):
+    if not (damaged := sorted(journal.repairs.damaged)):
         return ""
     subject = f"the segment {damaged[0]} " + (f"and {len(damaged) - 1} more are" if damaged[1:] else "is")
     return f"{subject} damaged or missing, until a peer has sent the records or the file is put back from a backup"
@@ -49,18 +53,18 @@ class SegmentRepair:
         """Repair segments as soon as they are found damaged, until cancelled."""
         pauses = BACKOFF.pauses()
         while True:
-            if not self._journal.segments.damaged:
+            if not self._journal.repairs.damaged:
                 await self._journal.changes.wait(self._journal.changes.count)
             await asyncio.sleep(next(pauses))
             await self.repair_all()
-            if not self._journal.segments.damaged:
+            if not self._journal.repairs.damaged:
                 pauses = BACKOFF.pauses()
 
     async def repair_all(self) -> int:
         """Try once to rebuild each damaged segment; return the number of records in those that were rebuilt."""
         repaired, failures = 0, []
         async with self._lock:
-            for name in sorted(self._journal.segments.damaged):
+            for name in sorted(self._journal.repairs.damaged):
                 try:
                     repaired += await self._repair(name)
                 except StoreError as error:
@@ -102,3 +106,19 @@ class SegmentRepair:
                 reason = str(error)
             peers.append(peers.pop(0))
         raise StoreError(f"no peer could send its records ({reason})")
+
+
+class CompressedRecords(Sequence[Record]):
+    """Records that wait for a repair. As objects, those of a large segment would take 700 MB."""
+
+    def __init__(self, records: Sequence[Record]) -> None:
+        self._length, self._data = len(records), bytes(cramjam.zstd.compress(msgspec.msgpack.encode(records), level=1))
+
+    def __len__(self) -> int:
+        return self._length
+
+    def __iter__(self) -> Iterator[Record]:
+        return map(Record._make, msgspec.msgpack.decode(cramjam.zstd.decompress(self._data)))
+
+    def __getitem__(self, index: Any) -> Any:
+        return list(self)[index]

@@ -48,9 +48,9 @@ class SealingGate:
         self._began_empty = False  # this node was in sync when the log had no record
         self._is_decided = False
         self.state, self.reason = Sealing.WAITING, ""
-        if not setting or (setting == "auto" and journal.inherited):  # no peer can change that
+        if not setting or (setting == "auto" and journal.cluster.inherited):  # no peer can change that
             self.state, self.reason = self._judge({}, [])
-        self.sealing_peers = journal.sealing_peers
+        self.sealing_peers = journal.cluster.sealing_peers
 
     @property
     def is_off(self) -> bool:
@@ -59,7 +59,7 @@ class SealingGate:
 
     def accepts_segments_of(self, peer: Report) -> bool:
         """True if this node may copy the segments of a peer."""
-        return not (self._journal.inherited or peer.inherited) if self._setting == "auto" else self._setting
+        return not (self._journal.cluster.inherited or peer.inherited) if self._setting == "auto" else self._setting
 
     async def run(self) -> None:
         """Decide until cancelled."""
@@ -79,8 +79,8 @@ class SealingGate:
         if self.state is not Sealing.ON:
             raise StoreError(f"it does not seal: {self.reason}")
         before = await self._journal.size()
-        await self._journal.compactor.compact()
-        await self._journal.measure_keys()
+        await self._journal.maintenance.compact()
+        await self._journal.maintenance.measure_keys()
         size, own = await self._journal.size(), self._core.replica.own
         return Compacted(node=own, before_bytes=before.bytes, journal_bytes=size.bytes, segments=size.segments)
 
@@ -94,9 +94,9 @@ class SealingGate:
         self._began_empty |= self._core.phase is Phase.READY and not self._core.replica.vector
         answers = zip(peers, await asyncio.gather(*map(self._report_of, peers)), strict=True)
         reports = {peer: report for peer, report in answers if report}
-        if not journal.inherited and any(report.inherited for report in reports.values()):
-            journal.sealing = False
-            await journal.mark_inherited()
+        if not journal.cluster.inherited and any(report.inherited for report in reports.values()):
+            journal.maintenance.sealing = False
+            await journal.cluster.mark_inherited()
         silent = [peer for peer in peers if peer not in reports]
         sealers = (peer for peer, report in reports.items() if report.sealing and report.sealing not in OFF)
         self.sealing_peers = self.sealing_peers.intersection(silent).union(sealers)
@@ -104,9 +104,9 @@ class SealingGate:
         if decision != (self.state, self.reason):
             self.state, self.reason = decision
             log.info("sealing", state=self.state.value, reason=self.reason)
-        journal.sealing = self.state is Sealing.ON
-        if self.sealing_peers != journal.sealing_peers:
-            await journal.store_sealing_peers(self.sealing_peers)
+        journal.maintenance.sealing = self.state is Sealing.ON
+        if self.sealing_peers != journal.cluster.sealing_peers:
+            await journal.cluster.store_sealing_peers(self.sealing_peers)
         self._is_decided = len(reports) == len(peers) and all(
             state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
         )
@@ -114,11 +114,11 @@ class SealingGate:
     def _judge(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
         if not self._setting:
             return Sealing.OFF, "[storage] seal is false"
-        if self._setting == "auto" and self._journal.inherited:
+        if self._setting == "auto" and self._journal.cluster.inherited:
             return Sealing.OPT_IN, "an earlier version made this log: set [storage] seal = true on every node"
         # A silent node may hold the data of an earlier version, unless the cluster has decided before, or is new.
         states = {self.state, *(report.sealing for report in reports.values())}
-        was_decided = self._journal.has_sealed or Sealing.ON in states
+        was_decided = self._journal.maintenance.has_sealed or Sealing.ON in states
         is_new = self._began_empty and all(peer.address in reports for peer in self._core.replica.members)
         if silent and not (was_decided or is_new):
             return Sealing.WAITING, f"the version of {', '.join(silent)} is unknown until it answers"

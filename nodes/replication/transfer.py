@@ -26,8 +26,6 @@ from nodes import previous_release
 from nodes.replication.core.state import Phase, Replica
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
-from nodes.storage.db.connections import exclusive
-from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from nodes.storage.values import covers
@@ -69,7 +67,7 @@ class SnapshotSource:
                 manifest = await asyncio.to_thread(backup.link, self._journal, database.parent)
             except (OSError, sqlite3.Error) as error:
                 raise StoreError(f"no snapshot could be made: {error}") from error
-            segments = {segment: segments_of(database) / segment for segment in manifest.segments}
+            segments = {segment: backup.segment_path(database, segment) for segment in manifest.segments}
             self._snapshots[name] = _Snapshot({"": database, **segments})
         return SnapshotTaken(snapshot=name)
 
@@ -170,7 +168,7 @@ class Download:
     async def run(self) -> bool:
         """Copy and install the snapshot; False if that failed."""
         try:
-            with exclusive(self._journal), backup.drafted(self._journal) as draft:
+            with backup.drafted(self._journal) as draft:
                 manifest = await self._copy(draft)
                 backup.install(draft, self._journal)
         except (PeerError, StoreError, OSError, sqlite3.Error) as error:

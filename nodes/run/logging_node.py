@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Coroutine, Iterator, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import structlog
 
@@ -37,10 +37,11 @@ from nodes.replication.sealing import SealingGate
 from nodes.retention import RetentionJob
 from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
-from nodes.storage.maintenance.migrations import must_be_converted
-from nodes.storage.maintenance.seal.sealer import RETRIES_S
-from nodes.storage.segments.remote import Remote
+from nodes.storage.maintenance import backup
 from nodes.storage.values import Retention, SegmentLimits
+
+if TYPE_CHECKING:
+    from nodes.storage.archive import Bucket
 
 log = structlog.get_logger()
 
@@ -173,7 +174,7 @@ async def _serve(
         await stack.enter_async_context(replicator.running())
 
         listening = asyncio.create_task(server.serve(stop))
-        broken = [asyncio.create_task(event.wait()) for event in (journal.broken, replicator.broken)]
+        broken = [asyncio.create_task(event.wait()) for event in (journal.health.broken, replicator.broken)]
         mapping = asyncio.create_task(
             run_map(
                 settings, options, node, network, metrics, journal=journal, replicator=replicator, identity=identity
@@ -185,8 +186,8 @@ async def _serve(
         )
         works = (
             sealing.run(),
-            journal.sealer.run(retries_s=max(RETRIES_S, 3 * settings.facade.deadline_s)),
-            journal.compactor.run(),
+            journal.maintenance.run_sealer(retries_s=3 * settings.facade.deadline_s),
+            journal.maintenance.run_compactor(),
             snapshots.run(),
             anti_entropy.repair.run(),
             anti_entropy.run(),
@@ -199,7 +200,7 @@ async def _serve(
             *([archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers)] if bucket else []),
         )
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
-        watched = [mapping, agreeing, behind, asyncio.create_task(journal.wait_for_room()), *broken]
+        watched = [mapping, agreeing, behind, asyncio.create_task(journal.health.wait_for_room()), *broken]
         background = [*watched, *process.in_background(*works)]
         try:
             await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
@@ -218,14 +219,14 @@ async def _serve(
 
 
 def _require_intact(journal: SqliteJournal, replicator: Replicator) -> None:
-    if journal.broken.is_set():
-        raise FatalError(f"the journal cannot be used any more: {journal.why}")
+    if journal.health.broken.is_set():
+        raise FatalError(f"the journal cannot be used any more: {journal.health.why}")
     if replicator.broken.is_set():
         raise FatalError("replication failed with an internal error, which is logged above; restart the node")
 
 
 def _open_journal(
-    settings: config.Config, options: Options, metrics: NodeMetrics, bucket: Remote | None
+    settings: config.Config, options: Options, metrics: NodeMetrics, bucket: "Bucket | None"
 ) -> SqliteJournal:
     storage = settings.storage
     journal = SqliteJournal(
@@ -262,7 +263,7 @@ def _following(hosts: RosterFile, identity: IdKeeper, replicator: Replicator, pe
 
 async def _refuse_early_conversion(path: Path, peers: Sequence[str], keys: keyring.Keyring | None) -> None:
     """Raise FatalError if the journal would be converted while peers run that this version cannot join."""
-    if not must_be_converted(path):
+    if not backup.must_be_converted(path):
         return
     with contextlib.closing(PipelinedTransport(keys)) as transport:
         for peer in peers:

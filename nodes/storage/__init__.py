@@ -1,4 +1,8 @@
-"""The journal of a logging node: its records on disk."""
+"""The journal of a logging node: its records on disk.
+
+Queries read through `snapshot`, `batch` and `index`. Writers and operators use `journal`, `values`,
+`maintenance.backup` and `archive`. All other modules are private; see DESIGN.md.
+"""
 
 import os
 

@@ -7,7 +7,7 @@ import math
 import sqlite3
 import sys
 import time
-from collections.abc import Callable, Collection, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -17,11 +17,10 @@ import structlog
 
 from common import ids
 from common.errors import FatalError, StoreError
-from common.memory import ROOMY, MemoryShares
+from common.memory import MemoryShares
 from common.pacing import Pacer
-from common.protocol.position import draw_incarnation
-from common.protocol.replication import InSyncSet
-from common.topics import Topics
+from common.protocol.replication import InSyncSet, PackedRecords
+from common.topics import URGENT_TOPICS, Topics
 from nodes.storage.db import checksums, schema, tables
 from nodes.storage.db.cache import Change
 from nodes.storage.db.connections import (
@@ -48,18 +47,16 @@ from nodes.storage.maintenance.damage import integrity
 from nodes.storage.maintenance.damage.repair import Repairs
 from nodes.storage.maintenance.jobs import ChangeSignal
 from nodes.storage.maintenance.migrations import EMBEDDED, left_by_embedded
-from nodes.storage.maintenance.opening import ADVICE, INHERITED, open_tables, remember_damage
+from nodes.storage.maintenance.opening import ADVICE, open_tables, remember_damage
 from nodes.storage.maintenance.seal.sealer import Sealer
 from nodes.storage.segments import catalog
 from nodes.storage.segments.remote import Downloads, Fetched, NotFetchedError, Remote
 from nodes.storage.values import (
-    DEFAULT_LIMITS,
     EVERY_TOPIC,
-    KEEP_ALL,
-    SCAN_S,
-    Retention,
+    Range,
     SegmentLimits,
 )
+from nodes.storage.write import commit, screening
 
 logger = structlog.get_logger()
 
@@ -70,59 +67,29 @@ START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see
 SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
 ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
 REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
+MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
 DISK_FULL = "disk full"
 
 T = TypeVar("T")
 
 
 class StorageEngine:
-    """An open SQLite file with its segments and their background jobs. `SqliteJournal` stores records in it.
+    """An open SQLite file with its segments and their background jobs. Only storage uses it.
 
-    Each method raises StoreError when it fails. It may be called again unless `broken` is set: a transaction that fails
-    for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is read or
-    written, because the content of the file cannot be trusted. A damaged segment fails only the calls that need it.
-
-    Args:
-        path: the file; it and its folder are created if they are missing.
-        cluster_name: the cluster that the messages belong to.
-        address: host:port of this node.
-        on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
-        draw: takes the known incarnations, and draws another one, which is never 0.
-        clock: returns the time in seconds since 1970.
-        short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
-        retention: what the journal keeps.
-        sizes: of its segments.
-        memory: what its caches, its merges and the queries on it may take.
-        remote: the bucket of the archive, if there is one.
-        keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
-            is missing or too small, the journal opens as a copy in memory, and refuses all writes.
+    `SqliteJournal` describes the arguments, and when a call that raised StoreError may be repeated.
 
     Attributes:
-        opened: the content when the journal was opened, and the new incarnation.
-        name: a UUID of this journal; a copy that another node opens gets a new one.
-        cluster_id, holder: the stored id of its cluster, and the address of the node that stored it.
-        peer_topics, sealing_peers: what `store_peer_topics` and `store_sealing_peers` have last stored.
-        is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
-        inherited: a version without segments has written to the journal.
-        changes: counts the transactions, and the changes of `sealing` and of the damage in `segments`.
+        opened, name, changes: see `SqliteJournal`.
+        broken, why, is_in_memory: see `JournalHealth`.
+        client_pages, local_bytes, needs_scrub: see `JournalMaintenance`.
+        on_removed, on_expired: see `SqliteJournal.watch_removals`.
+        files: the database, and its pools of connections.
+        meta_at_opening: the table `meta` as it was when the journal was opened.
+        cluster_id: the stored id of the cluster.
         segments, sealer, compactor, repairs: the segment files, and the jobs that write them.
         stalls: tells whether reads make progress.
         cache: what the writer keeps of the tables in memory.
-        broken: set when the content cannot be trusted any more.
-        why: the reason for `broken`, "" before.
-        client_pages: counts the pages that clients have requested, so that background work can yield to them.
-        scan_s: seconds for which a scan should keep its connection; a scan then returns a cursor.
-        shares_machine: all replicas run on this machine.
-        local_bytes: the size to which an archiver limits the segment files.
-        needs_scrub: the files may still hold removed messages, or the space that they took.
-        on_removed: called after a commit, in the thread that committed, with the ids of the messages that left the log
-            by erasure, retention, or the loss of their key. It may name ids that were never stored here.
-        on_expired: called likewise with the highest id that new cut-offs cover in the topic `default`; `on_removed`
-            omits sealed messages.
-
-    Raises:
-        FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
-            format, or another logging node uses it.
+        flushed_ms: the time of the last flush, in milliseconds since 1970; 0 before the first.
     """
 
     def __init__(
@@ -131,31 +98,28 @@ class StorageEngine:
         cluster_name: str,
         address: str,
         *,
-        on_commit: Callable[[float], object] = lambda _seconds: None,
-        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
-        clock: Callable[[], float] = time.time,
-        short_s: float = SHORT_S,
-        retention: Retention = KEEP_ALL,
-        sizes: SegmentLimits = DEFAULT_LIMITS,
-        memory: MemoryShares = ROOMY,
-        remote: Remote | None = None,
-        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
-        keeps_reserve: bool = False,
+        on_commit: Callable[[float], object],
+        draw: Callable[[Collection[int]], int],
+        clock: Callable[[], float],
+        short_s: float,
+        sizes: SegmentLimits,
+        memory: MemoryShares,
+        remote: Remote | None,
+        files: Callable[[Path, contextlib.ExitStack], Files],
+        keeps_reserve: bool,
     ) -> None:
         self._path = path
         self._address = address
         self._on_commit = on_commit
         self._draw = draw
         self._clock, self._short_s = clock, short_s
-        self.cluster_name, self.retention, self.sizes = cluster_name, retention, sizes.within(memory.merges)
-        self.memory = memory
+        self.cluster_name, self.sizes = cluster_name, sizes.within(memory.merges)
         self.changes, self._is_sealing = ChangeSignal(), False
         self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
         self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
-        self.scan_s, self.shares_machine = SCAN_S, False
         self.client_pages = 0
         self.local_bytes = math.inf
-        self._flushed_ms = 0
+        self.flushed_ms = 0
         self._checks_structure = False
         self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
         self._checkpoint: asyncio.Future[None] | None = None
@@ -197,7 +161,7 @@ class StorageEngine:
         self.repairs = Repairs(self, self.compactor)
 
     def _open(self, files: Files, cluster_name: str) -> None:
-        self._files, self._path, self._wal = files, files.path, files.log
+        self.files, self._path, self._wal = files, files.path, files.log
         self._writer, self._readers, self._scanners = files.writer, files.readers, files.scanners
         writer = self._writer.connection
         with left_by_embedded(self._path.parent, cluster_name) as left:
@@ -208,11 +172,8 @@ class StorageEngine:
         # large index, and it drops the temporary triggers.
         writer.execute("PRAGMA temp_store = MEMORY")
         checksums.maintain(writer)
-        meta = tables.meta(writer)
-        self.inherited, self._had_sealed = INHERITED in meta, meta["format"] >= schema.SEGMENT_FORMAT
-        self.cluster_id, self.holder = tables.cluster_id(meta), meta.get(tables.HOLDER, self._address)
-        self.peer_topics = meta.get(tables.PEER_TOPICS, "")
-        self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())
+        self.meta_at_opening = meta = tables.meta(writer)
+        self.cluster_id, self._had_sealed = tables.cluster_id(meta), meta["format"] >= schema.SEGMENT_FORMAT
         if files.is_outdated():
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
@@ -255,6 +216,11 @@ class StorageEngine:
         """The folder that has the journal."""
         return self._path.parent
 
+    @property
+    def erased(self) -> Set[str]:
+        """The ids of all erased messages."""
+        return self.cache.erased
+
     def last_arrival(self) -> int:
         """The arrival number of the last message that was committed."""
         return self.cache.last_arrival
@@ -264,11 +230,11 @@ class StorageEngine:
     async def look_up(self, work: Callable[[Log], T], topics: Topics = EVERY_TOPIC) -> T:
         """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
         view = None if topics == EVERY_TOPIC else lambda log: log.within(topics)
-        return await self._read(self._readers, partial(self._watched, work), view=view)
+        return await self.read(self._readers, partial(self._watched, work), view=view)
 
     async def scan(self, work: Callable[[Log], T], view: Callable[[Log], Log] | None = None) -> T:
-        """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
-        return await self._read(self._scanners, partial(self._watched, work), view=view)
+        """Run a scan on a snapshot, which `view` may narrow."""
+        return await self.read(self._scanners, partial(self._watched, work), view=view)
 
     def _watched(self, work: Callable[[Log], T], log: Log) -> T:
         with self.stalls.step():
@@ -276,29 +242,33 @@ class StorageEngine:
 
     async def in_background(self, work: Callable[[Log], T], fetched: Fetched | None = None) -> T:
         """Run `work` on a snapshot, in a thread for which no request waits; `fetched` has objects that it needs."""
-        return await self._read(self._files.jobs, work, fetched)
+        return await self.read(self.files.jobs, work, fetched)
 
     async def in_writer(self, work: Callable[[Log], T]) -> T:
         """Run `work` on a snapshot, after all transactions that were started."""
-        return await self._read(self._writer, work)
+        return await self.read(self._writer, work)
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Run `work` in a thread for jobs, without a snapshot."""
-        return await self._run(self._files.jobs, lambda _: work())
+        return await self._run(self.files.jobs, lambda _: work())
+
+    async def measure(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in a thread for scans with a read-only connection, without a snapshot."""
+        return await self._run(self._scanners, work)
 
     async def unpinned(self, work: Callable[[sqlite3.Connection], T]) -> T:
         """Run `work` in a thread for jobs with a read-only connection, without keeping any file from being deleted."""
-        return await self._run(self._files.jobs, work)
+        return await self._run(self.files.jobs, work)
 
     def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
         """Run a call to the bucket in a thread that has no connection."""
-        return self._files.request(call)
+        return self.files.request(call)
 
     def sleep(self, seconds: float) -> None:
         """Block the calling thread."""
-        self._files.sleep(seconds)
+        self.files.sleep(seconds)
 
-    async def _read(
+    async def read(
         self,
         pool: Database | ConnectionPool,
         work: Callable[[Log], T],
@@ -351,6 +321,66 @@ class StorageEngine:
 
     # Transactions
 
+    async def commit(self, new: Sequence[Range], in_sync: InSyncSet | None, listed: Collection[int]) -> None:
+        """Screen and store ranges in the writer's thread, as `SqliteJournal.commit` describes."""
+
+        def screen_and_store(connection: sqlite3.Connection) -> None:
+            suspects = screening.NO_SUSPECTS
+            if new and self.segments.last_id:  # in this thread, nothing is sealed between the two steps
+                suspects = self._on_snapshot(connection, lambda log: screening.screen(log, new, listed))
+            self._store(connection, new, in_sync, suspects)
+
+        await self._write(screen_and_store)
+
+    def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
+        """Store short ranges in the calling thread while the disk is fast; False if nothing was done."""
+        if self._commit_s > self._short_s or self._wal.error or not commit.is_short(new, self.segments.last_id):
+            return False
+        self._require_usable()
+        try:
+            done = self._writer.run_here(
+                lambda connection: self._store(connection, new, in_sync, screening.NO_SUSPECTS)
+            )
+        except (UnusableError, OSError, sqlite3.Error) as error:
+            raise self._failure(error) from error
+        if done:
+            self._checkpoint_if_due()
+            self.changes.note()
+        return done
+
+    def _store(
+        self,
+        connection: sqlite3.Connection,
+        new: Sequence[Range],
+        in_sync: InSyncSet | None,
+        suspects: screening.Suspects,
+    ) -> None:
+        limits = self.sizes if self.sealing else None
+        try:
+            self._change(
+                connection,
+                lambda log: commit.store(
+                    log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects
+                ),
+                share=1.0 if _only_removals(new) else MESSAGES_SHARE,
+            )
+        except (OSError, sqlite3.Error) as error:
+            if new or not in_sync or not is_full(error) or not self.files.mark_outdated():
+                raise
+            logger.warning(
+                "there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path)
+            )
+        else:
+            if in_sync:
+                self.files.mark_current()
+
+    async def new_incarnation(self) -> int:
+        return await self.update(partial(tables.new_incarnation, address=self._address, draw=self._draw))
+
+    async def update(self, work: Callable[[sqlite3.Connection], T]) -> T:
+        """Run `work` in a transaction that changes no messages."""
+        return await self._write(partial(self._transact, work=work))
+
     async def in_transaction(self, work: Callable[[LogWriter], T]) -> T:
         """Run `work` in a transaction. If that changes what `cache` has, it must return its Change."""
         return await self._write(partial(self._change, work=work))
@@ -395,7 +425,7 @@ class StorageEngine:
         result = self._with_room(connection, partial(in_transaction, work=work), share)
         self._commit_s = time.perf_counter() - began_s
         self._on_commit(self._commit_s)
-        self._flushed_ms = ids.now_ms()
+        self.flushed_ms = ids.now_ms()
         return result
 
     def _checkpoint_if_due(self) -> None:
@@ -472,7 +502,7 @@ class StorageEngine:
         pacer = Pacer(1 / share - 1)
         check, began_s = MessageCheck(), time.perf_counter()
         try:
-            with self._files.checker() as checker, suspecting_damage():
+            with self.files.checker() as checker, suspecting_damage():
                 while await checker.start(check.step):
                     await asyncio.sleep(pacer.rest_s(time.perf_counter() - began_s))
                     began_s = time.perf_counter()
@@ -512,3 +542,12 @@ class StorageEngine:
                 self._writer.start(partial(remember_damage, reason=reason_of(error)))
         self.broken.set()
         return StoreError(f"the journal is broken: {self.why}")
+
+
+def _only_removals(new: Sequence[Range]) -> bool:
+    """True if all records are erasures, cut-offs, or messages of the URGENT_TOPICS."""
+    return all(
+        type(received.records) is not PackedRecords
+        and all(record.term < 0 or record.topic in URGENT_TOPICS for record in received.records)
+        for received in new
+    )

@@ -1,61 +1,156 @@
-"""The journal of a logging node: stores and reads records. One process uses it at a time."""
+"""The journal of a logging node: stores and reads records. One process uses it at a time.
 
-import sqlite3
+`SqliteJournal` has what replication, handlers and queries need. Three groups of its members serve the rest of a node:
+`ClusterNotes`, `JournalHealth` and `JournalMaintenance`. Queries read through `nodes.storage.snapshot`.
+"""
+
+import asyncio
+import contextlib
+import time
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence, Set
 from functools import partial
+from pathlib import Path
 from typing import TypeVar
-
-import structlog
 
 from common.cluster.ids import ClusterId
 from common.errors import StoreError
+from common.memory import ROOMY, MemoryShares
 from common.protocol.content import Message
-from common.protocol.position import Position
-from common.protocol.replication import HourDigest, InSyncSet, Lineage, PackedRecords, Record
-from common.topics import URGENT_TOPICS, Topics, is_internal
+from common.protocol.position import Position, draw_incarnation
+from common.protocol.replication import HourDigest, InSyncSet, Lineage, Record
+from common.topics import Topics, is_internal
 from nodes.storage.db import tables
-from nodes.storage.db.connections import UnusableError, is_full
-from nodes.storage.engine import StorageEngine
+from nodes.storage.db.files import Files
+from nodes.storage.engine import SHORT_S, StorageEngine
 from nodes.storage.log import tombstones, totals
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance import excess
 from nodes.storage.maintenance.compaction import settling
+from nodes.storage.maintenance.damage import patrol
 from nodes.storage.maintenance.opening import INHERITED
+from nodes.storage.maintenance.seal.sealer import RETRIES_S
 from nodes.storage.read import lookups, ranges
 from nodes.storage.segments import catalog, claims
 from nodes.storage.segments.catalog import Tier
+from nodes.storage.segments.remote import Remote
 from nodes.storage.snapshot import Snapshot, log_of
 from nodes.storage.values import (
     ABOVE_ALL,
     ALL_IDS,
+    DEFAULT_LIMITS,
     EVERY_TOPIC,
+    KEEP_ALL,
+    SCAN_S,
     Claim,
     DiskUsage,
     IdRange,
     Matches,
     Range,
+    Retention,
+    SegmentLimits,
     TopicSize,
+    Usage,
 )
-from nodes.storage.write import commit, erasures, keys, retention, screening
-
-logger = structlog.get_logger()
+from nodes.storage.write import erasures, keys, retention
 
 PLANS = 3  # attempts to find a moment without a pending cut-off; other nodes decide, too
-MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
 
 T = TypeVar("T")
 
 
-class SqliteJournal(StorageEngine):
+class SqliteJournal:
     """A store of records by origin and sequence, and of messages by id.
 
-    Each method picks a thread of the engine, and runs a function of `write`, `read` or `log` there. `StorageEngine`
-    describes the arguments, and when a call that raised StoreError may be repeated.
+    Each method raises StoreError when it fails. It may be called again unless `health.broken` is set: a transaction
+    that fails for lack of room, or because of a lock, is rolled back. After any other error of the disk nothing more is
+    read or written, because the file cannot be trusted. A damaged segment fails only the calls that need it.
+
+    Args:
+        path: the file; it and its folder are created if they are missing.
+        cluster_name: the cluster that the messages belong to.
+        address: host:port of this node.
+        on_commit: called in the writing thread with the duration of each transaction, including its flush, in seconds.
+        draw: takes the known incarnations, and draws another one, which is never 0.
+        clock: returns the time in seconds since 1970.
+        short_s: the longest transaction, in seconds, after which `commit_now` commits in the thread of the event loop.
+        retention: what the journal keeps.
+        sizes: of its segments.
+        memory: what its caches, its merges and the queries on it may take.
+        remote: the bucket of the archive, if there is one.
+        keeps_reserve: hold back disk space, with which the journal opens and removes messages on a full disk. If that
+            is missing or too small, the journal opens as a copy in memory, and refuses all writes.
+
+    Attributes:
+        name: a UUID of this journal; a copy that another node opens gets a new one.
+        opened: the content when the journal was opened, and the new incarnation.
+        changes: counts the transactions, and the changes of `maintenance.sealing` and of `repairs.damaged`.
+        memory: as in the arguments.
+        scan_s: seconds for which a `long_read` should keep its connection; a scan then returns a cursor.
+        shares_machine: all replicas run on this machine.
+        cluster: what the node remembers about its cluster.
+        health: whether the journal can be read and written.
+        maintenance: its background jobs.
+        repairs: finds damaged segments, and rebuilds them from the records of a peer.
+        engine: its threads, files and jobs. Only storage and tests may use it.
+
+    Raises:
+        FatalError: the file cannot be opened, is not a journal, is damaged, belongs to another cluster or has another
+            format, or another logging node uses it.
     """
 
-    key_bytes = 0  # the size of the idempotency keys at the last `measure_keys`
-    _erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
+    def __init__(
+        self,
+        path: Path,
+        cluster_name: str,
+        address: str,
+        *,
+        on_commit: Callable[[float], object] = lambda _seconds: None,
+        draw: Callable[[Collection[int]], int] = lambda known: draw_incarnation(known, time.time()),
+        clock: Callable[[], float] = time.time,
+        short_s: float = SHORT_S,
+        retention: Retention = KEEP_ALL,
+        sizes: SegmentLimits = DEFAULT_LIMITS,
+        memory: MemoryShares = ROOMY,
+        remote: Remote | None = None,
+        files: Callable[[Path, contextlib.ExitStack], Files] = Files,
+        keeps_reserve: bool = False,
+    ) -> None:
+        self.engine = engine = StorageEngine(
+            path,
+            cluster_name,
+            address,
+            on_commit=on_commit,
+            draw=draw,
+            clock=clock,
+            short_s=short_s,
+            sizes=sizes,
+            memory=memory,
+            remote=remote,
+            files=files,
+            keeps_reserve=keeps_reserve,
+        )
+        self.name, self.opened, self.changes = engine.name, engine.opened, engine.changes
+        self.memory, self.scan_s, self.shares_machine = memory, SCAN_S, False
+        self.cluster = ClusterNotes(engine, address)
+        self.health = JournalHealth(engine)
+        self.maintenance = JournalMaintenance(engine)
+        self.repairs = engine.repairs
+        self._retention = retention
+        self._erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
+
+    def close(self) -> None:
+        """Finish the work that was started, and close the file."""
+        self.engine.close()
+
+    @property
+    def folder(self) -> Path:
+        """The folder that has the journal."""
+        return self.engine.folder
+
+    def request(self, call: Callable[[], T]) -> "asyncio.Future[T]":
+        """Run a blocking call in one of the journal's threads that has no connection."""
+        return self.engine.request(call)
 
     # Commits
 
@@ -72,75 +167,45 @@ class SqliteJournal(StorageEngine):
         An in-sync set without records is committed even if there is no room for it: then the journal remembers only
         that its set is outdated, which has no members when it is opened again.
         """
-
-        def screen_and_store(connection: sqlite3.Connection) -> None:
-            suspects = screening.NO_SUSPECTS
-            if new and self.segments.last_id:  # in this thread, nothing is sealed between the two steps
-                suspects = self._on_snapshot(connection, lambda log: screening.screen(log, new, listed))
-            self._store(connection, new, in_sync, suspects)
-
-        await self._write(screen_and_store)
+        await self.engine.commit(new, in_sync, listed)
 
     def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
         """Commit before returning, if that takes less time than handing the commit to another thread.
 
         Returns: True if it was committed, False if nothing was done. Raises StoreError like `commit`.
         """
-        if self._commit_s > self._short_s or self._wal.error or not commit.is_short(new, self.segments.last_id):
-            return False
-        self._require_usable()
-        try:
-            done = self._writer.run_here(
-                lambda connection: self._store(connection, new, in_sync, screening.NO_SUSPECTS)
-            )
-        except (UnusableError, OSError, sqlite3.Error) as error:
-            raise self._failure(error) from error
-        if done:
-            self._checkpoint_if_due()
-            self.changes.note()
-        return done
-
-    def _store(
-        self,
-        connection: sqlite3.Connection,
-        new: Sequence[Range],
-        in_sync: InSyncSet | None,
-        suspects: screening.Suspects,
-    ) -> None:
-        limits = self.sizes if self.sealing else None
-        try:
-            self._change(
-                connection,
-                lambda log: commit.store(
-                    log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects
-                ),
-                share=1.0 if _only_removals(new) else MESSAGES_SHARE,
-            )
-        except (OSError, sqlite3.Error) as error:
-            if new or not in_sync or not is_full(error) or not self._files.mark_outdated():
-                raise
-            logger.warning(
-                "there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path)
-            )
-        else:
-            if in_sync:
-                self._files.mark_current()
+        return self.engine.commit_now(new, in_sync)
 
     async def new_incarnation(self) -> int:
         """Draw an incarnation, store and return it."""
-        work = partial(tables.new_incarnation, address=self._address, draw=self._draw)
-        return await self._write(partial(self._transact, work=work))
+        return await self.engine.new_incarnation()
+
+    async def store_lineage(self, lineage: Lineage) -> None:
+        """Store the lineage that `opened` has at the next start."""
+        await self.engine.update(partial(tables.set_lineage, lineage=lineage))
+
+    def watch_removals(
+        self, on_removed: Callable[[Collection[str]], object], on_expired: Callable[[str], object]
+    ) -> None:
+        """Set the two functions that are called after a commit, in the thread that committed.
+
+        Args:
+            on_removed: gets the ids of the messages that left the log by erasure, retention, or the loss of their key.
+                It omits sealed messages that expire, and may name ids that were never stored here.
+            on_expired: gets the highest id that new cut-offs cover in the topic `default`.
+        """
+        self.engine.on_removed, self.engine.on_expired = on_removed, on_expired
 
     # Reads
 
     async def short_read(self, work: Callable[[Snapshot], T], topics: Topics = EVERY_TOPIC) -> T:
         """Run `work` on a snapshot of some topics, in a thread that no scan occupies."""
-        return await self.look_up(lambda log: work(Snapshot(log)), topics)
+        return await self.engine.look_up(lambda log: work(Snapshot(log)), topics)
 
     async def long_read(self, work: Callable[[Snapshot], T], view: Callable[[Snapshot], Snapshot] | None = None) -> T:
         """Run a scan on a snapshot, which `view` may narrow. It should return after about `scan_s`."""
         narrow = (lambda log: log_of(view(Snapshot(log)))) if view else None
-        return await self.scan(lambda log: work(Snapshot(log)), narrow)
+        return await self.engine.scan(lambda log: work(Snapshot(log)), narrow)
 
     async def read(
         self,
@@ -157,23 +222,27 @@ class SqliteJournal(StorageEngine):
         accepted a message is known if it was in an in-sync set that was committed here.
         """
         bounds = (after, before or ABOVE_ALL, limit)
-        return await self.look_up(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
+        return await self.engine.look_up(lambda log: lookups.page(log, *bounds, newest_first=newest_first), topics)
 
     async def get(self, message_ids: Collection[str], topics: Topics = EVERY_TOPIC) -> list[Message]:
         """The messages in the log that have one of up to PAGE_MESSAGES ids, in id order."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]  # those need no bucket
-        return await self.look_up(partial(lookups.get, message_ids=wanted), topics)
+        return await self.engine.look_up(partial(lookups.get, message_ids=wanted), topics)
 
     async def newest_bound(self, count: int, topics: Topics = EVERY_TOPIC) -> str:
         """The id of the message just below the newest `count` ones; "" if the log has no more than those."""
-        return await self.look_up(lambda log: log.newest_bound(count), topics)
+        return await self.engine.look_up(lambda log: log.newest_bound(count), topics)
 
     async def arrivals(self, after: int, upto: int, topics: Topics = EVERY_TOPIC) -> tuple[list[Message], int]:
         """The first messages with an arrival number in (after, upto], and the number up to which these are all.
 
         About PAGE_BYTES, at most PAGE_MESSAGES. Numbers may be missing, and are never reused.
         """
-        return await self.look_up(lambda log: lookups.arrivals(log, after, upto), topics)
+        return await self.engine.look_up(lambda log: lookups.arrivals(log, after, upto), topics)
+
+    def last_arrival(self) -> int:
+        """The arrival number of the last message that was committed."""
+        return self.engine.cache.last_arrival
 
     async def load(
         self, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS, topics: Collection[str] | None = None
@@ -187,38 +256,28 @@ class SqliteJournal(StorageEngine):
         def read(log: Log) -> Range:
             return ranges.load(log if topics is None else log.within(topics), origin, after, upto, needed)
 
-        await self.require_checked_catalog()
-        return await self.look_up(read)
+        await self.engine.require_checked_catalog()
+        return await self.engine.look_up(read)
 
     async def known_ids(self, message_ids: Collection[str]) -> set[str]:
         """The subset of the ids whose messages are stored, merged into others, or erased."""
         wanted = [message_id for message_id in message_ids if message_id not in self.erased]
-        return set(message_ids) - await self.look_up(lambda log: log.unknown(wanted))
+        return set(message_ids) - await self.engine.look_up(lambda log: log.unknown(wanted))
+
+    def is_above_history(self, message_id: str) -> bool:
+        """True if an id is higher than those of all blocks and segments, so that a commit alone detects a duplicate."""
+        return message_id > self.engine.segments.last_id
 
     @property
     def erased(self) -> Set[str]:
-        return self.cache.erased
+        """The ids of all erased messages."""
+        return self.engine.cache.erased
 
     # Idempotency keys
 
     async def find_keys(self, wanted: Sequence[str]) -> dict[str, Claim]:
         """The last claim of each known idempotency key; it may have expired."""
-        return await self._read(self._files.key_readers, lambda log: keys.find(log, wanted))
-
-    async def forget_keys(self, now_s: float) -> None:
-        """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
-        while await self._write(partial(self._transact, work=partial(keys.forget, now_s=now_s))):
-            self.needs_scrub = True
-        await self.measure_keys()
-
-    async def measure_keys(self) -> None:
-        self.key_bytes = await self._run(self._scanners, keys.size_bytes)
-
-    async def forget_removed_keys(self, topic: str, above_bytes: float) -> None:
-        """Remove the oldest keys of messages that have left a declared topic, until the rest take `above_bytes`."""
-        while numbers := await self.in_background(partial(keys.surplus_pages, topic=topic, above_bytes=above_bytes)):
-            await self._write(partial(self._transact, work=partial(claims.delete, numbers=numbers)))
-            self.needs_scrub = True
+        return await self.engine.read(self.engine.files.key_readers, lambda log: keys.find(log, wanted))
 
     # Records that remove messages; they take effect when they are numbered and committed
 
@@ -228,16 +287,18 @@ class SqliteJournal(StorageEngine):
         def begin(log: Log) -> excess.ExcessSearch | None:
             if any(cutoff.topic == topic for cutoff in log.pending.cutoffs):  # expired rows would count
                 return None
-            return excess.ExcessSearch(log, self, topic, limit_bytes, tolerance_bytes, seals=seals)
+            return excess.ExcessSearch(log, self.engine, topic, limit_bytes, tolerance_bytes, seals=seals)
 
-        await self.require_checked_catalog()
+        await self.engine.require_checked_catalog()
         for _ in range(PLANS):
-            await settling.expire_rows(self)
-            async with self.sealer.filling:
-                search = await self.in_background(begin)
+            await settling.expire_rows(self.engine)
+            async with self.engine.sealer.filling:
+                search = await self.engine.in_background(begin)
             if search:
                 if (until := await search.bound()) and not topic:
-                    return await self.in_background(partial(excess.sparing_newest, until=until, limits=self.sizes))
+                    return await self.engine.in_background(
+                        partial(excess.sparing_newest, until=until, limits=self.engine.sizes)
+                    )
                 return until
         return ""
 
@@ -252,12 +313,12 @@ class SqliteJournal(StorageEngine):
                 return None
             return retention.plan(log, until, topic)
 
-        await self.require_checked_catalog()
+        await self.engine.require_checked_catalog()
         for _ in range(PLANS):
-            if (cutoffs := await self.in_background(plan)) is not None:
+            if (cutoffs := await self.engine.in_background(plan)) is not None:
                 return cutoffs
             try:
-                await self.compactor.expire()
+                await self.engine.compactor.expire()
             except StoreError as error:
                 failure = error
         if failure:
@@ -267,67 +328,62 @@ class SqliteJournal(StorageEngine):
     async def plan_forgetting(self, topic: str, position: str) -> list[Record]:
         """Cut-offs for the records of a topic that a position covers; raises InvalidMessageError if that is none."""
         plan = partial(retention.plan_forgetting, topic=topic, position=Position.parse(position))
-        await self.require_checked_catalog()
-        return await self.look_up(plan)
+        await self.engine.require_checked_catalog()
+        return await self.engine.look_up(plan)
 
     async def plan_erasure(self, *message_ids: str, topics: Collection[str] | None = None) -> list[Record]:
         """Erasure records for these messages and their aliases. Ids that are unknown in `topics` are skipped."""
-        pool = self._scanners if len(message_ids) > 1 else self._readers
-        return await self._read(pool, lambda log: erasures.plan(log, message_ids, topics))
-
-    @property
-    def unannounced(self) -> Set[str]:
-        """The ids that were erased here by their key, and that other replicas may not know."""
-        return self.cache.unannounced
+        pool = self.engine.files.scanners if len(message_ids) > 1 else self.engine.files.readers
+        return await self.engine.read(pool, lambda log: erasures.plan(log, message_ids, topics))
 
     # Comparison with other replicas
 
     async def hours(self, from_hour: int, until: str) -> dict[int, HourDigest]:
         """The digest of each hour from `from_hour` to the id `until`."""
-        sums = await self.in_background(lambda log: totals.hours_until(log, from_hour, until))
+        sums = await self.engine.in_background(lambda log: totals.hours_until(log, from_hour, until))
         return {hour: HourDigest(hour, messages, digest) for hour, messages, digest in sums}
 
     async def count_until(self, from_hour: int, until: str) -> int:
         """The number of clients' messages from `from_hour` to the id `until`; `hours` also counts internal ones."""
-        sums = await self.in_background(lambda log: totals.hours_until(log.within(None), from_hour, until))
+        sums = await self.engine.in_background(lambda log: totals.hours_until(log.within(None), from_hour, until))
         return sum(messages for _, messages, _ in sums)
 
     async def hour_after(self, from_hour: int, count: int) -> int | None:
         """The hour that follows the first `count` hours with messages from `from_hour` on; None if there is none."""
-        return await self.in_background(lambda log: totals.hour_after(log, from_hour, count))
+        return await self.engine.in_background(lambda log: totals.hour_after(log, from_hour, count))
 
     async def lacking(self, entries: Sequence[Message]) -> list[Message]:
         """The entries that are neither stored, merged nor erased here."""
         # What an earlier version expired only here will soon expire everywhere, unless retention was switched off.
-        floor = self.cache.old_floor if any(self.retention) else ""
+        floor = self.engine.cache.old_floor if any(self._retention) else ""
         kept = [entry for entry in entries if entry.topic or entry.id > floor]
         known = await self.known_ids([entry.id for entry in kept])
         return [entry for entry in kept if entry.id not in known]
 
     async def removals(self, after: str) -> list[Record]:
         """Unnumbered erasures for the first PAGE_MESSAGES erased ids above `after`, in id order."""
-        return await self.scan(lambda log: erasures.page(log, after))
+        return await self.engine.scan(lambda log: erasures.page(log, after))
 
     # Sizes
 
     async def size(self) -> DiskUsage:
         """The size of the journal. Sealed messages count until their removal is applied, internal ones never."""
-        counts = len(self.erased), self.cache.erasure_rows, self.segments.erasures.pages
+        counts = len(self.erased), self.engine.cache.erasure_rows, self.engine.segments.erasures.pages
 
         def measure(log: Log) -> DiskUsage:
             if self._erasure_size[0] != counts:
                 self._erasure_size = counts, tombstones.size_bytes(log)
             files, objects = catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT)
-            sealed_bytes = files.size_bytes + self.segments.history_bytes
+            sealed_bytes = files.size_bytes + self.engine.segments.history_bytes
             internal = Counter[str]()
             for topic, tiers in catalog.topic_totals(log.sql).items():
                 internal.update({tier: sums.messages for tier, sums in tiers.items() if is_internal(topic)})
             archived = objects.messages - internal[Tier.OBJECT]
             return DiskUsage(
                 messages=catalog.all_messages(log.sql) - internal.total(),
-                bytes=self._files.size_bytes() + sealed_bytes,
-                flushed_ms=self._flushed_ms,
-                free_bytes=self._files.free_bytes(),
+                bytes=self.engine.files.size_bytes() + sealed_bytes,
+                flushed_ms=self.engine.flushed_ms,
+                free_bytes=self.engine.files.free_bytes(),
                 segments=files.segments + objects.segments,
                 sealed_messages=files.messages - internal[Tier.FILE] + archived,
                 sealed_bytes=sealed_bytes,
@@ -336,49 +392,222 @@ class SqliteJournal(StorageEngine):
                 erasure_bytes=self._erasure_size[1],
             )
 
-        return await self.look_up(measure)
+        return await self.engine.look_up(measure)
 
-    async def topic_totals(self) -> dict[str, dict[str, catalog.Totals]]:
-        """`catalog.topic_totals`, which reads one small table."""
-        return await self.look_up(lambda log: catalog.topic_totals(log.sql))
+    async def stored_topics(self) -> Collection[str]:
+        """The topics that the precomputed sums list, internal ones included. It reads one small table."""
+        return await self.engine.look_up(lambda log: catalog.topic_totals(log.sql).keys())
 
-    async def usages(self, topics: Collection[str]) -> dict[str, totals.Usage]:
-        return await self.look_up(partial(totals.usages, topics=topics, limits=self.sizes))
+    async def usages(self, topics: Collection[str]) -> dict[str, Usage]:
+        """Rough sizes of some topics, from the precomputed sums."""
+        return await self.engine.look_up(partial(totals.usages, topics=topics, limits=self.engine.sizes))
+
+    async def topic_growth(self, from_hour: int) -> dict[str, tuple[int, int]]:
+        """For each topic but `default`: its number of messages since `from_hour`, and its size on disk in bytes."""
+        return await self.engine.in_background(partial(totals.topic_growth, from_hour=from_hour))
 
     async def topic_sizes(self) -> dict[str, TopicSize]:
         """The size of `default`, and of each other topic that has messages, internal ones included."""
-        return await self.look_up(totals.topic_sizes)
+        return await self.engine.look_up(totals.topic_sizes)
 
-    # What the node remembers about its cluster
+
+class ClusterNotes:
+    """What a node remembers about its cluster across restarts. Each `store_…` method sets the attribute of its name.
+
+    Attributes:
+        holder: the address of the node that stored the cluster id.
+        peer_topics: the settings of topics that the other nodes have reported.
+        sealing_peers: the other nodes that sealed when they last reported.
+        inherited: a version without segments has written to this journal, or to that of a peer.
+    """
+
+    def __init__(self, engine: StorageEngine, address: str) -> None:
+        self._engine, self._address = engine, address
+        meta = engine.meta_at_opening
+        self.holder = meta.get(tables.HOLDER, address)
+        self.peer_topics = meta.get(tables.PEER_TOPICS, "")
+        self.sealing_peers = frozenset(meta.get(tables.SEALING_PEERS, "").split())
+        self.inherited = INHERITED in meta
+
+    @property
+    def cluster_id(self) -> ClusterId:
+        """The stored id of the cluster."""
+        return self._engine.cluster_id
 
     async def store_cluster_id(self, held: ClusterId) -> None:
-        store = partial(tables.set_cluster_id, held=held, holder=self._address)
-        await self._write(partial(self._transact, work=store))
-        self.cluster_id, self.holder = held, self._address
-
-    async def store_lineage(self, lineage: Lineage) -> None:
-        await self._write(partial(self._transact, work=partial(tables.set_lineage, lineage=lineage)))
+        """Store the id of the cluster, with this node as its holder."""
+        await self._engine.update(partial(tables.set_cluster_id, held=held, holder=self._address))
+        self._engine.cluster_id, self.holder = held, self._address
 
     async def store_peer_topics(self, text: str) -> None:
-        """Store the settings of topics that the other nodes have reported."""
-        await self._write(partial(self._transact, work=partial(tables.set_meta, values={tables.PEER_TOPICS: text})))
+        await self._engine.update(partial(tables.set_meta, values={tables.PEER_TOPICS: text}))
         self.peer_topics = text
 
     async def store_sealing_peers(self, peers: frozenset[str]) -> None:
-        values = {tables.SEALING_PEERS: " ".join(sorted(peers))}
-        await self._write(partial(self._transact, work=partial(tables.set_meta, values=values)))
+        await self._engine.update(partial(tables.set_meta, values={tables.SEALING_PEERS: " ".join(sorted(peers))}))
         self.sealing_peers = peers
 
     async def mark_inherited(self) -> None:
-        """Set `inherited` for good, because an earlier version has written to the journal of a peer."""
-        await self.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
+        """Set `inherited` for good."""
+        await self._engine.in_transaction(lambda log: tables.set_meta(log.sql, {INHERITED: "1"}))
         self.inherited = True
 
 
-def _only_removals(new: Sequence[Range]) -> bool:
-    """True if all records are erasures, cut-offs, or messages of the URGENT_TOPICS."""
-    return all(
-        type(received.records) is not PackedRecords
-        and all(record.term < 0 or record.topic in URGENT_TOPICS for record in received.records)
-        for received in new
-    )
+class JournalHealth:
+    """Whether a journal can be read and written, and why not.
+
+    Attributes:
+        broken: set when the content cannot be trusted any more.
+        is_in_memory: it is a read-only copy in memory, because the disk is full; open it again after `wait_for_room`.
+    """
+
+    def __init__(self, engine: StorageEngine) -> None:
+        self._engine = engine
+        self.broken, self.is_in_memory = engine.broken, engine.is_in_memory
+
+    @property
+    def why(self) -> str:
+        """The reason for `broken`; empty before."""
+        return self._engine.why
+
+    @property
+    def has_archive(self) -> bool:
+        """True if it has a bucket from which to read archived messages."""
+        return self._engine.segments.remote is not None
+
+    def why_stalled(self, now_s: float) -> str:
+        """Why reads make no progress; "" if they do. `now_s` is the time of the event loop."""
+        return self._engine.stalls.reason(now_s)
+
+    def why_full(self) -> str:
+        """Why clients should not add messages; "" if there is room. Removals and peers may still use the reserve."""
+        return self._engine.why_full()
+
+    def is_reserve_low(self) -> bool:
+        """True if little is left of the disk space that is held back for removals."""
+        return self._engine.segments.reserve.is_low()
+
+    async def wait_for_room(self) -> None:
+        """Return when this journal is a copy in memory, and the disk may have room to open the real one."""
+        await self._engine.wait_for_room()
+
+
+class JournalMaintenance:
+    """The background work of a journal. The node runs these jobs, and decides when. Methods raise StoreError.
+
+    Attributes:
+        key_bytes: the size of the idempotency keys at the last `measure_keys`.
+    """
+
+    def __init__(self, engine: StorageEngine) -> None:
+        self._engine = engine
+        self.key_bytes = 0
+
+    # Sealing and compaction
+
+    @property
+    def sealing(self) -> bool:
+        """Set it to allow segments, after which earlier versions cannot open the journal."""
+        return self._engine.sealing
+
+    @sealing.setter
+    def sealing(self, is_allowed: bool) -> None:
+        self._engine.sealing = is_allowed
+
+    @property
+    def has_sealed(self) -> bool:
+        """True if the journal has, or once had, segments."""
+        return self._engine.has_sealed
+
+    @property
+    def error(self) -> str:
+        """Why sealing or compaction has last failed; empty if both work."""
+        return self._engine.sealer.error or self._engine.compactor.error
+
+    @property
+    def local_bytes(self) -> float:
+        """The size to which an archiver limits the segment files; infinite without one."""
+        return self._engine.local_bytes
+
+    @property
+    def client_pages(self) -> int:
+        """A counter of the pages that clients request. Increase it, so that background work yields to them."""
+        return self._engine.client_pages
+
+    @client_pages.setter
+    def client_pages(self, count: int) -> None:
+        self._engine.client_pages = count
+
+    async def run_sealer(self, retries_s: float) -> None:
+        """Seal while `sealing` is set, until cancelled. Clients may repeat a request for `retries_s`."""
+        await self._engine.sealer.run(max(retries_s, RETRIES_S))
+
+    async def run_compactor(self) -> None:
+        """Apply removals, and merge and rewrite segments, until cancelled."""
+        await self._engine.compactor.run()
+
+    async def wait_for_sealer(self) -> None:
+        """Wait for a while if sealing is far behind. Called before each batch, this slows their senders down."""
+        await self._engine.sealer.wait_if_behind()
+
+    async def seal_topic(self, topic: str) -> None:
+        """Seal the present messages of a topic without rests, if `sealing` is set."""
+        await self._engine.sealer.hurry(topic)
+
+    async def compact(self) -> None:
+        """Seal the present messages if `sealing` is set, merge and rewrite, and return when the space is free."""
+        await self._engine.compactor.compact()
+
+    # Removals
+
+    @property
+    def needs_scrub(self) -> bool:
+        """True if the files may still hold removed messages, or the space that they took."""
+        return self._engine.needs_scrub
+
+    @property
+    def unannounced(self) -> Set[str]:
+        """The ids that were erased here by their key, and that other replicas may not know."""
+        return self._engine.cache.unannounced
+
+    async def apply_cutoffs(self) -> None:
+        """Apply the pending cut-offs to rows and segments now."""
+        await self._engine.compactor.expire()
+
+    async def has_unsettled(self) -> bool:
+        """True if the compactor has yet to apply erasures or duplicates of the commits that were started."""
+        return await self._engine.in_writer(lambda log: log.pending.has_unresolved)
+
+    async def scrub(self) -> bool:
+        """Remove what the files still have of removed messages; False if a long read, such as a backup, prevents it."""
+        return await self._engine.scrub()
+
+    # Idempotency keys
+
+    async def forget_keys(self, now_s: float) -> None:
+        """Remove the idempotency keys that have expired at a time in seconds since 1970, and measure the others."""
+        while await self._engine.update(partial(keys.forget, now_s=now_s)):
+            self._engine.needs_scrub = True
+        await self.measure_keys()
+
+    async def measure_keys(self) -> None:
+        """Update `key_bytes`."""
+        self.key_bytes = await self._engine.measure(keys.size_bytes)
+
+    async def forget_removed_keys(self, topic: str, above_bytes: float) -> None:
+        """Remove the oldest keys of messages that have left a declared topic, until the rest take `above_bytes`."""
+        while numbers := await self._engine.in_background(
+            partial(keys.surplus_pages, topic=topic, above_bytes=above_bytes)
+        ):
+            await self._engine.update(partial(claims.delete, numbers=numbers))
+            self._engine.needs_scrub = True
+
+    # Checks for damage
+
+    async def check_database(self, *, share: float = 1.0) -> None:
+        """Check the SQLite file, its rows in a `share` of the time. Damage breaks the journal."""
+        await self._engine.check_database(share=share)
+
+    async def check_files(self, start: float) -> None:
+        """Slowly compare each segment file with its hash, from the share `start` on; see `repairs.damaged`."""
+        await patrol.verify_slowly(self._engine, start)

@@ -125,6 +125,14 @@ class TopicSize(NamedTuple):
     oldest_ms: int = 0
 
 
+class Usage(NamedTuple):
+    """Rough sizes of a topic, for scheduling: of all its messages, of the unsealed ones, and of a full segment."""
+
+    stored_bytes: int
+    unsealed_bytes: int
+    segment_bytes: int
+
+
 class IdRange(NamedTuple):
     """The ids within two inclusive bounds."""
 

@@ -22,7 +22,6 @@ from common.protocol.replication import Verified, Verify
 from common.rpc.client import SingleTransport, ask
 from common.security import keyring
 from nodes.storage.maintenance import backup
-from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
 from scripts.launcher import ports, processes
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.ping import ask_facade
@@ -171,7 +170,7 @@ class Cluster:
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(spec.address) for spec in specs)
         if len(specs) == len(self._nodes):
-            names += [EMBEDDED, EMBEDDED + ADOPTED]  # else the next start would adopt an earlier version's messages
+            names += backup.EMBEDDED_FILES  # else the next start would adopt an earlier version's messages
         return [path for name in names for path in backup.remove(self.folder / name)]
 
     def verify(self) -> list[Verified]:

@@ -48,13 +48,13 @@ async def _fill(path, count, keyed):
         return record._replace(key=key, fields=fields, topic="web")
 
     with closing(SqliteJournal(path, "bench", "a:1")) as journal:
-        await journal.forget_keys(time.time())
+        await journal.maintenance.forget_keys(time.time())
         for after in range(0, count, BATCH):
             records = tuple(map(erasure, range(after + 1, after + BATCH + 1)))
             await journal.commit([Range(1, after, after + BATCH, records)], None)
-            await journal.compactor.packer.pack()
-        await journal.forget_keys(time.time())
-        await journal.compactor.compact()
+            await journal.engine.compactor.packer.pack()
+        await journal.maintenance.forget_keys(time.time())
+        await journal.engine.compactor.compact()
 
 
 def _open(path):

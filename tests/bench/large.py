@@ -79,8 +79,10 @@ async def fill(path, count):
             own = {"id": pa.array(map(id_of, range(start, start + ROWS))), "sequence": numbers, "arrival": numbers}
             batch = pa.record_batch([own.get(name, records[name]) for name in RECORDS.names], schema=RECORDS)
             (new,) = rewriting.encode([batch], LIMITS, lambda: None)
-            journal.segments.write(new.segment.name, new.data)
-            await journal.in_transaction(partial(LogWriter.add, segment=new.segment, spans=new.spans, sums=new.sums))
+            journal.engine.segments.write(new.segment.name, new.data)
+            await journal.engine.in_transaction(
+                partial(LogWriter.add, segment=new.segment, spans=new.spans, sums=new.sums)
+            )
 
 
 async def merge(path, unmerged):
@@ -88,7 +90,7 @@ async def merge(path, unmerged):
     merge_planner.UNSEEN_S = 0  # a node would find them over some minutes
     sizes, began_s = LIMITS._replace(unmerged=unmerged), time.process_time()
     with contextlib.closing(SqliteJournal(path, "bench", "", sizes=sizes)) as journal:
-        while await journal.compactor.merge():
+        while await journal.engine.compactor.merge():
             pass
         size = await journal.size()
     return {
@@ -104,7 +106,7 @@ async def ask(path, count, seed):
     began_s = time.process_time()
     with contextlib.closing(SqliteJournal(path, "bench", "")) as journal:
         costs = {"start": [time.process_time() - began_s]}
-        await journal.sealer.load_pyarrow()
+        await journal.engine.sealer.load_pyarrow()
 
         async def hour(first):
             after, before = id_of(first), id_of(first + HOUR_MS // STEP_MS)

@@ -116,16 +116,16 @@ async def fill(cluster, count, rows, url):
         link(content, files)
         write_manifests(root, list(long_log.manifests(name, listed)))
         bucket, began_s = Bucket(url), time.process_time()
-        await restore.restore(bucket, name, path)
+        await restore.restore_journal(bucket, name, path)
         figures = {"restore s": time.process_time() - began_s, "restore requests": bucket.requests}
     with contextlib.closing(SqliteJournal(path, name, address)) as journal:
         if not url:
             link(content, files)
             await long_log.list_files(journal, listed)
-        journal.sealing, real = True, list(real_messages())
+        journal.maintenance.sealing, real = True, list(real_messages())
         for number, batch in enumerate(batches(real)):
             await journal.commit([packed_range(batch, after=number * BATCH)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
     if not url:
         figures = back_up_again(path, cluster.folder / "backup")
     return figures, real[0].id

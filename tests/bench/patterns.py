@@ -61,8 +61,8 @@ def measure(name, texts):
             click.echo(
                 f"{name}, {tier}, {[*params][-1]}: {took_s:.2f} s, {answer['messages']} {answer.get('note', '')}"
             )
-        journal.sealing, journal.sizes = True, SegmentLimits()
-        asyncio.run(journal.sealer.seal_all())
+        journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits()
+        asyncio.run(journal.engine.sealer.seal_all())
     system.scheduler.close()
 
 

@@ -43,7 +43,7 @@ async def flood(folder, segments, quiet):
             message_ids, after = [ids.new_id() for _ in range(BATCH)], node.vector[ORIGIN]
             packed = Packed.of(message_ids, [f"request {one} done" for one in message_ids], [""] * BATCH, topic="debug")
             await node.journal.commit([Range(ORIGIN, after, after + BATCH, PackedRecords(after + 1, packed))], None)
-        await node.journal.sealer.seal("debug")
+        await node.journal.engine.sealer.seal("debug")
         began_s = time.process_time()
         while await node.archiver.step():
             pass

@@ -65,7 +65,7 @@ async def compare(alone, beside, count, small, large):
     records = list(map(msgspec.json.decode, generated(SMALL)))
     contents = [(record.pop("log"), canonical(flat(record))) for record in records]
     for journal in (alone, beside):
-        journal.sealing, journal.scan_s = True, math.inf
+        journal.maintenance.sealing, journal.scan_s = True, math.inf
     last_ms = ids.now_ms()
     first_ms = ids.time_ms(oldest[0].id) if (oldest := (await beside.read("", 1)).entries) else last_ms - 24 * HOUR_MS
 
@@ -78,7 +78,7 @@ async def compare(alone, beside, count, small, large):
     await writers[1].add(messages(count, large), BATCH, seals=True)
     for writer in writers:
         await writer.add(own[:-SMALL_ROWS], BATCH)
-        await writer.journal.sealer.seal_all()
+        await writer.journal.engine.sealer.seal_all()
         await writer.add(own[-SMALL_ROWS:], 1)
     await report(alone, beside, small, "sealed")
     await writers[1].add(messages(BLOCKS * BLOCK_ROWS, large, last_ms - 60_001), BLOCK_ROWS)
@@ -103,19 +103,19 @@ class Writer:
             origin = ORIGINS[number % len(ORIGINS)]
             after = self._sequences[origin]
             self._sequences[origin] += len(batch)
-            if size < self.journal.sizes.block_rows:
+            if size < self.journal.engine.sizes.block_rows:
                 new = range_of(batch, origin=origin, after=after)
             else:
                 packed = Packed.of(*list(zip(*batch, strict=True))[:3], topic=batch[0].topic)
                 new = Range(origin, after, after + len(batch), PackedRecords(after + 1, packed))
             await self.journal.commit([new], None, ORIGINS)
-            if seals and number % (self.journal.sizes.segment_rows // size) == 0:
-                await self.journal.sealer.seal_all()
+            if seals and number % (self.journal.engine.sizes.segment_rows // size) == 0:
+                await self.journal.engine.sealer.seal_all()
 
 
 async def reads(journal, topic):
     """Each read by its name; it returns the number of messages that it has found."""
-    topics, vector = (topic,), await journal.in_background(lambda log: log.vector)
+    topics, vector = (topic,), await journal.engine.in_background(lambda log: log.vector)
 
     async def search(query, topics=topics):
         request = Read(after="", limit=100, search=Search.of(parse(query, has_topics=True)), topics=topics)

@@ -358,9 +358,9 @@ def _losses(http, messages, missing):
 async def _seal(tables):
     tables.run_here(compute_checksums)
     journal = MemoryJournal(tables, lambda: 3, sizes=SegmentLimits(indexed_rows=1))
-    journal.sealing = True
-    await journal.compactor.settle()
-    await journal.sealer.seal_all()
+    journal.maintenance.sealing = True
+    await journal.engine.compactor.settle()
+    await journal.engine.sealer.seal_all()
     assert not tables.query("SELECT 1 FROM messages")
 
 

@@ -53,6 +53,7 @@ from nodes.replication.core.state import Phase
 from nodes.replication.runtime import Replicator
 from nodes.replication.sealing import SealingGate
 from nodes.service import LoggingNode
+from nodes.storage.engine import StorageEngine
 from nodes.storage.maintenance.excess import YOUNG_MS
 from nodes.storage.values import Retention, SegmentLimits
 from registry.directory import Directory
@@ -153,6 +154,7 @@ class SimulatedJournal(MemoryJournal):
             options["files"] = lambda *_: SimulatedFiles(node, bucket)
         super().__init__(node.disk.tables, self._draw_one, keeps, sizes=simulation.sizes, remote=bucket, **options)
         self.scan_s = simulation.scan_s
+        self.engine._store, self.engine.in_transaction = self._store, self._in_transaction
 
     def _draw_one(self):
         return self._random.getrandbits(62) | 1
@@ -167,7 +169,7 @@ class SimulatedJournal(MemoryJournal):
         size = sum(content_bytes(record) for one in ranges for record in one.records)
         connection.full = self._disk.room is not None and size >= self._disk.room
         try:
-            super()._store(connection, ranges, in_sync, suspects)
+            StorageEngine._store(self.engine, connection, ranges, in_sync, suspects)
         finally:
             connection.full = False
 
@@ -182,12 +184,12 @@ class SimulatedJournal(MemoryJournal):
         await asyncio.sleep(self._takes_s(ranges))
         await super().commit(ranges, in_sync, listed)
 
-    async def in_transaction(self, work):
+    async def _in_transaction(self, work):
         """A step of the sealer: commits, kills and a full disk can come before each one."""
         await asyncio.sleep(self._takes_s(()))
         if self._disk.room is not None:
             raise StoreError("the disk is full")
-        return await super().in_transaction(work)
+        return await StorageEngine.in_transaction(self.engine, work)
 
     async def find_excess(self, topic, limit_bytes, tolerance_bytes=0, *, seals):
         """Unless the node has `topics` of its own, the limit changes without the restart that this takes."""
@@ -387,20 +389,22 @@ class Node(Host):
                 upkeep.scrub(journal, replicator),
                 anti_entropy.run(),
                 self.identity.run(wire, lambda: replicator.core.in_sync),
-                journal.compactor.run(),
+                journal.engine.compactor.run(),
                 self.gate.run(),
-                *((journal.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
+                *((journal.engine.sealer.run(), anti_entropy.repair.run()) if self.seal else ()),
             )
             if bucket:
                 parts = (store.limits, bucket, journal, replicator, self.service)
                 works += (archiving.run_archiver(*parts, peers=peers, now_ms=self.now_ms),)
             self._background = [asyncio.create_task(work) for work in works]
-            broken = [asyncio.create_task(part.broken.wait()) for part in (journal, replicator)]
+            broken = [asyncio.create_task(part.broken.wait()) for part in (journal.health, replicator)]
             stopped = asyncio.create_task(self._stop.wait())
             await asyncio.wait([stopped, *self._background, *broken], return_when=asyncio.FIRST_COMPLETED)
             if not stopped.done():
                 ended = [task.exception() for task in self._background if task.done()]
-                self.world.defects.append({"message": journal.why or ended or "replication has raised an exception"})
+                self.world.defects.append(
+                    {"message": journal.health.why or ended or "replication has raised an exception"}
+                )
             self.service.leave()
             await replicator.leave(timeout_s=LEAVE_S)
         self.world.later(0.0, lambda: self.process is process and self.kill())

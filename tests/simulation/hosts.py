@@ -249,7 +249,7 @@ class ServedRun(Run):
         """The cluster ids in the journals and rosters of the members, with False for one that is not final."""
         stored = [machine.node.disk.tables.journal for machine in self.members]
         final = {
-            journal and journal.cluster_id.certainty is Certainty.FINAL and journal.cluster_id.text
+            journal and journal.cluster.cluster_id.certainty is Certainty.FINAL and journal.cluster.cluster_id.text
             for journal in stored
         }
         return final | {machine.roster.cluster_id for machine in self.members}

@@ -439,7 +439,7 @@ def _after(step):
 
 @mutant("unsealed messages count as they are stored", SimulatedJournal, "find_excess", _after("burst"))
 def _as_stored(find_excess, journal, *arguments, **_options):
-    journal.sealing = False
+    journal.maintenance.sealing = False
     return find_excess(journal, *arguments, seals=False)
 
 

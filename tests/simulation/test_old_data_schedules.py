@@ -95,7 +95,7 @@ def test_a_failed_lookup_refuses_only_its_request():
     """Fresh ids need no lookup, however old they are, and neither do the new ids of an older facade."""
     simulation = started()
     events = slow_down(simulation, "known_ids", 0.0, error=StoreError("the bucket is away"))
-    simulation.nodes[A].disk.tables.journal.segments.last_id = simulation.new_id(1_000)
+    simulation.nodes[A].disk.tables.journal.engine.segments.last_id = simulation.new_id(1_000)
     old = Append(entries=(Message(simulation.new_id(5_000), "refused"),))
     assert Code.STARTING is simulation.reply_of(A, old).code
 

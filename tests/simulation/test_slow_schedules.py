@@ -121,7 +121,7 @@ def test_a_read_that_waits_for_the_bucket_claims_no_progress():
     journal = simulation.nodes[A].disk.tables.journal
 
     async def read(*_, **__):
-        with journal.stalls.download():
+        with journal.engine.stalls.download():
             await asyncio.sleep(LONG_S)
 
     journal.read = read

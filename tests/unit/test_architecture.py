@@ -6,10 +6,13 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
+from contextlib import closing
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
+from importlib import import_module
 from importlib.util import resolve_name
 
+from nodes.storage.journal import SqliteJournal
 from scripts.launcher.processes import ROOT
 
 PACKAGES = ("common", "facade", "nodes", "registry", "scripts")
@@ -23,6 +26,23 @@ HOME_OF = {  # the one subpackage that imports each of these libraries
 
 STORAGE = "nodes/storage/"
 EARLIER_NAMES = {ROOT / CLIENT / "api.py", ROOT / STORAGE / "sqlite.py"}  # for other programs; they import upwards
+READ_INTERFACE = {"nodes.storage.snapshot", "nodes.storage.batch", "nodes.storage.index"}
+STORAGE_INTERFACE = READ_INTERFACE | {
+    "nodes.storage.journal",
+    "nodes.storage.values",
+    "nodes.storage.maintenance.backup",
+    "nodes.storage.archive",
+}
+JOURNAL_MEMBERS = {
+    "state": "name opened changes erased folder memory scan_s shares_machine",
+    "groups": "cluster health maintenance repairs engine",
+    "writes": "commit commit_now new_incarnation store_lineage watch_removals close",
+    "snapshots": "short_read long_read request",
+    "look-ups": "read get newest_bound arrivals last_arrival load known_ids is_above_history find_keys",
+    "removals": "find_excess plan_cutoffs plan_forgetting plan_erasure",
+    "comparison": "hours count_until hour_after lacking removals",
+    "sizes": "size stored_topics usages topic_growth topic_sizes",
+}
 STORAGE_LAYERS = (
     ("values",),
     ("db",),
@@ -151,6 +171,46 @@ def test_storage_has_layers():
 
     assert within
     assert [] == [(importer, imported) for importer, imported in within if layer(imported) > layer(importer)]
+
+
+def test_others_import_only_the_interface_of_storage():
+    """At most eight modules of storage are public; the rest can change without a look at any other package."""
+    private = [
+        (file, name)
+        for file, name in imports()
+        if name.startswith("nodes.storage") and not file.startswith(STORAGE) and name not in STORAGE_INTERFACE
+    ]
+
+    assert len(STORAGE_INTERFACE) <= 8
+    assert [] == private
+
+
+def test_others_import_only_what_the_read_interface_exports():
+    """Its modules also have helpers for storage itself, which their `__all__` leaves out."""
+    private = [
+        (file, alias.name)
+        for file, node in statements()
+        if isinstance(node, ast.ImportFrom) and node.module in READ_INTERFACE and not file.startswith(STORAGE)
+        for alias in node.names
+        if alias.name not in import_module(node.module).__all__
+    ]
+
+    assert [] == private
+
+
+def test_only_storage_reaches_sqlite_and_the_engine():
+    """Neither a snapshot nor the journal is a way to the connection or the catalog."""
+    files = files_with(r"\.sql\b|journal\.(engine\b|_)|snapshot\._|\blog_of\b")
+
+    assert [] == [file for file in files if not file.startswith(STORAGE)]
+
+
+def test_the_public_members_of_the_journal_are_those_agreed(tmp_path):
+    """What only storage needs belongs to the engine, and what few callers need belongs to one of the groups."""
+    with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "")) as journal:
+        public = {name for name in dir(journal) if not name.startswith("_")}
+
+    assert set(" ".join(JOURNAL_MEMBERS.values()).split()) == public
 
 
 def test_messages_are_read_through_the_log():

@@ -110,10 +110,10 @@ class Archiver:
         clock: Callable[[], float] = time.monotonic,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
-        self._journal, self._bucket, self._limits, self._role = journal, bucket, limits, role
+        self._journal, self._bucket, self._limits, self._role = journal.engine, bucket, limits, role
         self._clock, self._now_ms = clock, now_ms
-        journal.local_bytes = limits.local_bytes
-        self._uploader = Uploader(journal, bucket, limits.grace_s, clock, role.has_all_peers)
+        journal.engine.local_bytes = limits.local_bytes
+        self._uploader = Uploader(journal.engine, bucket, limits.grace_s, clock, role.has_all_peers)
         self._round = asyncio.Lock()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()

@@ -15,7 +15,7 @@ from common.errors import DamagedError
 from nodes.storage.archive import checkpoints, manifest, slots
 from nodes.storage.archive.bucket import LONG_S, Bucket
 from nodes.storage.archive.manifest import ArchiveManifest
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import HISTORY, Segment, Tier
@@ -31,14 +31,14 @@ HELD_MANIFESTS = 1_000  # are added up before more are read
 T = TypeVar("T")
 
 
-async def all_of(journal: SqliteJournal, calls: Iterable[Callable[[], T]]) -> list[T]:
+async def all_of(journal: StorageEngine, calls: Iterable[Callable[[], T]]) -> list[T]:
     """Make calls to the bucket in parallel. If one fails, raise its error when all have ended."""
     futures = list(map(journal.request, calls))
     await asyncio.gather(*futures, return_exceptions=True)
     return [future.result() for future in futures]
 
 
-async def read_sum(journal: SqliteJournal, bucket: Bucket, last: int) -> ArchiveManifest:
+async def read_sum(journal: StorageEngine, bucket: Bucket, last: int) -> ArchiveManifest:
     """Combine the latest checkpoint with the manifests after it, at least up to `last`; raises StoreError."""
     checkpoint = await journal.request(partial(checkpoints.latest, bucket, journal.cluster_name))
     manifests = [checkpoint] if checkpoint else []
@@ -52,7 +52,7 @@ async def read_sum(journal: SqliteJournal, bucket: Bucket, last: int) -> Archive
     return await journal.in_thread(partial(checkpoints.combined, manifests))
 
 
-async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
+async def read(journal: StorageEngine, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
     """The verified content of some objects, from their copies or from the bucket; raises StoreError."""
 
     def content(name: str) -> bytes:
@@ -74,7 +74,7 @@ async def read(journal: SqliteJournal, bucket: Bucket, objects: Sequence[Segment
     return fetched
 
 
-def download(journal: SqliteJournal, bucket: Bucket, name: str) -> bytes:
+def download(journal: StorageEngine, bucket: Bucket, name: str) -> bytes:
     """A verified object. It blocks, notes the result in `Segments.lost`, and raises StoreError."""
     try:
         data = manifest.download(bucket, name)
@@ -84,7 +84,7 @@ def download(journal: SqliteJournal, bucket: Bucket, name: str) -> bytes:
     return data
 
 
-async def keep(journal: SqliteJournal, fetched: Fetched) -> None:
+async def keep(journal: StorageEngine, fetched: Fetched) -> None:
     """Store copies of whole objects. A full disk is no reason to stop, because adopting frees space."""
 
     def write() -> None:
@@ -96,7 +96,7 @@ async def keep(journal: SqliteJournal, fetched: Fetched) -> None:
     await journal.in_thread(write)
 
 
-async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
+async def trim(journal: StorageEngine, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
     """Delete the copies that are not listed, and the oldest ones while all segment files exceed a size.
 
     Only topics that take more than their share lose copies, so a flood does not push out those of a small topic.
@@ -135,7 +135,7 @@ async def trim(journal: SqliteJournal, bucket: Bucket, limit_bytes: int, verifie
 
 
 async def _delete(
-    journal: SqliteJournal, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]
+    journal: StorageEngine, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]
 ) -> None:
     """Delete copies, and first repair their objects if necessary; raises DamagedError at the end if that fails."""
     segments, failure = journal.segments, None
@@ -168,7 +168,7 @@ def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:
     return math.inf
 
 
-async def _put_back(journal: SqliteJournal, bucket: Bucket, segment: Segment) -> bool:
+async def _put_back(journal: StorageEngine, bucket: Bucket, segment: Segment) -> bool:
     """Upload the copy of a damaged or missing object; False if a later manifest may have erased messages from it."""
     name = segment.name
     head, is_replaced = await journal.in_background(lambda log: (slots.head(log.sql), slots.unlisted(log.sql, [name])))

@@ -20,6 +20,7 @@ from common.protocol.replication import Record
 from nodes.storage.archive import copies, manifest, slots, spool
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
+from nodes.storage.engine import StorageEngine
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
@@ -32,7 +33,7 @@ from nodes.storage.values import Range, Unresolved, key_time_ms
 AT_ONCE = 8  # objects that are compared with their neighbours at a time
 
 
-async def restore(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Manifest, Head]:
+async def restore_journal(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Manifest, Head]:
     """Make the journal at a path; returns what it holds, and the head of the archive. The bucket is only read.
 
     Raises:
@@ -49,25 +50,25 @@ async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     """Give an empty journal the content of an archive, and return the archive's head; raises StoreError."""
     if not (numbers := manifest.numbers(bucket)):
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
-    archive = await copies.read_sum(journal, bucket, numbers[-1])
+    archive = await copies.read_sum(journal.engine, bucket, numbers[-1])
     head = archive.head
     spooled = await journal.request(partial(spool.read, bucket, head.spool)) if head.spool else {}
     ahead = spooled.pop(spool.AHEAD, [])
     ranges = [Range(origin, 0, upto, tuple(spooled.get(origin, ()))) for origin, upto in head.vector.items()]
     await journal.commit(ranges, None)
-    await journal.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
-    await journal.forget_keys(time.time())  # else every key that was ever used would count
-    await _hide_repeated(journal, [record for records in spooled.values() for record in records])
-    await _merge_twins(journal, archive.twins)
+    await journal.engine.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
+    await journal.maintenance.forget_keys(time.time())  # else every key that was ever used would count
+    await _hide_repeated(journal.engine, [record for records in spooled.values() for record in records])
+    await _merge_twins(journal.engine, archive.twins)
     # These messages and some of the removals are beyond the vector, so they become records of a new origin.
     origin, sequence = await journal.new_incarnation(), 0
     for part in batched([*ahead, *archive.removals], content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
         sequence += len(records)
-    await _settle(journal)
+    await _settle(journal.engine)
     if archive.family:
-        await journal.store_cluster_id(ClusterId(archive.family, Certainty.COPIED))
+        await journal.cluster.store_cluster_id(ClusterId(archive.family, Certainty.COPIED))
     return head
 
 
@@ -81,7 +82,7 @@ def _list_all(log: LogWriter, archive: ArchiveManifest, present: set[str]) -> No
         slots.mark_followed(log.sql, slot)
 
 
-async def _hide_repeated(journal: SqliteJournal, spooled: Sequence[Record]) -> None:
+async def _hide_repeated(journal: StorageEngine, spooled: Sequence[Record]) -> None:
     """Show only the later copy of a message that was uploaded or spooled again because it had changed."""
 
     def hide(log: LogWriter, repeated: Sequence[tuple[str, list[int], list[Sums]]]) -> None:
@@ -133,7 +134,7 @@ def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
     return segment.name, rows, reader.sums(rows)
 
 
-async def _merge_twins(journal: SqliteJournal, twin_ids: Iterable[str]) -> None:
+async def _merge_twins(journal: StorageEngine, twin_ids: Iterable[str]) -> None:
     """Merge the messages again that the cluster merged after their upload."""
     for some in batched(sorted(twin_ids), len, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         stored = await journal.in_background(partial(Log.get, message_ids=some))
@@ -142,7 +143,7 @@ async def _merge_twins(journal: SqliteJournal, twin_ids: Iterable[str]) -> None:
     await _settle(journal)
 
 
-async def _settle(journal: SqliteJournal) -> None:
+async def _settle(journal: StorageEngine) -> None:
     """Apply the pending removals. Those within a damaged object stay pending, so the node hides their messages."""
     try:
         await journal.compactor.settle()

@@ -32,7 +32,7 @@ from nodes.storage.archive.manifest import (
     NewObject,
     Slot,
 )
-from nodes.storage.journal import SqliteJournal
+from nodes.storage.engine import StorageEngine
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
 from nodes.storage.maintenance.compaction.compactor import EXPIRED_S, WASTE
@@ -70,7 +70,7 @@ class Uploader:
 
     def __init__(
         self,
-        journal: SqliteJournal,
+        journal: StorageEngine,
         bucket: Bucket,
         grace_s: float,
         clock: Callable[[], float],

@@ -4,7 +4,6 @@ import contextlib
 import sqlite3
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
 
 from common import ids
 from common.errors import StoreError
@@ -16,15 +15,7 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier, Totals
 from nodes.storage.segments.sums import Sums, negated, sums_of, total
 from nodes.storage.segments.topic_filter import TopicFilter
-from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, hour_of, last_id_of
-
-
-class Usage(NamedTuple):
-    """Rough sizes of a topic, for scheduling: of all its messages, of the unsealed ones, and of a full segment."""
-
-    stored_bytes: int
-    unsealed_bytes: int
-    segment_bytes: int
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, Usage, hour_of, last_id_of
 
 
 def message_count(connection: sqlite3.Connection) -> int:
@@ -74,6 +65,19 @@ def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, 
         segment_bytes = sealed.visible_bytes / segments if segments else size * limits.segment_rows / max(messages, 1)
         by_topic[topic] = Usage(size, size - sealed.visible_bytes, min(int(segment_bytes), limits.segment_bytes))
     return by_topic
+
+
+def topic_growth(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
+    """For each topic but `default`: its number of messages since `from_hour`, and its size on disk in bytes."""
+    sealed = catalog.messages_by_topic(log.sql, from_hour)
+    return {
+        topic: (
+            sealed.get(topic, 0) + (tiers[schema.ROWS].messages if schema.ROWS in tiers else 0),
+            sum(sums.visible_bytes for tier, sums in tiers.items() if tier != Tier.OBJECT),
+        )
+        for topic, tiers in catalog.topic_totals(log.sql).items()
+        if topic
+    }
 
 
 def count_between(log: Log, after: str, before: str) -> int:

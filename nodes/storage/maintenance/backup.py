@@ -1,4 +1,4 @@
-"""Snapshots of a journal, for backups and for joining nodes.
+"""Works on the files of a journal without opening it: snapshots for backups and joining nodes, restores and removal.
 
 A snapshot has the layout of a journal: a copy of the database, and beside it the segments that this copy lists.
 Segments are immutable and named after their content, so one that the target already has is not copied again. The
@@ -26,10 +26,12 @@ from nodes.storage.db.folder import Folder
 from nodes.storage.db.reserve import reserve_of
 from nodes.storage.log import totals
 from nodes.storage.log.verification import MessageCheck
+from nodes.storage.maintenance.migrations import ADOPTED, EMBEDDED
 from nodes.storage.segments import catalog
 from nodes.storage.values import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
+EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
 ATTEMPTS = 50  # to get all listed segments before the node merges or rewrites one of them
 VERIFIED_BYTES = 500_000_000  # of the segments that a backup already has, each run reads this much again
@@ -76,6 +78,15 @@ def nodes_of(database: Path) -> set[str]:
         return {*([holder] if holder else ()), *(member.address for member in (in_sync.members if in_sync else ()))}
 
 
+def must_be_converted(path: Path) -> bool:
+    """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
+    try:
+        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as connection:
+            return schema.format_of(connection)[0] == schema.FORMAT_1
+    except sqlite3.Error:  # there is none, or the opening says what is wrong
+        return False
+
+
 def make_cluster_id_provisional(journal: Path) -> None:
     """Make the cluster id of a closed journal provisional, so that its node adopts a running cluster's id.
 
@@ -94,7 +105,7 @@ def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
     def copy_segment(name: str) -> None:
         copied.append(name not in trusted and _copy_segment(journal, target, name))
 
-    with exclusive(target), drafted(target) as draft:
+    with drafted(target) as draft:
         if target.exists():
             _check_replaces(manifest_of(journal), manifest_of(target), folder)
         trusted, last_verified = _trusted(target)
@@ -112,7 +123,7 @@ def restore(folder: Path, journal: Path) -> Manifest:
     """Make a journal from the backup in a folder. The backup is only read."""
     journal.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     source = folder / DATABASE
-    with exclusive(journal), drafted(journal) as draft:
+    with drafted(journal) as draft:
         manifest = _copy(source, draft, lambda name: _copy_segment(source, journal, name))
         _check(draft)
         install(draft, journal)
@@ -130,14 +141,20 @@ def link(journal: Path, folder: Path) -> Manifest:
 
 @contextlib.contextmanager
 def drafted(target: Path) -> Iterator[Path]:
-    """An empty private file for the next version of a database; it is removed unless the block has renamed it."""
-    draft = Path(f"{target}.draft")
-    draft.unlink(missing_ok=True)
-    draft.touch(mode=0o600)
-    try:
-        yield draft
-    finally:
+    """Lock a database, and yield an empty private file for its next version. That is removed unless it was renamed."""
+    with exclusive(target):
+        draft = Path(f"{target}.draft")
         draft.unlink(missing_ok=True)
+        draft.touch(mode=0o600)
+        try:
+            yield draft
+        finally:
+            draft.unlink(missing_ok=True)
+
+
+def segment_path(database: Path, name: str) -> Path:
+    """The file of one of the segments of a journal or a snapshot."""
+    return segments_of(database) / name
 
 
 def write_segment(database: Path, name: str, data: bytes) -> None:

@@ -107,12 +107,3 @@ def _left_records(file: Path) -> Iterator[Range]:
                 count += len(records)
     except (sqlite3.Error, UnusableError) as error:
         raise _not_adopted(file, error) from error
-
-
-def must_be_converted(path: Path) -> bool:
-    """True if opening the journal would convert it, so that the version which wrote it could not open it again."""
-    try:
-        with contextlib.closing(sqlite3.connect(f"{path.resolve().as_uri()}?mode=rw", uri=True)) as connection:
-            return schema.format_of(connection)[0] == schema.FORMAT_1
-    except sqlite3.Error:  # there is none, or the opening says what is wrong
-        return False

@@ -1,1 +1,1 @@
-"""Reads of a snapshot that need no search: pages by id or arrival, and ranges for peers."""
+"""Reads of a snapshot that need no search: pages, ranges for peers, and what a version vector lacks."""

@@ -93,11 +93,11 @@ def _content(line):
 
 async def _fill(path, batches):
     with contextlib.closing(SqliteJournal(path, f"threefold-{NAME}", "")) as journal:
-        journal.sealing, origin, stored, sealed = True, journal.opened.incarnation, 0, 0
+        journal.maintenance.sealing, origin, stored, sealed = True, journal.opened.incarnation, 0, 0
         for records in batches:
             if stored - sealed + len(records) > DEFAULT_LIMITS.segment_rows:
-                await journal.sealer.seal()
+                await journal.engine.sealer.seal()
                 sealed = stored
             await journal.commit([Range(origin, stored, stored + len(records), records)], None, [origin])
             stored += len(records)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()

@@ -46,7 +46,7 @@ async def claim_of_key(journal, key):
 async def check_journal(journal):
     """Run both checks for damage that a node runs in the background."""
     await journal.repairs.verify()
-    await journal.check_database()
+    await journal.maintenance.check_database()
 
 
 def range_of(entries, *, origin=ORIGIN, after=0, key=None):
@@ -77,11 +77,14 @@ async def expire(journal, until, *, above_bytes=0):
     """Apply retention to one journal; returns the number of removed messages."""
     before = (await journal.size()).messages
     if above_bytes:
-        search = partial(ExcessSearch, journal=journal, topic="", limit_bytes=above_bytes, tolerance_bytes=0)
-        until = min(until, await (await journal.in_background(partial(search, seals=journal.sealing))).bound())
+        search = partial(ExcessSearch, journal=journal.engine, topic="", limit_bytes=above_bytes, tolerance_bytes=0)
+        until = min(
+            until,
+            await (await journal.engine.in_background(partial(search, seals=journal.maintenance.sealing))).bound(),
+        )
     while cutoffs := await journal.plan_cutoffs(until):
         await commit_own(journal, cutoffs)
-        await journal.compactor.settle()
+        await journal.engine.compactor.settle()
     return before - (await journal.size()).messages
 
 

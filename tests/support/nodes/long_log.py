@@ -47,13 +47,13 @@ async def list_files(journal, listed):
     def add(log):
         for entry in listed:
             log.add(*entry)
-        change = journal.cache.new_change()
+        change = journal.engine.cache.new_change()
         change.last_arrival = tables.draw_arrivals(log.sql, total)[-1]
         tables.raise_meta_number(log.sql, tables.RECENT_AFTER, total)
         return change
 
     await journal.commit([Range(ORIGIN, 0, total, ())], None)
-    await journal.in_transaction(add)
+    await journal.engine.in_transaction(add)
 
 
 def manifests(cluster, listed):

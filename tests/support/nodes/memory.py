@@ -207,11 +207,11 @@ class MemoryTables:
         with self.changed:
             change = Change(self.journal.last_arrival(), expiring=False)
             aliases.insert(
-                LogWriter(self.connection, self.journal.segments),
+                LogWriter(self.connection, self.journal.engine.segments),
                 change,
                 [(0, Record.of(entry, 0)) for entry in entries],
             )
-            self.journal.cache.apply(change)
+            self.journal.engine.cache.apply(change)
 
 
 class MemoryJournal(SqliteJournal):
@@ -239,7 +239,7 @@ class SealingJournal(MemoryJournal):
     """A journal that seals all rows after each commit."""
 
     async def commit(self, ranges, in_sync, listed=()):
-        self.sealing = True
+        self.maintenance.sealing = True
         await super().commit(ranges, in_sync, listed)
-        await self.compactor.settle()
-        await self.sealer.seal_all()
+        await self.engine.compactor.settle()
+        await self.engine.sealer.seal_all()

@@ -51,7 +51,7 @@ class Cluster:
 
     @property
     def is_off(self):
-        return not self.journal.sealing
+        return not self.journal.maintenance.sealing
 
     def start_peer(self, answer):
         """A new process of the peer joins. It has some topics, or answers with a failure, or with None not at all."""
@@ -195,13 +195,13 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
     cluster = Cluster(right, right)
 
     async def fail_once(_text):
-        del cluster.journal.store_peer_topics
+        del cluster.journal.cluster.store_peer_topics
         raise StoreError("the disk is full")
 
-    cluster.journal.store_peer_topics = fail_once
+    cluster.journal.cluster.store_peer_topics = fail_once
     asking = asyncio.create_task(Agreement(right, cluster, cluster, cluster.peers, cluster.journal).run())
     async with asyncio.timeout(30):
-        await cluster.until(lambda: cluster.journal.peer_topics)
+        await cluster.until(lambda: cluster.journal.cluster.peer_topics)
     asking.cancel()
     cluster.stop_peer()
 
@@ -219,7 +219,7 @@ async def beside_a_dead_peer(own, peer):
     if peer:
         asking = asyncio.create_task(cluster.agreement.run())
         async with asyncio.timeout(30):
-            await cluster.until(lambda: cluster.journal.peer_topics)
+            await cluster.until(lambda: cluster.journal.cluster.peer_topics)
         asking.cancel()
     cluster.kill_peer()
     cluster.restart(own)
@@ -276,7 +276,7 @@ async def test_a_confirmation_that_cannot_be_stored_has_no_effect():
     async def fail(_text):
         raise StoreError("the disk is full")
 
-    cluster.journal.store_peer_topics = fail
+    cluster.journal.cluster.store_peer_topics = fail
     with pytest.raises(StoreError):
         await cluster.confirm(("", "retention_days", 2))
 
@@ -311,7 +311,7 @@ async def test_the_previous_release_reads_a_confirmation_as_the_settings_of_that
     """It expects an object with the topics of each address."""
     cluster = await beside_a_dead_peer(LOWER, OWN)
     await cluster.confirm(("", "retention_days", 2))
-    stored = msgspec.json.decode(cluster.journal.peer_topics, type=dict[str, dict[str, TopicSettings]])
+    stored = msgspec.json.decode(cluster.journal.cluster.peer_topics, type=dict[str, dict[str, TopicSettings]])
 
     assert OWN | {"": LOWER[""]} == stored["b:1"]
 
@@ -362,7 +362,7 @@ async def overfull(limit_bytes, *, seals=False):
     """A node whose `debug` has 100 messages. They take 100 kB as rows, and a few in a segment."""
     own = {"": KEEP, "debug": TopicSettings(retention_gb=limit_bytes / 1e9)}
     cluster = Cluster(own, own)
-    cluster.journal.sealing = seals
+    cluster.journal.maintenance.sealing = seals
     await cluster.store("debug", 100)
     return cluster
 
@@ -371,7 +371,7 @@ async def overfull(limit_bytes, *, seals=False):
 async def test_a_batch_waits_while_its_topic_outgrows_retention():
     """That bounds a flood. It waits for a limited time, and not at all in another topic or after the trim."""
     cluster, clock = await overfull(10_000), asyncio.get_running_loop().time
-    cluster.journal.sizes = cluster.journal.sizes._replace(segment_rows=100)
+    cluster.journal.engine.sizes = cluster.journal.engine.sizes._replace(segment_rows=100)
     await cluster.store("debug", 600)
 
     async def waited_s(job, topic):
@@ -397,7 +397,7 @@ async def test_a_flood_stays_within_the_limit_plus_two_segments(topic, measuring
     own = {"": KEEP, topic: TopicSettings(retention_gb=limit_bytes / 1e9)}
     cluster, draw, sizes = Cluster(own, own), random.Random(0), []
     journal, cluster.measuring_s = cluster.journal, measuring_s
-    journal.sealing, journal.sizes = True, SegmentLimits.for_segments_of(segment_rows)
+    journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits.for_segments_of(segment_rows)
     async with cluster.running(limit_s=600):
         for _ in range(5 * limit_bytes // (batch_rows * row_bytes)):
             await cluster.retention.wait_if_behind([topic])
@@ -468,7 +468,7 @@ async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_exc
         raise StoreError("the disk is full")
 
     if is_full:
-        cluster.journal.sealer.seal = fail
+        cluster.journal.engine.sealer.seal = fail
     job = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
     excess = await job.find_excess(FindExcess(topic="debug", exact=True))
 

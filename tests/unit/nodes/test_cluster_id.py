@@ -16,10 +16,9 @@ from common.protocol.identity import Certainty, Identified
 from common.protocol.messages import Lookup, LookupResult
 from common.protocol.replication import InSyncSet, Member
 from nodes.cluster_id import IdKeeper
-from nodes.storage.archive import manifest
+from nodes.storage.archive import manifest, restore_journal
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import ArchiveManifest, Head
-from nodes.storage.archive.restore import restore
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
 from scripts import restore as restore_command
@@ -102,7 +101,7 @@ def test_an_archive_belongs_to_its_family_and_to_a_cluster_that_has_its_records(
     with pytest.raises(StoreError, match="belongs to another cluster"):
         manifest.check_owner(bucket, first, "b", {8: 1})
     manifest.check_owner(bucket, first, "b", {7: 1, 8: 1})
-    asyncio.run(restore(bucket, own.name, tmp_path / "journal"))
+    asyncio.run(restore_journal(bucket, own.name, tmp_path / "journal"))
 
     assert "a.x" == started(tmp_path / "journal", own, draws="x").held.text
 

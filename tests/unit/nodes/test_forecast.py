@@ -65,7 +65,7 @@ def test_keys_come_on_top_of_the_limit():
 
     def with_keys(*arguments):
         journal = SizedJournal(*arguments)
-        journal.key_bytes = 0.8 * GB
+        journal.maintenance.key_bytes = 0.8 * GB
         return journal
 
     assert -1 == full_s(range(24), Retention(gb=9.5))
@@ -85,7 +85,7 @@ class SealingJournal(SizedJournal):
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.sealing = True
+        self.maintenance.sealing = True
 
     async def size(self):
         size = await super().size()

@@ -268,7 +268,7 @@ async def test_only_batches_wait_for_the_sealer():
     """A single post is not held up when sealing is behind."""
     async with on() as one:
         room = asyncio.Event()
-        one.journal.sealer.wait_if_behind = room.wait
+        one.journal.engine.sealer.wait_if_behind = room.wait
         batch = asyncio.create_task(one.node.handle(Append(entries=(), packed=packed_of(numbered_entries(2)))))
         await one.node.handle(Append(entries=(Message(ids.new_id(), "single"),)))
         assert ["single"] == await one.texts()

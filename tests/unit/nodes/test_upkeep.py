@@ -16,10 +16,10 @@ async def test_keys_are_measured_without_a_limit_of_retention():
     journal = new_journal()
     measuring = asyncio.create_task(upkeep.measure_keys(journal))
     await asyncio.sleep(1)
-    assert 0 == journal.key_bytes
+    assert 0 == journal.maintenance.key_bytes
 
     await commit_own(journal, [Record(0, last_id(number), "x", f"key {number:036}") for number in range(1, 101)])
     await asyncio.sleep(2 * upkeep.PAUSE_S)
     measuring.cancel()
 
-    assert 100 * 40 < journal.key_bytes
+    assert 100 * 40 < journal.maintenance.key_bytes

@@ -2,12 +2,9 @@
 
 import heapq
 import itertools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
-
-import cramjam
-import msgspec
+from typing import TYPE_CHECKING
 
 from common.batches import batched
 from common.errors import StoreError
@@ -31,30 +28,19 @@ if TYPE_CHECKING:
     from nodes.storage.maintenance.compaction.rewriting import NewSegment
 
 
-class CompressedRecords(Sequence[Record]):
-    """Records that wait for a repair. As objects, those of a large segment would take 700 MB."""
-
-    def __init__(self, records: Sequence[Record]) -> None:
-        self._length, self._data = len(records), bytes(cramjam.zstd.compress(msgspec.msgpack.encode(records), level=1))
-
-    def __len__(self) -> int:
-        return self._length
-
-    def __iter__(self) -> Iterator[Record]:
-        return map(Record._make, msgspec.msgpack.decode(cramjam.zstd.decompress(self._data)))
-
-    def __getitem__(self, index: Any) -> Any:
-        return list(self)[index]
-
-
 class Repairs:
     """Verifies and rebuilds the segments of a journal. All methods raise StoreError."""
 
     def __init__(self, journal: JobHost, compactor: Compactor) -> None:
         self._journal, self._segments, self._compactor = journal, journal.segments, compactor
 
+    @property
+    def damaged(self) -> Collection[str]:
+        """The names of the segments that are known to be damaged or missing."""
+        return self._segments.damaged
+
     async def verify(self) -> None:
-        """Compare each file with its hash; `Segments.damaged` has the result."""
+        """Compare each file with its hash; `damaged` has the result."""
         journal = self._journal
         files = await journal.in_background(lambda log: catalog.file_sizes(log.sql))
         for name in [*files, *await journal.in_thread(self._segments.copies)]:

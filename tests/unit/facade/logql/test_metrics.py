@@ -35,8 +35,8 @@ def ask():
     system = MemorySystem()
     system.store([Message(ids.id_at(ms * 10**6, 1), "done", json.dumps(fields)) for ms, fields in RECORDS.items()])
     journal = system.tables.journal
-    journal.sealing, journal.sizes = True, SegmentLimits(indexed_rows=1)
-    asyncio.run(journal.sealer.seal_all())
+    journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(indexed_rows=1)
+    asyncio.run(journal.engine.sealer.seal_all())
 
     def ask(query, grid=AT_END, must_end=lambda: False):
         with ExitStack() as held:

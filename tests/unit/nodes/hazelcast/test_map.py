@@ -5,6 +5,7 @@ import random
 import uuid
 from contextlib import asynccontextmanager
 from itertools import accumulate
+from types import SimpleNamespace
 
 import pytest
 
@@ -35,13 +36,15 @@ def now_s():
 class ListLog:
     """The reads of a journal that the map uses. `texts` are those of `default`."""
 
-    client_pages = 0
-
     def __init__(self):
         self.texts, self.arrived, self.erased = {}, [], set()
         self.others = {}
+        self.maintenance = SimpleNamespace(client_pages=0)
         self.on_removed = self.on_expired = lambda _: None
         self.commits, self.looked_up, self.pages = Notifier(), 0, 0
+
+    def watch_removals(self, on_removed, on_expired):
+        self.on_removed, self.on_expired = on_removed, on_expired
 
     def add(self, messages):
         self.texts |= map_items(message for message in messages if not message.topic)
@@ -270,7 +273,7 @@ async def test_the_feeder_yields_to_readers_and_still_catches_up():
             await asyncio.sleep(6)  # the flood is over
             before = node.client.puts
             for _ in range(80):
-                node.log.client_pages += pages
+                node.log.maintenance.client_pages += pages
                 await asyncio.sleep(0.1)
             puts.append(node.client.puts - before)
             await asyncio.sleep(600)

@@ -22,13 +22,13 @@ def half_sealed(tmp_path_factory):
 
     async def fill():
         await journal.commit([range_of(ENTRIES[::2])], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         await journal.commit([range_of(ENTRIES[1::2], after=50)], None)
 
     with opened(tmp_path_factory.mktemp("counts") / "journal.sqlite") as journal:
-        journal.sealing, journal.scan_s = True, 0.0
+        journal.maintenance.sealing, journal.scan_s = True, 0.0
         asyncio.run(fill())
-        assert journal.segments.last_id
+        assert journal.engine.segments.last_id
         yield journal
 
 

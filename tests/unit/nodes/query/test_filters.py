@@ -46,7 +46,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
 
     messages = list(map(message, range(600)))
     with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=70))) as journal:
-        journal.sealing = True
+        journal.maintenance.sealing = True
         await journal.commit([range_of(messages)], None)
-        await journal.sealer.seal_all()
-        await journal.in_background(check)
+        await journal.engine.sealer.seal_all()
+        await journal.engine.in_background(check)

@@ -69,9 +69,9 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
         monkeypatch.setattr(building, "OVERFLOW_NAMES", 0)
     sizes = SegmentLimits(segment_rows=100, group_rows=40, indexed_rows=0)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
-    journal.sealing, journal.scan_s = True, math.inf
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
     for _ in range(6):
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         batch = list(random_messages(rng, START_MS + len(messages)))
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch

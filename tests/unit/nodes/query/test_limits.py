@@ -25,7 +25,7 @@ from tests.support.nodes.journals import range_of
 def journal(tmp_path):
     """A journal that may seal, with its `scanner`."""
     with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1")) as opened:
-        opened.sealing, opened.scanner = True, Scanner(opened)
+        opened.maintenance.sealing, opened.scanner = True, Scanner(opened)
         yield opened
 
 
@@ -62,7 +62,7 @@ def test_long_messages_among_short_ones_are_searched_in_several_pages(journal):
 
     async def check():
         stored = await store(journal, [*(text + "z" * (row % 2) for row in range(20)), *["short"] * 20_000])
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         found, cursors = [], [""]
         while cursors[-1] is not None and cursors[-1] < stored[19]:
             page = await read(journal, 'msg~"[0-7].{100}[0-9a-f]z" OR msg~"[8-9a-f].{100}[0-9a-f]z"', cursors[-1])

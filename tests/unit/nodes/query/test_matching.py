@@ -47,7 +47,7 @@ class Node:
     def __init__(self, **sizes):
         self.tables = MemoryTables()
         self.journal = MemoryJournal(self.tables, itertools.count(100).__next__, sizes=SegmentLimits(**sizes))
-        self.journal.sealing, self.journal.scan_s = True, 60
+        self.journal.maintenance.sealing, self.journal.scan_s = True, 60
 
     @property
     def vector(self):
@@ -100,10 +100,10 @@ async def test_match_agrees_with_reading_by_position(seed, monkeypatch):
             if rng.random() < 0.2 * turn:
                 await node.add(rng.sample(sent, 2), rng.choice(ORIGINS[:3]))
             if rng.random() < 0.3:
-                await node.journal.sealer.seal()
+                await node.journal.engine.sealer.seal()
                 positions.append(await node.now())
         if turn == 1:
-            await node.journal.compactor.merge(eager=True)
+            await node.journal.engine.compactor.merge(eager=True)
             await node.remove(await node.journal.plan_cutoffs(ids.last_id(NOW_MS - 4_000), topic="audit"))
         node.journal.scan_s = rng.choice([0, 60])
         watches = [
@@ -246,7 +246,7 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
         position = await node.now(ORIGINS[:2])
         await node.add([kept := message(topic="_own", ms=NOW_MS - 100)], ORIGINS[0])
         if is_sealed:
-            await node.journal.sealer.seal_all(["_own"])
+            await node.journal.engine.sealer.seal_all(["_own"])
         cutoffs = await node.journal.plan_forgetting("_own", position)
         await node.remove(cutoffs)
 
@@ -254,9 +254,9 @@ async def test_forgetting_removes_what_a_position_covers_and_leaves_no_growing_r
         for _ in range(2):
             assert [kept.id] == [found.id for found in (await read_since(node.journal, node.vector, own))[0]]
             assert not await node.journal.plan_forgetting("_own", position)
-            await node.journal.compactor.settle()
+            await node.journal.engine.compactor.settle()
 
     assert {(): 30} == counts_of(await node.match(watch_of()))
-    assert await node.journal.in_background(lambda log: log.sql.execute("SELECT count(*) FROM cutoffs").fetchone()) == (
-        2,
-    )
+    assert await node.journal.engine.in_background(
+        lambda log: log.sql.execute("SELECT count(*) FROM cutoffs").fetchone()
+    ) == (2,)

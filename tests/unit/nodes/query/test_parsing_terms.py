@@ -71,9 +71,9 @@ async def test_an_index_skips_no_match(tmp_path, others):
     """It knows all values of a field with few, and hashes those of a field with many."""
     messages = messages_with([*VALUES, *(f"other-{number}" for number in range(others))])
     with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(indexed_rows=0))) as journal:
-        journal.sealing, journal.scan_s = True, float("inf")
+        journal.maintenance.sealing, journal.scan_s = True, float("inf")
         await journal.commit([range_of(messages)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         for condition in (*map(parse, FINDS), tree.Unreadable("v", "size"), tree.Unreadable("v", "address")):
             search = Search.of(condition)
             page = await search_page(journal, "", 30, search=search)
@@ -116,10 +116,10 @@ async def test_an_element_is_found_whatever_the_nesting_the_escapes_and_the_star
     texts = (json.dumps(array, ensure_ascii=chance.random() < 0.5) for array in arrays)
     messages = messages_with(text.replace("/", chance.choice(["/", r"\/"])) for text in texts)
     with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(indexed_rows=0))) as journal:
-        journal.sealing, journal.scan_s = True, float("inf")
+        journal.maintenance.sealing, journal.scan_s = True, float("inf")
         await journal.commit([range_of(messages)], None)
         with release():
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
         for value in ("admin", "é/ü", "é*", "😀", "*".join("abcdefghijk"), "4*3", "1.5", "tr*", "10.0.0.1/8"):
             search, glob = Search.of(parse(f"v={value}")), value.removesuffix("/8")
             expected = [

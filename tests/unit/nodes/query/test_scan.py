@@ -45,7 +45,7 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
 
     async def check():
         await journal.commit([range_of(messages)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         for message, value in zip(messages, values, strict=True):
             assert [message.id] == await found(f"trace_id={str(value).upper()}")
         assert [message.id for message in messages] == await found(r"trace_id!=other msg~\pL")
@@ -53,7 +53,7 @@ def test_every_value_of_an_indexed_field_is_found(tmp_path):
     with closing(
         SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=4, indexed_rows=0))
     ) as journal:
-        journal.sealing, journal.scan_s = True, float("inf")
+        journal.maintenance.sealing, journal.scan_s = True, float("inf")
         asyncio.run(check())
 
 

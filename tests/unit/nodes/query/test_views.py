@@ -48,7 +48,7 @@ def journal(tmp_path):
     """An empty journal with small blocks and segments, all of which get an index."""
     sizes = SegmentLimits(segment_rows=20, group_rows=8, block_rows=4, indexed_rows=0)
     journal = SqliteJournal(tmp_path / "x.sqlite", "test", "a:1", sizes=sizes, clock=lambda: START_MS / 1_000)
-    journal.sealing, journal.scan_s = True, math.inf
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
     yield journal
     journal.close()
 
@@ -65,7 +65,7 @@ async def fill(journal, rng, *, origins=(11, 12), rounds=3):
     messages, sequences = [], Counter()
     for number in range(rounds):
         if number:
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
         for topic, is_packed in rng.sample(list(itertools.product(STORED, (False, True))), 2 * len(STORED)):
             origin, batch = rng.choice(origins), [new_message(rng, topic) for _ in range(6 if is_packed else 3)]
             after = sequences[origin]
@@ -79,7 +79,7 @@ async def fill(journal, rng, *, origins=(11, 12), rounds=3):
 
 async def since(journal, request):
     """One page by position."""
-    return await Scanner(journal).since(request, await journal.in_background(lambda log: log.vector), [])
+    return await Scanner(journal).since(request, await journal.engine.in_background(lambda log: log.vector), [])
 
 
 async def replies(ask, request):
@@ -175,7 +175,7 @@ async def test_only_retention_in_its_own_topics_tells_a_reader_of_a_loss(journal
     messages = await fill(journal, rng, rounds=2)
     while cutoffs := await journal.plan_cutoffs(max(messages).id, topic="debug"):
         await commit_own(journal, cutoffs)
-        await journal.compactor.settle()
+        await journal.engine.compactor.settle()
 
     for topics, request in starts.items():
         first = await since(journal, request)
@@ -225,5 +225,5 @@ async def test_the_rows_of_default_are_indexed_only_beside_those_of_a_declared_t
     rng = random.Random(0)
     for after, topic in enumerate(("", "_own", "debug")):
         await journal.commit([range_of([new_message(rng, topic)], after=after)], None)
-        assert (topic == "debug") == ("default_messages_by_id" in await journal.in_writer(plan))
-    await journal.check_database()
+        assert (topic == "debug") == ("default_messages_by_id" in await journal.engine.in_writer(plan))
+    await journal.maintenance.check_database()

@@ -102,7 +102,7 @@ async def test_a_defect_ends_the_replica(where):
         first.replicator.core.has_defect, journal.has_defect = where == "request", where == "commit"
         storing = asyncio.create_task(append(second, "x"))
         await asyncio.wait_for(first.replicator.broken.wait(), 5.0)
-        assert not first.journal.broken.is_set()
+        assert not first.journal.health.broken.is_set()
         storing.cancel()
 
 
@@ -149,7 +149,7 @@ class FillableJournal(MemoryJournal):
     def commit_now(self, ranges, in_sync):
         """See SqliteJournal; always commits within the call."""
         self._refuse()
-        self._store(self.tables.connection, ranges, in_sync, NO_SUSPECTS)
+        self.engine._store(self.tables.connection, ranges, in_sync, NO_SUSPECTS)
         return True
 
     async def new_incarnation(self):

@@ -29,9 +29,9 @@ async def offered(folder):
     """A download into `joiner` from a node with a segment and rows, which it merges after each snapshot."""
     (address,), stop, source = free_addresses(1), asyncio.Event(), SnapshotSource(folder / "source")
     with opened(folder / "source", address) as journal, contextlib.closing(PipelinedTransport()) as transport:
-        journal.sealing = True
+        journal.maintenance.sealing = True
         await journal.commit([range_of(ENTRIES[:28])], set_of(9, A))
-        await journal.sealer.seal()
+        await journal.engine.sealer.seal()
         await journal.commit([range_of(ENTRIES[28:], after=28)], None)
 
         async def handle(request):
@@ -39,7 +39,7 @@ async def offered(folder):
                 return await source.read(request)
             reply = await source.take(request)
             await journal.repairs.verify()
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
             return reply
 
         serving = asyncio.create_task(Server(address, handle).serve(stop))
@@ -87,9 +87,9 @@ async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, l
 
 async def test_packed_erasures_are_copied(tmp_path):
     async with offered(tmp_path) as (download, _, journal):
-        journal.sizes = journal.sizes._replace(unpacked_erasures=1)
+        journal.engine.sizes = journal.engine.sizes._replace(unpacked_erasures=1)
         await commit_own(journal, await journal.plan_erasure(ENTRIES[0].id))
-        await journal.compactor.packer.pack()
+        await journal.engine.compactor.packer.pack()
 
         assert await download.run()
     with opened(tmp_path / "joiner") as copy:

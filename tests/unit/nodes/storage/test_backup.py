@@ -35,8 +35,8 @@ ENTRIES = numbered_entries(200)
 async def add(journal, begin, end, *, seal=True):
     """Commit some of ENTRIES, by default into a segment of their own."""
     await journal.commit([range_of(ENTRIES[begin:end], after=begin)], None)
-    journal.sealing = seal
-    await journal.sealer.seal()
+    journal.maintenance.sealing = seal
+    await journal.engine.sealer.seal()
 
 
 async def restored(folder):
@@ -84,7 +84,7 @@ async def test_erased_and_expired_messages_leave_the_backup(paths):
         await expire(journal, ENTRIES[11].id)
         backup.back_up(path, folder)
         assert kept == await restored(folder)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         backup.back_up(path, folder)
 
     assert [entry.msg for entry in kept] == sealed_texts(folder / backup.DATABASE)
@@ -99,7 +99,7 @@ async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths
         async def churn():
             for begin in range(0, 200, 10):
                 await add(journal, begin, begin + 10)
-                await journal.compactor.merge(eager=True)
+                await journal.engine.compactor.merge(eager=True)
 
         churning = asyncio.create_task(churn())
         while not churning.done():

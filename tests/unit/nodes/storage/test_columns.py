@@ -25,7 +25,7 @@ async def main():
         for _ in range(2):
             await check_journal(journal)
             assert [""] * 30 + ["audit"] * 30 == [one.topic for one in (await journal.load(ORIGIN, 0, 60)).records]
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
         assert 60 == (await journal.size()).sealed_messages
 
 asyncio.run(main())
@@ -37,7 +37,7 @@ async def test_a_new_attribute_of_record_is_stored_in_every_tier(path, tmp_path)
     """Rows, blocks and files keep its value, and those that were written before it have its default."""
     with sealing(path) as journal:
         await journal.commit([range_of(messages(20))], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         await journal.commit([range_of(messages(30)[20:], after=20)], None)
     source = shutil.copytree(ROOT / "common", tmp_path / "common") / "protocol" / "replication.py"
     source.write_text(source.read_text().replace(LAST_ATTRIBUTE, f'{LAST_ATTRIBUTE}    topic: str = ""\n', 1))

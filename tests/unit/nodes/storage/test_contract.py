@@ -179,7 +179,7 @@ def test_an_in_sync_set_is_remembered_without_room_for_it(opening, no_room):
                 with pytest.raises(StoreError):
                     await journal.commit([range_of(entries_of([1]), origin=ONE, after=1)], in_sync)
             await journal.commit((), later[0])
-        assert not journal.broken.is_set()
+        assert not journal.health.broken.is_set()
         await journal.commit([range_of(entries_of([1]), origin=ONE, after=1)], None)
 
     async def store(journal):

@@ -96,7 +96,7 @@ async def test_a_lock_of_another_program_fails_one_commit(path):
                 await journal.commit([range_of(messages)], None)
         await journal.commit([range_of(messages)], None)
         assert messages == await messages_in(journal)
-        assert not journal.broken.is_set()
+        assert not journal.health.broken.is_set()
 
 
 @pytest.mark.needs("mount", "root")
@@ -110,7 +110,7 @@ async def test_a_full_disk_fails_one_commit(small_disk):
         assert first == await messages_in(journal)
         await journal.commit([range_of(last, after=1)], None)
         assert first + last == await messages_in(journal)
-        assert not journal.broken.is_set()
+        assert not journal.health.broken.is_set()
 
 
 def test_a_limit_on_the_file_size_fails_one_commit(path):
@@ -122,7 +122,7 @@ def test_a_limit_on_the_file_size_fails_one_commit(path):
             await commit(journal, 1_000, "x" * 1_000)
         except StoreError as error:
             print(error)
-        print(len((await journal.read("", 10)).entries), journal.broken.is_set())
+        print(len((await journal.read("", 10)).entries), journal.health.broken.is_set())
         limit(resource.RLIM_INFINITY)
         await commit(journal, 1_000)
         print((await journal.size()).messages, len((await journal.load(11, 0, 2)).records))
@@ -136,7 +136,7 @@ def test_a_failed_flush_breaks_the_journal(path):
     inject = ["strace", "-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", "inject=fdatasync:error=EIO:when=20"]
     steps = """
         try:
-            while not journal.broken.is_set():
+            while not journal.health.broken.is_set():
                 await commit(journal, 1)
         except StoreError as error:
             print(error)
@@ -168,7 +168,7 @@ def test_a_failed_checkpoint_fails_the_next_commit(path):
             print(error)
         limit(resource.RLIM_INFINITY)
         await commit(journal, 1)
-        print(done - before, (await journal.size()).messages - before, journal.broken.is_set())
+        print(done - before, (await journal.size()).messages - before, journal.health.broken.is_set())
         """
     warning, *printed = run_in_process(path, steps).splitlines()
     assert "the journal's log could not be copied into its file" in warning
@@ -235,7 +235,7 @@ async def test_the_torn_end_of_a_journal_is_cut(path, tmp_path):
     """Writes that a power failure cut short are not served; everything before them is."""
     copy, messages = tmp_path / "copy.sqlite", numbered_entries(3, "x" * 5_000)
     with opened(path) as journal:
-        await journal.scrub()  # empties the log, so that it ends with the last commit
+        await journal.maintenance.scrub()  # empties the log, so that it ends with the last commit
         for number, entry in enumerate(messages):
             await journal.commit([range_of([entry], after=number)], None)
         shutil.copy(path, copy)  # the files of a running node, without the last 3,000 bytes
@@ -254,6 +254,6 @@ async def test_the_space_of_expired_messages_is_given_back(path):
         messages = numbered_entries(2_500, "x" * 1_000)
         await journal.commit([range_of(messages)], None)
         assert 2_500 == await expire(journal, messages[-1].id)
-        assert journal.needs_scrub
-        assert await journal.scrub()
+        assert journal.maintenance.needs_scrub
+        assert await journal.maintenance.scrub()
     assert path.stat().st_size < 1_000_000

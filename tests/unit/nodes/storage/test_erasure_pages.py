@@ -50,22 +50,22 @@ async def test_packing_changes_no_answer_and_nothing_returns(path):
             [await journal.load(part.origin, *bounds) for part in parts for bounds in ((0, part.upto), (3, 11))],
             [await journal.removals(after) for after in ("", *all_ids[::7])],
             [await journal.plan_erasure(*all_ids, topics=topics) for topics in (None, ("web",))],
-            await journal.in_background(lambda log: tombstones.between(log, erased[2], erased[-3])),
+            await journal.engine.in_background(lambda log: tombstones.between(log, erased[2], erased[-3])),
             await journal.find_keys(keys),
-            (len(journal.erased), sorted(journal.erased), journal.unannounced),
+            (len(journal.erased), sorted(journal.erased), journal.maintenance.unannounced),
             [key in journal.erased for key in (*all_ids, "", "0 no id", erased[0][:8], erased[0].upper())],
             sql(path, "SELECT id FROM erasures ORDER BY id"),
         )
 
     with sealing(path, SMALL_PAGES) as journal:
         await commit_own(journal, stored[:30])
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         await commit_own(journal, stored[30:])
         parts = [await commit_own(journal, await journal.plan_erasure(*chance.sample(all_ids, 19))) for _ in range(3)]
         erased = sorted(journal.erased)
         expected = await answers(journal)
-        await journal.compactor.packer.pack()
-        await journal.compactor.settle()
+        await journal.engine.compactor.packer.pack()
+        await journal.engine.compactor.settle()
         assert expected == await answers(journal)
         assert len(sql(path, "SELECT id FROM erased_keys UNION SELECT id FROM keys")) < 7
         await check_journal(journal)
@@ -85,12 +85,12 @@ async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
     twins = records(messages(2), keyed=True)
     with sealing(path, TINY._replace(unpacked_erasures=2, page_erasures=2)) as journal:
         part = await commit_own(journal, [twins[0], *erasures(2), twins[1], *erasures(2)])
-        await journal.compactor.packer.pack()
+        await journal.engine.compactor.packer.pack()
         planned = await journal.plan_erasure(*(twin.id for twin in twins))
         await commit_own(journal, [erasure._replace(id=ids.following(erasure.id)) for erasure in planned])
-        await journal.compactor.packer.pack()
+        await journal.engine.compactor.packer.pack()
 
-        assert 4 == journal.segments.erasures.pages
+        assert 4 == journal.engine.segments.erasures.pages
         for after in range(6):
             loaded = (await journal.load(part.origin, after, 6)).records
             assert [(old.id, ERASURE) for old in part.records[after:]] == [(new.id, new.term) for new in loaded]
@@ -99,12 +99,12 @@ async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
 async def test_the_file_shrinks_to_about_the_ids_once_erasures_are_many(path):
     """The reported size is that in the file."""
     with sealing(path, SegmentLimits()) as journal:
-        await journal.scrub()
+        await journal.maintenance.scrub()
         empty = await journal.size()
         for count, stored_format, each_bytes in ((9_999, "4", 100), (1, "8", 17)):
             await commit_own(journal, erasures(count))
-            await journal.compactor.packer.pack()
-            await journal.scrub()
+            await journal.engine.compactor.packer.pack()
+            await journal.maintenance.scrub()
             size = await journal.size()
             assert [stored_format] == sql(path, "SELECT value FROM meta WHERE name = 'format'")
             assert [size.erasure_bytes, size.bytes - empty.bytes] == pytest.approx([10_000 * each_bytes] * 2, rel=0.15)
@@ -123,7 +123,7 @@ async def test_a_damaged_page_is_never_used(path, tmp_path, damage):
     """It would erase other messages, or let erased ones return."""
     with sealing(path, SMALL_PAGES) as journal:
         await commit_own(journal, erasures(14))
-        await journal.compactor.packer.pack()
+        await journal.engine.compactor.packer.pack()
     sql(path, damage)
 
     with pytest.raises(StoreError, match="damaged"):

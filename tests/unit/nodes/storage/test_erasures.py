@@ -25,7 +25,7 @@ async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_eras
         for entry, topic in ((plain, ""), (web, "web"), (internal, "_erasures")):
             await commit_own(journal, records([entry], topic, keyed=keyed))
         if sealed:
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
 
         async def planned(at):
             plans = [await at.plan_erasure(*wanted, topics=topics) for topics in (None, ("",), ("web",), ())]
@@ -43,14 +43,14 @@ async def test_one_batch_erases_messages_of_every_kind(tmp_path):
     entries, path = messages(80), tmp_path / "journal"
     with sealing(path) as journal:
         for part in (entries[:40], entries[40:]):
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
             await commit_own(journal, records(part[:20]) + records(part[20:], keyed=True))
             await commit_own(journal, records(part[:4]))
         await commit_own(journal, await journal.plan_erasure(*(entry.id for entry in entries[::2])))
 
         kept = [entry.id for entry in entries[1::2]]
         assert kept == [message.id for message in await everything(journal)]
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         await check_journal(journal)
         assert (kept, kept) == ([message.id for message in await everything(journal)], sealed_ids(path))
 
@@ -60,13 +60,13 @@ async def test_a_segment_is_rewritten_once_for_all_batches(tmp_path):
     entries, path = messages(80), tmp_path / "journal"
     with sealing(path) as journal:
         await commit_own(journal, records(entries))
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         for batch in (entries[0::4], entries[1::4]):
             await commit_own(journal, await journal.plan_erasure(*(entry.id for entry in batch)))
-            await journal.compactor.settle()
-            await journal.compactor.rewrite(is_background=True)
+            await journal.engine.compactor.settle()
+            await journal.engine.compactor.rewrite(is_background=True)
         assert 80 == len(sealed_ids(path))
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert 40 == len(sealed_ids(path))
 
 

@@ -17,11 +17,11 @@ START_MS = 1_700_000_000_000
 async def sealed(sizes, *, rows=1_000, topic="app", is_ordered=True):
     """A journal whose messages have so many random bytes, and their ids."""
     journal, chance = new_journal(), random.Random(1)
-    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=rows)
+    journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(segment_rows=rows)
     texts = [chance.randbytes(size).hex() for size in sizes]
     entries = [Message(ids.first_id(START_MS + n), text, topic=topic) for n, text in enumerate(texts)]
     await commit_own(journal, range_of(entries if is_ordered else chance.sample(entries, len(entries))).records)
-    await journal.sealer.seal_all()
+    await journal.engine.sealer.seal_all()
     return journal, [entry.id for entry in entries]
 
 
@@ -34,8 +34,8 @@ async def test_what_is_left_just_fits(sizes, rows, is_ordered):
     until = await journal.find_excess("app", 100_000, seals=True)
     await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
     assert not await journal.plan_cutoffs(await journal.find_excess("app", 100_000, seals=True), topic="app")
-    await journal.compactor.settle()
-    await journal.compactor.rewrite()
+    await journal.engine.compactor.settle()
+    await journal.engine.compactor.rewrite()
 
     assert 94_000 < (await journal.topic_sizes())["app"].bytes <= 100_000
 
@@ -49,12 +49,12 @@ async def test_sealing_in_pieces_does_not_make_a_topic_too_large(seed):
         times_ms = [START_MS + 100 * n + piece for n in range(chance.randint(1, 30))]
         entries = [Message(ids.first_id(ms), chance.randbytes(20).hex(), topic="app") for ms in times_ms]
         await commit_own(journal, range_of(entries).records)
-        await journal.sealer.hurry("app")
+        await journal.engine.sealer.hurry("app")
     limit_bytes = (await journal.topic_sizes())["app"].bytes // 2
 
     assert "" == await journal.find_excess("app", limit_bytes, seals=True)
     assert await journal.find_excess("app", limit_bytes // 20, seals=True)
-    await journal.compactor.compact()
+    await journal.engine.compactor.compact()
     assert (await journal.topic_sizes())["app"].bytes < limit_bytes
 
 
@@ -65,7 +65,7 @@ async def test_repeated_text_does_not_inflate_the_messages_beside_it(repeats):
     texts = [base64.b64encode(chance.randbytes(2_000)).decode() for _ in range(50)] + ["." * 2_000] * repeats
     entries = [Message(ids.first_id(START_MS + n), text, topic="app") for n, text in enumerate(texts)]
     await commit_own(journal, range_of(entries).records)
-    await journal.sealer.seal_all()
+    await journal.engine.sealer.seal_all()
 
     assert "" == await journal.find_excess("app", 125_000, seals=True)
 
@@ -77,7 +77,7 @@ async def test_erased_messages_stop_counting_at_once():
     await commit_own(journal, await journal.plan_erasure(*message_ids[500:]))
 
     assert "" == await journal.find_excess("app", 50_000, seals=True)
-    await journal.compactor.settle()
+    await journal.engine.compactor.settle()
     assert "" == await journal.find_excess("app", 50_000, seals=True)
 
 
@@ -88,7 +88,7 @@ async def test_erasures_take_nothing_from_the_limit(topic):
     journal, message_ids = await sealed([1] * 3_000, topic=topic)
     limit_bytes = (await journal.topic_sizes())[topic].bytes
     await commit_own(journal, await journal.plan_erasure(*message_ids[::5]))
-    await journal.compactor.settle()
+    await journal.engine.compactor.settle()
     assert (await journal.size()).erasure_bytes > limit_bytes / 2
 
     assert "" == await journal.find_excess(topic, limit_bytes, seals=True)

@@ -43,18 +43,18 @@ async def test_the_reserve_opens_and_seals_a_journal_and_is_taken_back(path):
     """Other programs get none of its space, however often the journal is opened."""
     with opened(path) as journal:
         await add(journal, 0, 500)
-        assert "" == journal.why_full()
+        assert "" == journal.health.why_full()
     for _ in range(3):
         fill(path.parent)
         with opened(path) as journal:
-            assert ("disk full" in journal.why_full(), journal.is_in_memory) == (True, False)
-            journal.sealing = True
-            await journal.compactor.compact()
+            assert ("disk full" in journal.health.why_full(), journal.health.is_in_memory) == (True, False)
+            journal.maintenance.sealing = True
+            await journal.engine.compactor.compact()
             assert 500 == (await journal.size()).sealed_messages
         assert reserve_of(path).stat().st_size > 7_000_000
     with opened(path) as journal:
         (path.parent / "other").unlink()
-        assert "" == journal.why_full()
+        assert "" == journal.health.why_full()
 
 
 async def test_messages_leave_half_of_the_reserve_for_removals(path):
@@ -75,7 +75,7 @@ async def test_bulk_erasures_leave_a_part_of_the_reserve(path):
     with opened(path) as journal:
         fill(path.parent)
         await add(journal, 0, 1_000)
-        assert (True, None) == (bool(journal.why_full()), await erasure.room_refusal(journal))
+        assert (True, None) == (bool(journal.health.why_full()), await erasure.room_refusal(journal))
         os.truncate(reserve_of(path), 500_000)
         fill(path.parent)
         assert "disk full" in (await erasure.room_refusal(journal)).reason
@@ -89,17 +89,17 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
     manifest, _ = backup.back_up(path, tmp_path / "backup")
     with opened(path, manifest.cluster) as journal:
         messages, _ = await journal.read("", 1_000)
-        assert (True, manifest.messages) == (journal.is_in_memory, (await journal.size()).messages)
+        assert (True, manifest.messages) == (journal.health.is_in_memory, (await journal.size()).messages)
         await check_journal(journal)
         with pytest.raises(StoreError, match="disk full"):
             await journal.new_incarnation()
-        room = asyncio.create_task(journal.wait_for_room())
+        room = asyncio.create_task(journal.health.wait_for_room())
         await asyncio.sleep(0)
         assert not room.done()
         (path.parent / "other").unlink()
         await asyncio.wait_for(room, 30)
     with opened(path, manifest.cluster) as journal:
-        assert (False, messages) == (journal.is_in_memory, (await journal.read("", 1_000))[0])
+        assert (False, messages) == (journal.health.is_in_memory, (await journal.read("", 1_000))[0])
 
 
 def test_settings_are_rewritten_in_place_and_new_files_are_refused(path):

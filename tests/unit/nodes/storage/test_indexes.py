@@ -312,22 +312,22 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
             parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
             return {sum(pruning.may_match(parse(query), part) for part in parts) for query in queries}
 
-        return await journal.in_background(count)
+        return await journal.engine.in_background(count)
 
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal, as_in_0_3_0():
-        journal.sealing = True
+        journal.maintenance.sealing = True
         await journal.commit([range_of(messages)], None)
-        await (journal.compactor.compact() if is_large else journal.sealer.seal_all())
+        await (journal.engine.compactor.compact() if is_large else journal.engine.sealer.seal_all())
     execute(path, "UPDATE segment_states SET has_index = 1")
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
         for expected in ({3}, {1}):
             assert expected == await parts_left()
             for query in queries:
                 assert [rare.id] == await searched(journal, Search.of(parse(query)))
-            while await journal.compactor.add_index() or await journal.compactor.merge():
+            while await journal.engine.compactor.add_index() or await journal.engine.compactor.merge():
                 pass
         await commit_own(journal, await journal.plan_erasure(rare.id))
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert {0} == await parts_left()
 
 
@@ -341,16 +341,16 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             monkeypatch.setattr(*limit)
     sizes = SegmentLimits(segment_rows=60, group_rows=24, indexed_rows=0)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes, clock=lambda: START_MS / 1_000)
-    journal.sealing, journal.scan_s = True, math.inf
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
     for number in range(7):
         times = sorted(time_ms + rng.randrange(-20_000, 400_000) for _ in range(60))
         batch, time_ms = [odd_message(rng, at) for at in times], times[-1]
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
-        journal.sizes = sizes._replace(indexed_rows=1_000) if number == 4 else sizes
+        journal.engine.sizes = sizes._replace(indexed_rows=1_000) if number == 4 else sizes
         with as_in_0_3_0() if number == 5 else nullcontext():
-            await journal.sealer.seal_all()
-        while number == 3 and await journal.compactor.merge(eager=True):
+            await journal.engine.sealer.seal_all()
+        while number == 3 and await journal.engine.compactor.merge(eager=True):
             pass
     messages.sort()
     removed = [*messages[:20], *rng.sample(messages[20:], 2)]
@@ -464,9 +464,9 @@ def journal(tmp_path):
     fields = canonical({"service": "classified", "trace_id": TRACE_ID, "session": "tOkEn"})
     messages[3_000] = messages[3_000]._replace(msg=f"the secret of req-{UUID}", fields=fields)
     with closing(SqliteJournal(tmp_path / "journal.sqlite", "test", "a:1", sizes=sizes)) as journal:
-        journal.sealing, journal.scan_s, journal.secret_id = True, math.inf, messages[3_000].id
+        journal.maintenance.sealing, journal.scan_s, journal.secret_id = True, math.inf, messages[3_000].id
         asyncio.run(journal.commit([range_of(messages)], None))
-        asyncio.run(journal.sealer.seal_all())
+        asyncio.run(journal.engine.sealer.seal_all())
         yield journal
 
 
@@ -544,13 +544,13 @@ async def test_an_erased_value_leaves_the_index(journal, tmp_path):
 
     await commit_own(journal, await journal.plan_erasure(journal.secret_id))
 
-    assert await journal.in_background(is_kept)
+    assert await journal.engine.in_background(is_kept)
     assert "classified" not in (await surveyed(journal, Survey()))[1]["service"][1]
     assert "classified" not in (await counted(journal, Count(step_ms=ALL_MS, by=("service",))))[0][1]
-    await journal.compactor.compact()
-    assert not await journal.in_background(is_kept)
+    await journal.engine.compactor.compact()
+    assert not await journal.engine.in_background(is_kept)
     assert not any(b"classified" in file.read_bytes() for file in tmp_path.rglob("*.parquet"))
-    assert [(7_199,)] == duckdb.connect().read_parquet(f"{journal.segments.folder.path}/*.parquet").count(
+    assert [(7_199,)] == duckdb.connect().read_parquet(f"{journal.engine.segments.folder.path}/*.parquet").count(
         "msg"
     ).fetchall()
 
@@ -560,23 +560,23 @@ async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
     messages = [Message(ids.new_id(), f"{number} {'needle' if number == 400 else 'hay'}") for number in range(900)]
 
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes._replace(indexed_rows=10**6))) as journal:
-        journal.sealing = True
+        journal.maintenance.sealing = True
         await journal.commit([range_of(messages)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
     execute(path, "DELETE FROM segment_states")
     with closing(SqliteJournal(path, "test", "a:1", sizes=sizes)) as journal:
         for unindexed in (3, 2, 1, 0):
             with columns_read() as names:
                 assert [] == await searched(journal, Search.of(parse("nothing")))
             assert [messages[400].id] == await searched(journal, Search.of(parse("needle")))
-            assert (unindexed, unindexed > 0) == (len(names), await journal.compactor.add_index())
+            assert (unindexed, unindexed > 0) == (len(names), await journal.engine.compactor.add_index())
         assert not await journal.lacking(messages)
 
 
 @pytest.mark.parametrize("damaged", ["directory", "section"])
 async def test_a_damaged_index_fails_the_search(journal, damaged):
     """It must not rule out what the segment has."""
-    file = sorted(journal.segments.folder.path.glob("*.parquet"))[1]
+    file = sorted(journal.engine.segments.folder.path.glob("*.parquet"))[1]
     data = bytearray(file.read_bytes())
     end = data.rindex(layout.MAGIC) - 8
     start = end - layout.TRAILER.unpack_from(data, end)[0]
@@ -586,4 +586,4 @@ async def test_a_damaged_index_fails_the_search(journal, damaged):
 
     with pytest.raises(StoreError, match="index"):
         await searched(journal, Search.of(parse("secret")))
-    assert [file.name] == list(journal.segments.damaged)
+    assert [file.name] == list(journal.engine.segments.damaged)

@@ -38,15 +38,15 @@ def intact(tmp_path_factory):
             await journal.commit(ranges, InSyncSet(1, (Member("b:2", 12, 1, True),)))
             await commit_own(journal, await journal.plan_erasure(secret.id))
             await expire(journal, old.id)
-            journal.sealing = True
-            await journal.sealer.seal()
+            journal.maintenance.sealing = True
+            await journal.engine.sealer.seal()
             recent = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (5, 6)]
             await journal.commit([range_of(recent[:1], after=3), range_of(recent[1:], origin=14, key="k")], None)
-            journal.sizes = SegmentLimits(block_rows=2)
+            journal.engine.sizes = SegmentLimits(block_rows=2)
             batch = [Message(ids.id_at(MADE_S * 10**9, n), f"{n} needle") for n in (7, 8)]
             await journal.commit([range_of(batch, origin=15)], None)
             manifest = ArchiveManifest(cluster="test", head=Head(1), slots=[Slot(1, None)])
-            await journal.in_transaction(lambda log: slots.note(log, manifest))
+            await journal.engine.in_transaction(lambda log: slots.note(log, manifest))
 
     asyncio.run(fill())
     return path.read_bytes()
@@ -108,7 +108,7 @@ async def test_the_check_of_a_running_node_finds_damage(tmp_path, intact, damage
         execute(path, damage)
         with pytest.raises(StoreError, match=r"the journal is broken: .* wipe"):
             await check_journal(journal)
-    assert "needle" not in journal.why
+    assert "needle" not in journal.health.why
     with pytest.raises(FatalError, match="wipe"):
         opened(path)
 
@@ -124,7 +124,7 @@ async def test_the_check_is_repeated(path, logged, monkeypatch):
                 await asyncio.sleep(0.01)
             execute(path, "UPDATE messages SET msg = 'x'")
             await checking
-    assert "damaged" in journal.why
+    assert "damaged" in journal.health.why
 
 
 async def test_a_read_of_invalid_utf_8_breaks_the_journal(path):

@@ -69,10 +69,10 @@ async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, leng
     """A replica that was away needs no room for one large transaction. Cut-offs do not pile up."""
     entries, removals = numbered_entries(count, "x" * length), []
     journal = await journal_of(range_of(entries))
-    journal.on_removed = removals.append
+    journal.engine.on_removed = removals.append
     await commit_own(journal, [retention.record_of(0, ORIGIN, upto, entries[upto - 1].id) for upto in (5, count - 1)])
     assert entries[-1:] == await messages_in(journal)
-    await journal.compactor.settle()
+    await journal.engine.compactor.settle()
 
     assert (3, [entry.id for entry in entries[:-1]]) == (len(removals), sorted(itertools.chain(*removals)))
     assert entries[-1:] == await journal.get([entries[0].id, entries[-1].id])
@@ -108,20 +108,20 @@ async def test_keys_do_not_count_for_the_size():
     """They outlive their messages, so that a retry still gets its first id."""
     records = [Record(0, last_id(number), "x", f"key {number:036}") for number in range(1, 2_001)]
     await commit_own(journal := new_journal(), records)
-    await journal.forget_keys(KEY_S)
-    assert 400_000 < journal.key_bytes
+    await journal.maintenance.forget_keys(KEY_S)
+    assert 400_000 < journal.maintenance.key_bytes
     assert 0 == await expire(journal, ABOVE_ALL, above_bytes=410_000)
     assert 0 < await expire(journal, ABOVE_ALL, above_bytes=300_000) < 1_000
     assert records[0].id == (await claim_of_key(journal, records[0].key)).message_id
-    await journal.forget_keys(KEY_S + 3)
-    assert (0, None) == (journal.key_bytes, await claim_of_key(journal, records[0].key))
+    await journal.maintenance.forget_keys(KEY_S + 3)
+    assert (0, None) == (journal.maintenance.key_bytes, await claim_of_key(journal, records[0].key))
 
 
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
 async def test_duplicates_are_merged_after_their_key_has_expired(kind):
     """A replica may be away for any time."""
     await (journal := kind(MemoryTables(), lambda: 9)).commit([keyed(1, 1)], None)
-    await journal.forget_keys(30 * KEY_S)
+    await journal.maintenance.forget_keys(30 * KEY_S)
     await journal.commit([keyed(2, 2, term=2)], None)
     assert [last_id(2)] == list(journal.tables.entries)
 
@@ -137,7 +137,7 @@ async def test_an_erasure_by_either_id_removes_the_message_everywhere(erased_ms,
         journal = await journal_of(others[0], *order, others[1])
         assert [last_id(3), last_id(2_000 * KEY_S)] == list(journal.tables.entries)
         assert {last_id(1), last_id(2)} == journal.erased
-        assert knows_both != bool(journal.unannounced)
+        assert knows_both != bool(journal.maintenance.unannounced)
 
 
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])
@@ -169,10 +169,10 @@ async def test_journals_that_were_apart_converge(seeds, sealing):
     for seed in range(seeds):
         chance, journals, erased = random.Random(seed), [new_journal() for _ in range(3 - sealing)], set()
         journals += [SealingJournal(MemoryTables(), itertools.count(1_000 * n + 1).__next__) for n in range(sealing)]
-        journals[-1].sizes = SegmentLimits(block_rows=1)
-        journals[1].sizes = SegmentLimits(unpacked_erasures=1, page_erasures=1)
+        journals[-1].engine.sizes = SegmentLimits(block_rows=1)
+        journals[1].engine.sizes = SegmentLimits(unpacked_erasures=1, page_erasures=1)
         for _ in range(25):
-            await journals[1].compactor.packer.pack()
+            await journals[1].engine.compactor.packer.pack()
             (journal, other), ms = chance.sample(journals, 2), chance.randrange(1, 13)
             message = (
                 Message(last_id(ms), f"text {ms % 4}", key=f"k{ms % 4}") if ms % 4 else Message(last_id(ms), str(ms))

@@ -119,7 +119,7 @@ async def test_a_journal_whose_file_was_removed_is_broken(path):
             file.unlink()
         with pytest.raises(StoreError, match=r"the journal is broken: .*x.sqlite: the file is gone"):
             await journal.commit([range_of(numbered_entries(1), after=1)], None)
-        assert journal.broken.is_set()
+        assert journal.health.broken.is_set()
         with pytest.raises(StoreError, match=r"the journal is broken: .*x.sqlite: the file is gone"):
             await messages_in(journal)
 
@@ -145,8 +145,8 @@ async def test_a_damaged_message_is_never_served(path):
         execute(path, "UPDATE messages SET msg = 'test'")
         with pytest.raises(StoreError, match=f"the message {entry.id} is damaged"):
             await journal.load(ORIGIN, 0, 1)
-        assert journal.broken.is_set()
-        assert journal.why.startswith(f"{path}: the message {entry.id} is damaged; ")
+        assert journal.health.broken.is_set()
+        assert journal.health.why.startswith(f"{path}: the message {entry.id} is damaged; ")
         with pytest.raises(StoreError, match="the journal is broken"):
             await journal.commit([range_of(numbered_entries(1), after=1)], None)
     execute(path, "UPDATE messages SET msg = '0 text'")
@@ -185,7 +185,7 @@ async def test_a_check_finds_damage_anywhere(path, damage, reason):
             execute(path, damage)
         with pytest.raises(StoreError, match=rf"the journal is broken: .*x.sqlite: {reason}"):
             await check_journal(journal)
-        assert journal.broken.is_set()
+        assert journal.health.broken.is_set()
 
 
 @pytest.mark.usefixtures("short_start")
@@ -286,7 +286,7 @@ async def test_commit_now_breaks_the_journal_like_any_commit(tmp_path):
         for _ in range(2):
             with pytest.raises(StoreError, match=r"the journal is broken: .*the file is gone"):
                 journal.commit_now([range_of(numbered_entries(1), after=1)], None)
-        assert journal.broken.is_set()
+        assert journal.health.broken.is_set()
 
 
 class OldConnection(sqlite3.Connection):
@@ -319,9 +319,9 @@ async def test_no_file_has_an_erased_text_or_its_hash_once_readers_have_ended(pa
         backup.execute("BEGIN")
         assert ("format", "3") in backup.execute("SELECT * FROM meta").fetchall()
         await journal.commit([Range(12, 0, 1, (Record(1, message.id, "", term=ERASURE),))], None)
-        assert not await journal.scrub()
+        assert not await journal.maintenance.scrub()
         backup.rollback()
-        assert await journal.scrub()
+        assert await journal.maintenance.scrub()
         assert ("format", "4") in backup.execute("SELECT * FROM meta").fetchall()
         with opened(path.with_name("joiner")) as joiner:
             await joiner.commit([await journal.load(origin, 0, 1) for origin in (11, 12)], None)

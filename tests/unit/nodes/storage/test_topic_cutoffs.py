@@ -24,7 +24,7 @@ def new_journal(tier="rows"):
     """A journal that stores three messages of one topic in rows, a block or a file."""
     kind = SealingJournal if tier == "files" else MemoryJournal
     journal = kind(MemoryTables(), lambda: secrets.randbits(62) | 1, sizes=SegmentLimits(block_rows=3))
-    journal.sealing = tier == "blocks"
+    journal.maintenance.sealing = tier == "blocks"
     return journal
 
 
@@ -51,11 +51,11 @@ async def test_a_cutoff_leaves_the_other_topics(tier, topic):
     ranges, cutoff = batches(), Range(12, 0, 1, (record_of(1, ORIGIN, 18, new_id(), topic),))
     for order in ([*ranges, cutoff], [cutoff, *ranges]):
         journal, told = new_journal(tier), []
-        journal.on_expired = told.append
+        journal.engine.on_expired = told.append
         for part in order:
             await MemoryJournal.commit(journal, [part], None) if part is cutoff else await journal.commit([part], None)
         assert all_but(topic) == await texts(journal)
-        await journal.compactor.settle()
+        await journal.engine.compactor.settle()
         assert all_but(topic) == await texts(journal) == await texts(await pull(new_journal(), journal))
         assert bool(told) == (not topic)  # the map has only `default`
         await check_journal(journal)
@@ -72,7 +72,7 @@ async def test_aliases_and_twins_expire_with_their_own_topic(tier):
     for origin, topic in itertools.product(range(ORIGIN, ORIGIN + 3), ["", "debug"]):
         assert ["audit", "debug"] == await texts(journal)
         await commit_own(journal, [record_of(0, origin, 2, new_id(), topic)])
-        await journal.compactor.settle()
+        await journal.engine.compactor.settle()
 
     assert ["audit"] == await texts(journal)
     for origin in range(ORIGIN, ORIGIN + 3):
@@ -128,5 +128,5 @@ async def test_only_the_keys_of_removed_messages_are_forgotten_early():
     await commit_own(journal, [record_of(0, ORIGIN, 4, new_id(), topic) for topic in TOPICS])
 
     for above_bytes, forgotten in [(10_000, []), (1_000, keys[2:3]), (0, keys[2:4])]:
-        await journal.forget_removed_keys("debug", above_bytes)
+        await journal.maintenance.forget_removed_keys("debug", above_bytes)
         assert {*keys} - {*forgotten} == (await journal.find_keys(keys)).keys()

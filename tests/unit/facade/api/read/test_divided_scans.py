@@ -89,16 +89,16 @@ def journal_of(system, tmp_path):
     """Gives all nodes a journal with a segment for each batch of messages, and rows. Its scans end after one window."""
 
     async def fill(journal, batches, rows):
-        journal.sealing, stored = True, 0
+        journal.maintenance.sealing, stored = True, 0
         for batch in filter(None, [*batches, rows]):
             await journal.commit([range_of(batch, after=stored)], None)
             stored += len(batch)
             if batch is not rows:
-                await journal.sealer.seal_all()
+                await journal.engine.sealer.seal_all()
 
     def make(batches, rows=()):
         journal = stack.enter_context(opened(tmp_path / "journal.sqlite"))
-        journal.sizes, journal.scan_s = SegmentLimits(group_rows=len(batches[0]) // 2), 0.0
+        journal.engine.sizes, journal.scan_s = SegmentLimits(group_rows=len(batches[0]) // 2), 0.0
         asyncio.run(fill(journal, batches, rows))
         messages = [*itertools.chain(*batches), *rows]
         asyncio.run(system.tables.journal.commit([range_of(messages)], None))  # gives the nodes their version vector

@@ -80,8 +80,11 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
         record[rng.choice(masking.ERROR_FIELDS)] = rng.choice(["Disk 7 full", "", 7, 1.5, True, *NAMES[:5], "é" * 500])
     records[40:40] = [{"_msg": f"user {name} left the room", "host": "a"} for name in NAMES[:30]]
     store(records[:64], every_ms=700)
-    journal.sealing, journal.sizes = True, SegmentLimits(segment_rows=32, group_rows=20, indexed_rows=0)
-    asyncio.run(journal.sealer.seal_all())
+    journal.maintenance.sealing, journal.engine.sizes = (
+        True,
+        SegmentLimits(segment_rows=32, group_rows=20, indexed_rows=0),
+    )
+    asyncio.run(journal.engine.sealer.seal_all())
     assert system.tables.folder.files
     store(records[64:], every_ms=900)
     search = [{}, {"q": "host=a OR a(b"}, {"field.host": "a", "contains": "e"}, {"q": '| regexp "(?P<error>e.)"'}][seed]

@@ -140,11 +140,11 @@ def all_answers(get, path, cursor, **params):
 
 async def fill(journal, messages, erased):
     """Seal two thirds of the messages, and erase one."""
-    journal.sealing = True
+    journal.maintenance.sealing = True
     for start in (0, 100, 200):
         await journal.commit([range_of(messages[start : start + 100], after=start)], None)
         if start < 200:
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
     await commit_own(journal, await journal.plan_erasure(erased))
 
 

@@ -158,7 +158,7 @@ async def random_log(system, chance):
     """Store files without and with an index, and unsealed rows, all overlapping in time. Returns the visible rows."""
     node, rows = system.nodes[NODES[0]], {}
     journal = system.tables.journal
-    journal.sealing = True
+    journal.maintenance.sealing = True
     for indexed_rows in (10**6, 1, None):
         messages = []
         for _ in range(100):
@@ -168,8 +168,8 @@ async def random_log(system, chance):
             rows[message_id] = row_of(time_ms, text, fields, topic)
         await node.store(messages)
         if indexed_rows:
-            journal.sizes = SegmentLimits(group_rows=40, indexed_rows=indexed_rows)
-            await journal.sealer.seal_all()
+            journal.engine.sizes = SegmentLimits(group_rows=40, indexed_rows=indexed_rows)
+            await journal.engine.sealer.seal_all()
     assert len(system.tables.folder.files) >= 4
     erased = chance.sample(sorted(rows), chance.choice([2, 30]))
     await node.erase(Erase(ids=tuple(erased)))

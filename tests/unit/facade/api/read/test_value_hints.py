@@ -96,7 +96,7 @@ def test_a_table_names_an_unreadable_value(get, q):
 def test_one_unreadable_value_is_named_in_any_tier_and_readable_ones_need_no_second_search(system, store, get, seed):
     chance, journal = random.Random(seed), system.tables.journal
     spell, bound = [(int, "9000"), (" {} ".format, "0"), ("{}ms".format, "9s")][seed % 3]
-    journal.sealing = True
+    journal.maintenance.sealing = True
     for tier, indexed_rows in enumerate([10**6, 1, None]):
         values = [
             spell(number % chance.choice([3, 2_000][: 1 + seed % 2])) for number in range(2_400 if tier == 1 else 9)
@@ -105,8 +105,8 @@ def test_one_unreadable_value_is_named_in_any_tier_and_readable_ones_need_no_sec
             values[chance.randrange(len(values))] = "n/a"
         store([{"_msg": f"took {value}", "v": value} for value in values], begin_ms=BEGIN_MS + tier * 60_000)
         if indexed_rows:
-            journal.sizes = SegmentLimits(indexed_rows=indexed_rows)
-            asyncio.run(journal.sealer.seal_all())
+            journal.engine.sizes = SegmentLimits(indexed_rows=indexed_rows)
+            asyncio.run(journal.engine.sealer.seal_all())
     asked = [("table", {"q": f"| stats count() if (v>{bound})"})]
     for q in (f"v>{bound}", f'| extract "took <t>" | t>{bound}'):
         asked += [("counts", {"q": q, "step": "all"}), ("table", {"q": f"{q} | stats count()"})]

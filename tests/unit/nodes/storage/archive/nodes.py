@@ -62,7 +62,7 @@ class Node:
         self.close()
         self.bucket = FaultyBucket(self.url)
         self.journal = SqliteJournal(self.path, cluster, "a:1", sizes=sizes, remote=self.bucket, clock=lambda: now_s)
-        self.journal.sealing = True
+        self.journal.maintenance.sealing = True
 
         async def leads(_vector):
             return self.leads
@@ -85,7 +85,7 @@ class Node:
         await self.archiver.flush()
 
     async def head(self):
-        return await self.journal.in_background(lambda log: slots.head(log.sql))
+        return await self.journal.engine.in_background(lambda log: slots.head(log.sql))
 
     async def report(self):
         return self.archiver.report(await self.journal.size())
@@ -96,7 +96,7 @@ class Node:
             while (after := self.vector.get(origin, 0)) < upto:
                 await self.journal.commit([await source.journal.load(origin, after, upto)], None)
         with contextlib.suppress(StoreError):  # the objects that it lists may be gone
-            await self.journal.compactor.settle()
+            await self.journal.engine.compactor.settle()
 
     def local_bytes(self):
         return sum(file.stat().st_size for file in segments_of(self.path).rglob("*.parquet*"))

@@ -16,10 +16,9 @@ from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from nodes.query.scanner import Scanner
-from nodes.storage.archive import copies, manifest
+from nodes.storage.archive import copies, manifest, restore_journal
 from nodes.storage.archive.archiver import BEHIND_S
 from nodes.storage.archive.bucket import PAGE_NAMES, Bucket
-from nodes.storage.archive.restore import restore
 from nodes.storage.archive.uploader import Uploader
 from nodes.storage.db.files import segments_of
 from nodes.storage.maintenance import backup
@@ -37,7 +36,7 @@ async def filled(node, entries=ENTRIES, **options):
     first, second = node("first", leads=True, **options), node("second", **options)
     await first.journal.commit([range_of(entries)], None)
     await second.catch_up(first)
-    await second.journal.sealer.seal_all()
+    await second.journal.engine.sealer.seal_all()
     return first, second
 
 
@@ -51,7 +50,9 @@ async def archived(node, **options):
 
 async def restored(node, tmp_path):
     """A node whose journal was made from the bucket alone, and the head of the archive."""
-    _, head = await restore(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
+    _, head = await restore_journal(
+        Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite"
+    )
     return node("restored", leads=True), head
 
 
@@ -264,7 +265,7 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
     entries, sizes = ENTRIES[:8], TINY._replace(segment_rows=6)  # two segments, and two steps to replace the first
     for steps in itertools.count():
         first, second = await filled(node, entries, sizes=sizes)
-        in_transaction, left = first.journal.in_transaction, itertools.count(steps, -1)
+        in_transaction, left = first.journal.engine.in_transaction, itertools.count(steps, -1)
 
         async def failing(work, in_transaction=in_transaction, left=left):
             if next(left) <= 0:
@@ -274,7 +275,7 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
         if cut == "request":
             first.bucket.requests_left = steps
         else:
-            first.journal.in_transaction = failing
+            first.journal.engine.in_transaction = failing
         is_erased = has_died = False
         try:
             await first.archiver.flush()
@@ -306,14 +307,14 @@ async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_
     for steps in range(4):
         first, second = await archived(node)
         await expire(first.journal, IDS[24])
-        in_transaction, left = first.journal.in_transaction, itertools.count(steps, -1)
+        in_transaction, left = first.journal.engine.in_transaction, itertools.count(steps, -1)
 
         async def failing(work, in_transaction=in_transaction, left=left):
             if next(left) <= 0:
                 raise StoreError("the process has died")
             return await in_transaction(work)
 
-        first.journal.in_transaction = failing
+        first.journal.engine.in_transaction = failing
         with contextlib.suppress(StoreError):
             await first.settle()
         first.open()
@@ -339,10 +340,10 @@ async def test_keys_of_archived_messages_need_no_bucket(node):
     await first.journal.commit([range_of(ENTRIES[1:2], after=3, key="key-2")], None, listed=[ORIGIN])
     first.open()
     assert ENTRIES[:3] == await everything(first.journal)
-    await first.journal.compactor.settle()
+    await first.journal.engine.compactor.settle()
     assert (3, 0) == ((report := await first.report()).messages, report.waiting)
-    await first.journal.forget_keys(BEGIN_S + 3 * 86_400)
-    assert ({}, 0) == (await first.journal.find_keys(["key-0"]), first.journal.key_bytes)
+    await first.journal.maintenance.forget_keys(BEGIN_S + 3 * 86_400)
+    assert ({}, 0) == (await first.journal.find_keys(["key-0"]), first.journal.maintenance.key_bytes)
 
 
 async def test_damage_is_never_served(node, tmp_path):
@@ -368,7 +369,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     first, second = await archived(node, local_bytes=10**9)
     await erase(first.journal, ENTRIES[:1])
     await first.settle()
-    await copies.trim(second.journal, second.bucket, 0)
+    await copies.trim(second.journal.engine, second.bucket, 0)
 
     assert IDS[1:] == archived_ids(tmp_path)
 
@@ -379,7 +380,7 @@ async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
     cutoffs = await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[4]))
     waits, may_go_on = stall(second.bucket)
     await second.journal.commit([cutoffs], None)
-    applying = asyncio.create_task(second.journal.compactor.settle())
+    applying = asyncio.create_task(second.journal.engine.compactor.settle())
     await asyncio.to_thread(waits.wait, 60)
     await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
 
@@ -396,7 +397,7 @@ async def test_the_erasure_of_a_keyed_message_reads_only_its_own_object(node):
         await first.journal.commit([range_of([ENTRIES[number]], after=number, key=key)], None)
         if number % 2 == 0:
             await first.archiver.flush()
-    await first.journal.forget_keys(BEGIN_S + 3 * 86_400)
+    await first.journal.maintenance.forget_keys(BEGIN_S + 3 * 86_400)
     await first.archiver.flush()
     first.open()
     fetched, get_ranges = set(), first.bucket.get_ranges
@@ -458,7 +459,7 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     await first.archiver.flush()
     await erase(first.journal, [ENTRIES[32]])
     await first.journal.commit([range_of(messages(53)[52:], after=52)], None)
-    uploader = Uploader(first.journal, first.bucket, GRACE_S, float, lambda: True)
+    uploader = Uploader(first.journal.engine, first.bucket, GRACE_S, float, lambda: True)
     uploader.head = await first.head()
     await uploader.publish()
     third, head = await restored(node, tmp_path)
@@ -558,7 +559,7 @@ async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):
     first = node("first", leads=True, local_bytes=10**9)
     for after, upto, count in ((0, 1, 1), (1, 15, 1), (15, 21, 2), (21, 25, 2)):
         await first.journal.commit([range_of(ENTRIES[after:upto], after=after)], None)
-        await first.journal.sealer.seal_all()
+        await first.journal.engine.sealer.seal_all()
         while await first.archiver.step():
             first.now_s += GRACE_S
         assert count == len(objects(tmp_path))

@@ -21,7 +21,7 @@ async def compact(cluster):
     journal, position = cluster.first.journal, Position({ORIGIN: len(cluster.sent)}).text()
     copies = await cluster.send([TOPIC] * 2)
     await commit_own(journal, await journal.plan_forgetting(TOPIC, position))
-    await journal.compactor.settle()
+    await journal.engine.compactor.settle()
     return copies
 
 
@@ -142,7 +142,7 @@ async def test_copies_in_a_damaged_file_reach_the_bucket_after_its_repair(node, 
     await cluster.flood(TOPIC, "audit")
     copies, journal = await compact(cluster), cluster.first.journal
     await cluster.second.catch_up(cluster.first)
-    await journal.sealer.seal(TOPIC)
+    await journal.engine.sealer.seal(TOPIC)
     (damaged := next(file for file in files(cluster.first.path) if TOPIC in file.name)).unlink()
     await journal.repairs.verify()
     await publish(cluster)
@@ -163,11 +163,11 @@ async def test_every_manifest_restores_one_whole_state_of_the_topic(node, tmp_pa
     for step in chance.sample(["flood", "publish", "purge", "flush"] * 2, 8):
         if step == "flood":  # its upload ends at the last, unsealed message, and so before the copies
             await cluster.send(["debug"] * 40)
-            await first.journal.sealer.seal("debug")
+            await first.journal.engine.sealer.seal("debug")
             await cluster.send(["debug"])
         states += [await compact(cluster) for _ in range(chance.randint(1, 2))]
         if chance.random() < 0.5:
-            await first.journal.sealer.seal(TOPIC)
+            await first.journal.engine.sealer.seal(TOPIC)
         first.leads, second.leads = chance.sample((True, False), 2)
         if step == "purge":
             first.now_s = second.now_s = first.now_s + 3_600

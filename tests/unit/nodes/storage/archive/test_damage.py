@@ -118,7 +118,7 @@ async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_p
     """Meanwhile the archive does not claim to be complete."""
     first = node("first", leads=True)
     await first.journal.commit([range_of(ENTRIES)], None)
-    await first.journal.sealer.seal_all()
+    await first.journal.engine.sealer.seal_all()
     damage(damaged := files(first.path)[0])
     await work(first)
     await work(first)
@@ -135,7 +135,7 @@ async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_o
     cluster = await TwoNodes.started(node)
     kept, erased = await cluster.flood("audit", "web")
     journal = cluster.first.journal
-    await journal.sealer.seal("audit")
+    await journal.engine.sealer.seal("audit")
     next(file for file in files(cluster.first.path) if "audit" in file.name).unlink()
     await journal.repairs.verify()
     await erase(journal, [erased])

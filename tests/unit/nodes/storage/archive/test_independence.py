@@ -45,7 +45,7 @@ async def test_old_and_repeated_ids_are_committed_without_the_bucket(node):
     first.bucket.requests_left = float("inf")
     for _ in range(2):
         assert sorted([*ENTRIES, late]) == await everything(first.journal)
-        await first.journal.compactor.settle()
+        await first.journal.engine.compactor.settle()
     assert 51 == (await first.journal.size()).messages
 
 
@@ -59,7 +59,7 @@ async def test_removals_hold_on_a_node_that_cannot_settle_them(node):
 
     assert [] == await second.journal.get([IDS[30]])
     with pytest.raises(StoreError):
-        await second.journal.compactor.settle()
+        await second.journal.engine.compactor.settle()
     second.open()
     assert ENTRIES[5:30] + ENTRIES[31:] == await everything(second.journal)
 
@@ -68,7 +68,7 @@ async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
     """The put of an object hangs meanwhile."""
     first, _ = await archived(node)
     await first.journal.commit([range_of(messages(100)[50:], after=50)], None)
-    await first.journal.sealer.seal_all()
+    await first.journal.engine.sealer.seal_all()
     is_putting, may_go_on, number = threading.Event(), threading.Event(), (await first.head()).number
     first.bucket.before_create = lambda name: name.startswith("history") and (is_putting.set() or may_go_on.wait(60))
     running, bucket = asyncio.create_task(first.archiver.run()), Bucket(f"file://{tmp_path}/bucket")
@@ -102,15 +102,15 @@ async def test_a_lost_object_holds_up_no_other_erasure(node, tmp_path):
     """The message in an intact file leaves that file."""
     first, _ = await archived(node)
     await first.journal.commit([range_of(later := messages(70)[50:], after=50)], None)
-    await first.journal.sealer.seal_all()
+    await first.journal.engine.sealer.seal_all()
     removals = [*await first.journal.plan_erasure(IDS[2]), *await first.journal.plan_erasure(later[5].id)]
     objects(tmp_path)[0].unlink()
     first.open()
     await commit_own(first.journal, removals)
 
     with pytest.raises(StoreError, match="it is missing"):
-        await first.journal.compactor.settle()
-    await first.journal.compactor.rewrite()
+        await first.journal.engine.compactor.settle()
+    await first.journal.engine.compactor.rewrite()
 
     (file,) = segments_of(first.path).glob("*.parquet")
     assert [one.id for one in later if one != later[5]] == pq.read_table(file)["id"].to_pylist()
@@ -133,27 +133,27 @@ async def test_a_cut_off_that_format_6_left_pending_is_applied_to_the_archive(no
     """That format has no table of stale segments."""
     first, _ = await archived(node)
     await commit_own(first.journal, await first.journal.plan_cutoffs(IDS[29]))
-    await first.journal.in_transaction(lambda log: log.sql.execute("UPDATE cutoffs SET pending = 1").rowcount)
+    await first.journal.engine.in_transaction(lambda log: log.sql.execute("UPDATE cutoffs SET pending = 1").rowcount)
     first.close()
     execute(first.path, "DELETE FROM segment_states")
     first.open()
 
     for _ in range(2):
         assert ENTRIES[30:] == await everything(first.journal)
-        await first.journal.compactor.settle()
+        await first.journal.engine.compactor.settle()
 
 
 async def test_a_segment_whose_keyed_messages_are_gone_is_indexed_once(node):
     """It was written by format 6, which has no pages of claims."""
     first = node("first")
     await first.journal.commit([range_of(ENTRIES[:1], key="k"), range_of(ENTRIES[1:10], after=1)], None)
-    await first.journal.sealer.seal_all()
+    await first.journal.engine.sealer.seal_all()
     await erase(first.journal, ENTRIES[:1])
     first.close()
     execute(first.path, "DELETE FROM segment_states")
     first.open()
 
-    assert [True, False] == [await settling.index_next_claims(first.journal) for _ in range(2)]
+    assert [True, False] == [await settling.index_next_claims(first.journal.engine) for _ in range(2)]
 
 
 @pytest.mark.slow

@@ -25,7 +25,7 @@ ALL = messages(120)
 
 async def lengths(node):
     """The rows of each object, in the order of time."""
-    listed = await node.journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
+    listed = await node.journal.engine.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
     return [segment.length for segment in sorted(listed, key=lambda segment: segment.first_id)]
 
 
@@ -34,7 +34,7 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
     first, second = node("first", leads=True, sizes=LARGE), node("second", sizes=LARGE)
     for one in (first, second):
         await one.journal.commit([range_of(ALL)], None)
-        await one.journal.sealer.seal_all()
+        await one.journal.engine.sealer.seal_all()
     while await first.archiver.step():
         pass
     assert [80, 20, 20] == await lengths(first)
@@ -85,7 +85,7 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     ]
     entries[5_000] = entries[5_000]._replace(msg="ERROR needle")
     first = node("first", leads=True, sizes=sizes)
-    first.journal.sizes = sizes._replace(indexed_rows=10**6)
+    first.journal.engine.sizes = sizes._replace(indexed_rows=10**6)
     await first.journal.commit([range_of(entries)], None)
     await first.settle()
     earlier = objects(tmp_path)

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
+from nodes.storage.archive import restore_journal
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.archive.restore import restore
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal
 from tests.unit.nodes.storage.archive.nodes import archived_ids
@@ -35,7 +35,7 @@ class ArchivedModel(Model):
     async def peer_archives(self):
         await self.peer.archiver.flush()
         await self.peer.catch_up(self.node)
-        await self.peer.journal.sealer.seal()
+        await self.peer.journal.engine.sealer.seal()
         await self.peer.settle()
         await self.node.archiver.flush()
 
@@ -62,7 +62,7 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     for _ in range(2):
         await model.peer_archives()
         await model.archive()
-    await restore(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
+    await restore_journal(Bucket(f"file://{tmp_path}/bucket"), "test", tmp_path / "restored" / "journal.sqlite")
 
     expected = await everything(model.journal)
     assert [message.id for message in expected] == archived_ids(tmp_path)

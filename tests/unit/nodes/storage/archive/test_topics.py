@@ -56,8 +56,8 @@ class TwoNodes:
 
     async def flood(self, *quiet):
         """A message into each quiet topic, and then a segment of `debug`; returns the former."""
-        sent = await self.send([*quiet, *["debug"] * self.first.journal.sizes.segment_rows])
-        await self.first.journal.sealer.seal("debug")
+        sent = await self.send([*quiet, *["debug"] * self.first.journal.engine.sizes.segment_rows])
+        await self.first.journal.engine.sealer.seal("debug")
         await self.rounds()
         return sent[: len(quiet)]
 
@@ -89,7 +89,7 @@ async def test_forgotten_messages_leave_the_bucket_and_are_not_restored(node, tm
     """Whether they are in the spool or in an object."""
     cluster = await TwoNodes.started(node)
     forgotten = await cluster.send(["_own"] * count)
-    await cluster.first.journal.sealer.seal("_own")
+    await cluster.first.journal.engine.sealer.seal("_own")
     await cluster.flood()
     assert "_own" in topics_in(tmp_path) or forgotten[0].id in spooled_text(tmp_path)
     position = Position({ORIGIN: len(cluster.sent)}).text()
@@ -243,7 +243,7 @@ async def test_quiet_topics_that_fill_the_disk_are_uploaded_together(node, tmp_p
     cluster = await TwoNodes.started(node, local_bytes=1_000)
     before = len(list(tmp_path.rglob("manifest/*")))
     await cluster.send([f"quiet-{number}" for number in range(8)])
-    await cluster.first.journal.sealer.seal_all()
+    await cluster.first.journal.engine.sealer.seal_all()
     await cluster.rounds()
 
     assert (9, before + 1) == (len(topics_in(tmp_path)), len(list(tmp_path.rglob("manifest/*"))))
@@ -281,7 +281,7 @@ async def test_a_backup_has_the_objects_files_and_rows_of_each_topic(node, tmp_p
     """Also those of an internal one, which are not counted as messages."""
     cluster = await TwoNodes.started(node)
     await cluster.flood("audit", "_internal")
-    await cluster.first.journal.sealer.seal("audit")
+    await cluster.first.journal.engine.sealer.seal("audit")
     backup.back_up(cluster.first.path, tmp_path / "backup")
     restored_manifest = backup.restore(tmp_path / "backup", tmp_path / "copy" / "journal.sqlite")
 
@@ -300,7 +300,7 @@ async def test_a_restore_always_has_the_messages_up_to_the_archived_vector(node,
         mixed = [busy] * chance.choice((5, 45, 90)) + chance.choices(others, k=chance.choice((2, 6, 15)))
         await cluster.send(chance.sample(mixed, len(mixed)))
         for topic in [busy, *others[: chance.randrange(2)]]:
-            await first.journal.sealer.seal(topic)
+            await first.journal.engine.sealer.seal(topic)
         victim = chance.choice([one for one in cluster.sent if one not in removed and one.topic != "_internal"][-10:-1])
         if chance.random() < 0.3:
             await commit_own(first.journal, await first.journal.plan_cutoffs(victim.id, topic=victim.topic))

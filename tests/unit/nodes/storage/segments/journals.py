@@ -21,7 +21,7 @@ BEGIN_S = 1_790_000_000
 def sealing(path, sizes=TINY, cluster="test", **options):
     """An open journal that may seal."""
     with closing(SqliteJournal(path, cluster, "a:1", sizes=sizes, **options)) as journal:
-        journal.sealing = True
+        journal.maintenance.sealing = True
         yield journal
 
 
@@ -42,7 +42,7 @@ async def everything(journal):
 async def erase(journal, erased):
     """Erase some messages, and apply that to their segments."""
     await commit_own(journal, [record for message in erased for record in await journal.plan_erasure(message.id)])
-    await journal.compactor.settle()
+    await journal.engine.compactor.settle()
 
 
 def files(path):

@@ -40,7 +40,7 @@ async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
         for _ in range(2):
             assert (ALL[:12], 12) == (await everything(journal), journal.last_arrival())
             assert tuple(batch.records) == (await journal.load(ORIGIN, 0, 10)).records
-            await journal.sealer.seal()
+            await journal.engine.sealer.seal()
     assert ((0, 0), 1) == (rows_and_blocks(path), len(files(path)))
 
 
@@ -55,13 +55,13 @@ async def test_packed_keys_have_the_same_claims_before_and_after_sealing(path):
         for _ in range(2):
             assert tuple(records) == (await journal.load(ORIGIN, 0, 10)).records
             assert expected == await journal.find_keys([*keys, "other"])
-            await journal.sealer.seal()
+            await journal.engine.sealer.seal()
 
 
 async def test_a_journal_that_does_not_seal_has_rows(path):
     """So the way back to an earlier version stays open."""
     with sealing(path, SIZES) as journal:
-        journal.sealing = False
+        journal.maintenance.sealing = False
         await journal.commit([packed_range(ALL[:10])], None)
         assert ALL[:10] == await everything(journal)
     assert ((10, 0), "3") == (rows_and_blocks(path), meta(path)["format"])
@@ -77,7 +77,7 @@ async def test_a_known_id_is_not_stored_again(path, earlier, neighbours):
     with sealing(path, SIZES) as journal:
         await journal.commit([range_of(others, origin=13), *([] if earlier.startswith("same") else [known])], None)
         if earlier == "segment":
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
         if earlier == "erased":
             await erase(journal, [last])
         ranges = [packed_range([*batch, last] if earlier == "same batch" else batch)]
@@ -122,7 +122,7 @@ async def test_rows_and_blocks_are_sealed_in_the_order_of_their_arrival(path):
         for start, stop in itertools.pairwise(bounds):
             await journal.commit([range_of(entries[start:stop], after=start)], None)
         for count in (13, 33, 46, 60, 70):
-            await journal.sealer.seal()
+            await journal.engine.sealer.seal()
             assert [entry.id for entry in entries[:count]] == sealed_ids(path)
 
 
@@ -131,7 +131,7 @@ async def test_blocks_with_erased_messages_are_rewritten_together(path):
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[start : start + 5], after=start) for start in range(0, 30, 5)], None)
         await erase(journal, ALL[::5])
-        await journal.compactor.rewrite()
+        await journal.engine.compactor.rewrite()
     assert ((0, 0), 2) == (rows_and_blocks(path), len(files(path)))
     assert [message.id for message in ALL if message not in ALL[::5]] == sealed_ids(path)
 
@@ -143,11 +143,11 @@ async def test_an_erased_text_leaves_the_files(path, job):
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range([*ALL[:3], secret, *ALL[4:10]])], None)
         await erase(journal, [secret])
-        await journal.scrub()
+        await journal.maintenance.scrub()
         assert secret.msg.encode() in path.read_bytes()  # so the text can be seen although it is compressed
-        await (journal.compactor.rewrite() if job == "rewrite" else journal.sealer.seal())
-        assert journal.needs_scrub
-        await journal.scrub()
+        await (journal.engine.compactor.rewrite() if job == "rewrite" else journal.engine.sealer.seal())
+        assert journal.maintenance.needs_scrub
+        await journal.maintenance.scrub()
 
         assert ALL[:3] + ALL[4:10] == await everything(journal)
         assert secret.id not in sealed_ids(path)
@@ -158,7 +158,7 @@ async def test_retention_by_size_removes_only_what_is_too_much(path):
     """An expired row counts as free although its block still has it."""
     with sealing(path, SegmentLimits()) as journal:
         await journal.commit([packed_range(messages(2_000))], None)
-        await journal.scrub()
+        await journal.maintenance.scrub()
         assert 50 < await expire(journal, ABOVE_ALL, above_bytes=11_000) < 1_500
         assert 0 == await expire(journal, ABOVE_ALL, above_bytes=11_000)
 
@@ -196,14 +196,14 @@ async def test_a_journal_from_before_blocks_gets_their_table(path):
     """It keeps its segments, and is not taken for one of an earlier release."""
     with sealing(path, SIZES) as journal:
         await journal.commit([range_of(ALL[:3])], None)
-        await journal.sealer.seal()
+        await journal.engine.sealer.seal()
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         connection.execute("DROP TABLE blocks")
         checksums.compute_checksums(connection)
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[3:10], after=3)], None)
         await check_journal(journal)
-        assert (ALL[:10], False) == (await everything(journal), journal.inherited)
+        assert (ALL[:10], False) == (await everything(journal), journal.cluster.inherited)
 
 
 @in_virtual_time
@@ -213,13 +213,13 @@ async def test_batches_wait_while_sealing_is_far_behind():
 
     async def waited_s():
         began_s = clock()
-        await journal.sealer.wait_if_behind()
+        await journal.engine.sealer.wait_if_behind()
         return clock() - began_s
 
     with running(sizes=SIZES) as journal:
         assert 0 == await waited_s()
         await asyncio.sleep(0.1)
-        async with journal.sealer.lock:
+        async with journal.engine.sealer.lock:
             await journal.commit([packed_range(entries[n : n + 10], after=n) for n in range(0, len(entries), 10)], None)
             await asyncio.sleep(2 * sealer.TICK_S)
             assert sealer.WAIT_S == pytest.approx(await waited_s())

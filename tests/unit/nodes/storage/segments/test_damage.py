@@ -73,7 +73,7 @@ async def answers(journal, caches):
     """The answer to each kind of read, or None for an error. No read knows of the damage that another has found."""
     word, field, vector = Search.of(parse('"<1"')), Search.of(parse('a="<7>"')), {ORIGIN: len(ALL)}
     for name in caches:
-        setattr(journal.segments, name, Cache(10**8))
+        setattr(journal.engine.segments, name, Cache(10**8))
     results = []
     for read in (
         journal.read("", 100),
@@ -93,11 +93,11 @@ async def answers(journal, caches):
         journal.hours(0, ALL[9].id),
         journal.plan_erasure(ALL[3].id),
     ):
-        journal.segments.damaged = {}
+        journal.engine.segments.damaged = {}
         try:
             results.append(await read)
         except StoreError:
-            assert journal.segments.damaged
+            assert journal.engine.segments.damaged
             results.append(None)
     return results
 
@@ -109,10 +109,10 @@ async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
     """Whether it flips before the first read of the file or after it. A repair then brings all answers back."""
     tables, sizes = MemoryTables(), TINY._replace(group_rows=20, indexed_rows=0)
     journal = MemoryJournal(tables, itertools.count(100).__next__, sizes=sizes, clock=lambda: BEGIN_S)
-    journal.sealing, journal.scan_s = True, math.inf
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
     await journal.commit([range_of(ALL)], None)
     with earlier_format(is_used=is_earlier):
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
     ((name, data),) = tables.folder.files.items()
     right, bits = await answers(journal, []), range(8 * len(data))
     assert None not in right
@@ -137,7 +137,7 @@ async def test_damage_during_a_large_merge_is_not_copied(path, is_earlier):
     with sealing(path, LARGE._replace(unmerged=0)) as journal:
         await journal.commit([range_of(messages(80))], None)
         with earlier_format(is_used=is_earlier):
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
         write, last = writer.FileWriter.add_part, files(path)[-1]
         intact = []
         with pytest.MonkeyPatch.context() as patch:
@@ -146,9 +146,9 @@ async def test_damage_during_a_large_merge_is_not_copied(path, is_earlier):
                 "add_part",
                 lambda *arguments: (write(*arguments), intact or intact.append(damage(last, group=3))),
             )
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
 
-        assert [last.name] == list(journal.segments.damaged)
+        assert [last.name] == list(journal.engine.segments.damaged)
         await journal.repairs.rebuild(last.name, [range_of(messages(80))])
         assert messages(80) == await everything(journal)
 
@@ -157,10 +157,10 @@ async def test_a_rewrite_that_fails_holds_up_no_other(path):
     """The error comes after the others are done."""
     with sealing(path) as journal:
         await journal.commit([range_of(sent := messages(60))], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         await erase(journal, sent[::20])
         before = files(path)
         damage(before[1], group=1)
         with pytest.raises(StoreError, match=before[1].name):
-            await journal.compactor.rewrite()
+            await journal.engine.compactor.rewrite()
         assert [False, True, False] == [file.exists() for file in before]

@@ -46,7 +46,7 @@ async def sealed_earlier(rows, indexed_rows=0, rules=0):
     """A journal whose segment has the levels of another version of the rules; 0 is that of 0.3.0."""
     sizes = SegmentLimits(group_rows=3, indexed_rows=indexed_rows)
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
-    journal.sealing, journal.scan_s = True, math.inf
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
     messages = [Message(ids.id_at(17 * 10**17, at), row[0], canonical(row[1])) for at, row in enumerate(rows)]
     earlier = {text: level for text, _, level, _ in rows}
 
@@ -58,7 +58,7 @@ async def sealed_earlier(rows, indexed_rows=0, rules=0):
         patch.setattr(writer, "RULES", rules)
         patch.setattr(building, "RULES", rules)
         await journal.commit([range_of(messages)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
     return journal, messages
 
 

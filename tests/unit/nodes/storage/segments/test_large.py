@@ -10,8 +10,8 @@ import pytest
 from common import ids
 from common.errors import StoreError
 from common.protocol.content import Message, canonical
+from nodes.replication.repair import CompressedRecords
 from nodes.storage.maintenance.compaction import merge_planner
-from nodes.storage.maintenance.damage.repair import CompressedRecords
 from nodes.storage.maintenance.pace import HEAVY_PAUSE_S, HEAVY_RATE, LargeMergePace
 from nodes.storage.segments import catalog
 from nodes.storage.segments.file_reader import FileReader
@@ -33,12 +33,12 @@ async def lengths(journal):
 async def fill(journal, entries=ALL[:80]):
     """Commit some messages, and merge them all."""
     await seal_each(journal, [entries])
-    await journal.compactor.compact()
+    await journal.engine.compactor.compact()
 
 
 async def merge_all(journal):
     """Do the merges of the background."""
-    while await journal.compactor.merge():
+    while await journal.engine.compactor.merge():
         pass
 
 
@@ -48,14 +48,14 @@ async def test_only_history_is_merged_until_compact(path, monkeypatch):
     monkeypatch.setattr(merge_planner, "WINDOW", 2)
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:180]])
-        while await journal.compactor.merge():
+        while await journal.engine.compactor.merge():
             assert ALL[:180] == await everything(journal)
         assert [80, 20, 20, 20, 20, 20] == await lengths(journal)
         await journal.commit([range_of(ALL[180:], after=180)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         await merge_all(journal)
         assert [80, 80, 20, 20, 20] == await lengths(journal)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
 
         assert ([80, 80, 60], 3) == (await lengths(journal), len(files(path)))
         assert range_of(ALL) == await journal.load(ORIGIN, 0, 220)
@@ -70,12 +70,12 @@ async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch
         await merge_all(journal)
         seen, select = set(), catalog._select
         monkeypatch.setattr(catalog, "_select", lambda *query: (seen.add(one.name) or one for one in select(*query)))
-        assert (False, set()) == (await journal.compactor.merge(), seen)
+        assert (False, set()) == (await journal.engine.compactor.merge(), seen)
         await journal.commit([range_of(ALL[200:], after=200)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
         seen.clear()
 
-        assert not await journal.compactor.merge()
+        assert not await journal.engine.compactor.merge()
         assert 0 < len(seen) <= 6
 
 
@@ -85,7 +85,7 @@ async def test_stragglers_widen_no_large_segment(path, off_s):
     strays = [Message(ids.id_at((BEGIN_S + off_s) * 10**9, n), "stray") for n in range(2)]
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:60], strays])
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert [2, 60] == sorted(await lengths(journal))
 
 
@@ -96,7 +96,7 @@ async def test_a_large_file_is_plain_parquet(path):
     with sealing(path, LARGE) as journal:
         await journal.commit([range_of(entries[:79:2]), range_of(entries[1:79:2], origin=12)], None)
         await journal.commit([range_of(entries[79:], origin=13, key="k")], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert entries == await everything(journal)
         assert range_of(entries[1:79:2][17:], origin=12, after=17) == await journal.load(12, 17, 39)
     (file,) = files(path)
@@ -126,7 +126,7 @@ async def test_a_large_merge_decodes_only_a_few_row_groups_ahead(path, monkeypat
         steps, decode, write = [], columns.decode, pq.ParquetWriter.write_batch
         monkeypatch.setattr(columns, "decode", lambda *arguments: steps.append(1) or decode(*arguments))
         monkeypatch.setattr(pq.ParquetWriter, "write_batch", lambda *arguments: steps.append(-1) or write(*arguments))
-        await journal.compactor.merge(eager=True)
+        await journal.engine.compactor.merge(eager=True)
 
         assert ([80], 40) == (await lengths(journal), steps.count(1))
         assert max(itertools.accumulate(steps)) <= 3
@@ -138,7 +138,7 @@ async def test_an_erasure_leaves_a_large_segment_large(path):
     with sealing(path, LARGE) as journal:
         await fill(journal, [secret, *ALL[1:80]])
         await erase(journal, [secret])
-        await journal.compactor.rewrite()
+        await journal.engine.compactor.rewrite()
 
         assert ([79], ALL[1:80]) == (await lengths(journal), await everything(journal))
         assert b"secret" not in files(path)[0].read_bytes()
@@ -150,9 +150,9 @@ async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:120]])
         for _ in range(steps):
-            assert await journal.compactor.merge()
+            assert await journal.engine.compactor.merge()
         await erase(journal, [ALL[3]])
-        await journal.compactor.rewrite()
+        await journal.engine.compactor.rewrite()
         assert ("<3>" not in sealed_texts(path), 6) == (True, len(files(path)))
         await merge_all(journal)
 
@@ -166,7 +166,7 @@ async def test_a_trickle_of_erasures_does_not_keep_a_large_merge_from_ending(pat
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:120]])
         for message in ALL[:3]:
-            await journal.compactor.merge(eager=eager)
+            await journal.engine.compactor.merge(eager=eager)
             await erase(journal, [message])
 
         assert max(await lengths(journal)) > 70
@@ -177,16 +177,16 @@ async def test_a_compaction_leaves_what_arrives_meanwhile(path, monkeypatch):
     """Here a segment is sealed after each of its merges."""
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:40]])
-        merge, starts = journal.compactor.merge, iter(range(40, 160, 5))
+        merge, starts = journal.engine.compactor.merge, iter(range(40, 160, 5))
 
         async def merge_then_seal(**options):
             has_merged, start = await merge(**options), next(starts)
             await journal.commit([range_of(ALL[start : start + 5], after=start)], None)
-            await journal.sealer.seal_all()
+            await journal.engine.sealer.seal_all()
             return has_merged
 
-        monkeypatch.setattr(journal.compactor, "merge", merge_then_seal)
-        await journal.compactor.compact()
+        monkeypatch.setattr(journal.engine.compactor, "merge", merge_then_seal)
+        await journal.engine.compactor.compact()
 
         assert [40, 5, 5] == await lengths(journal)
 
@@ -196,7 +196,7 @@ async def test_retention_divides_the_oldest_large_segment_once(path):
     with sealing(path, LARGE) as journal:
         await fill(journal, ALL[:160])
         assert 25 == await expire(journal, ALL[24].id)
-        await journal.compactor.rewrite()
+        await journal.engine.compactor.rewrite()
         await merge_all(journal)
         assert ([19, 19, 17, 80], ALL[25:160]) == (await lengths(journal), await everything(journal))
         await check_journal(journal)
@@ -230,10 +230,10 @@ async def test_a_large_merge_that_fails_is_not_repeated_at_once(path):
 
     with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:120]])
-        journal.segments.write = full
+        journal.engine.segments.write = full
         with pytest.raises(StoreError, match="full"):
             await merge_all(journal)
-        assert (False, ALL[:120]) == (await journal.compactor.merge(), await everything(journal))
+        assert (False, ALL[:120]) == (await journal.engine.compactor.merge(), await everything(journal))
 
 
 def test_a_large_merge_yields_to_heavy_ingestion():

@@ -43,16 +43,16 @@ async def history(count):
     tables.folder.files.update((segment.name, long_log.CONTENT) for segment, _, _ in listed)
     await long_log.list_files(journal, listed)
     await journal.commit([range_of(REAL)], None)
-    journal.sealing = True
-    await journal.sealer.seal_all()
+    journal.maintenance.sealing = True
+    await journal.engine.sealer.seal_all()
     return tables
 
 
 @contextlib.contextmanager
 def running(journal):
     """Run the jobs of a journal."""
-    journal.sealing = True
-    jobs = (journal.sealer.run(), journal.compactor.run(), upkeep.check(journal))
+    journal.maintenance.sealing = True
+    jobs = (journal.engine.sealer.run(), journal.engine.compactor.run(), upkeep.check(journal))
     tasks = list(map(asyncio.create_task, jobs))
     yield
     assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
@@ -80,14 +80,14 @@ async def costs(count):
         "ids far apart": lambda: journal.known_ids([ids.first_id(1), REAL[5].id]),
         "search": lambda: search_page(journal, ids.first_id(BEGIN_MS - HOUR_MS), 10, search=Search(contains="<7>")),
         "old hours": lambda: journal.hours(middle_ms // HOUR_MS - 5, ids.last_id(middle_ms // HOUR_MS * HOUR_MS - 1)),
-        "position": lambda: journal.in_background(
+        "position": lambda: journal.engine.in_background(
             lambda log: list(itertools.islice(catalog.of_origin(log.sql, middle), 3))
         ),
         "erasure": lambda: commit_own(journal, [Record(0, REAL[3].id, "", term=ERASURE)]),
     }.items():
         with measured(name):
             await work()
-    await journal.require_checked_catalog()  # once, before the first rewrite
+    await journal.engine.require_checked_catalog()  # once, before the first rewrite
     with running(journal), measured("jobs"):
         await journal.commit([range_of(messages(41)[40:], after=40)], None)
         await asyncio.sleep(40)
@@ -127,10 +127,13 @@ async def test_damage_anywhere_in_a_long_log_is_found():
     files |= {truncated: b"", altered: b"x" + long_log.CONTENT[1:], "0-stray.parquet": b""}
     with running(journal := opened(tables)):
         await asyncio.sleep(400)
-        assert ({missing, truncated, altered}, True) == (set(journal.segments.damaged), "0-stray.parquet" in files)
-        files |= dict.fromkeys(journal.segments.damaged, long_log.CONTENT)
+        assert ({missing, truncated, altered}, True) == (
+            set(journal.engine.segments.damaged),
+            "0-stray.parquet" in files,
+        )
+        files |= dict.fromkeys(journal.engine.segments.damaged, long_log.CONTENT)
         await asyncio.sleep(120)
-        assert ({}, False) == (journal.segments.damaged, "0-stray.parquet" in files)
+        assert ({}, False) == (journal.engine.segments.damaged, "0-stray.parquet" in files)
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])

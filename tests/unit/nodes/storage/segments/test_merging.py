@@ -18,7 +18,7 @@ YEAR_S = 365 * 86_400
 
 async def listed(journal):
     """The entries of all files, by their first ids."""
-    entries = await journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.FILE)))
+    entries = await journal.engine.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.FILE)))
     return sorted(entries, key=lambda segment: segment.first_id)
 
 
@@ -31,7 +31,7 @@ async def seal_each(journal, batches):
     """Commit and seal some batches, one after the other."""
     for after, batch in zip(itertools.accumulate(map(len, batches), initial=0), batches, strict=False):
         await journal.commit([range_of(batch, after=after)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
 
 
 @pytest.mark.parametrize("off_s", [-25 * YEAR_S, -3_600 * 5, 3_600 * 5])
@@ -43,7 +43,7 @@ async def test_stragglers_widen_no_ordinary_segment(path, off_s):
     with sealing(path, LIMITS) as journal:
         await seal_each(journal, [entries[start : start + 100] for start in range(0, 500, 100)])
         assert 1 == depth(await listed(journal))
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
 
         assert [10, 98, 98, 98, 98, 98] == sorted(segment.messages for segment in await listed(journal))
         assert sorted(entries) == await everything(journal)
@@ -58,7 +58,7 @@ async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
         await seal_each(journal, [entries[host::hosts] for host in range(hosts)])
         before = await listed(journal)
         assert hosts == depth(before)
-        while await journal.compactor.merge(eager=True):
+        while await journal.engine.compactor.merge(eager=True):
             gone = {*before} - {*(before := await listed(journal))}
             rewritten += sum(segment.messages for segment in gone)
             assert sum(segment.messages for segment in gone) <= 16 * limits.segment_rows
@@ -74,9 +74,9 @@ async def test_a_backfill_that_is_still_arriving_is_merged_only_in_eights(path):
     entries = messages(800)
     with sealing(path, LIMITS) as journal:
         await seal_each(journal, [entries[host::8] for host in range(7)])
-        assert not await journal.compactor.merge()
+        assert not await journal.engine.compactor.merge()
         await journal.commit([range_of(entries[7::8], after=700)], None)
-        await journal.sealer.seal_all()
+        await journal.engine.sealer.seal_all()
 
-        assert await journal.compactor.merge()
+        assert await journal.engine.compactor.merge()
         assert 1 == depth(await listed(journal))

@@ -41,7 +41,7 @@ class Model:
 
     def open(self):
         self.journal = MemoryJournal(self.tables, self.numbers.__next__, sizes=self.sizes, clock=lambda: NOW_MS / 1_000)
-        self.journal.sealing = True
+        self.journal.maintenance.sealing = True
 
     def new_record(self, ms, **more_fields):
         rng = self.rng
@@ -102,13 +102,13 @@ class Model:
         self.remove(until.__ge__)
 
     async def seal(self):
-        await self.journal.sealer.seal()
+        await self.journal.engine.sealer.seal()
 
     async def merge(self):
-        await self.journal.compactor.merge(eager=True)
+        await self.journal.engine.compactor.merge(eager=True)
 
     async def rewrite(self):
-        await self.journal.compactor.rewrite()
+        await self.journal.engine.compactor.rewrite()
 
     async def restart(self):
         self.open()
@@ -116,7 +116,7 @@ class Model:
     # Comparisons
 
     async def settle(self):
-        await self.journal.compactor.settle()
+        await self.journal.engine.compactor.settle()
 
     async def compare(self):
         """Reads are right before and after the compactor has settled what commits have deferred."""
@@ -126,7 +126,7 @@ class Model:
         assert len(arrived) == (await self.journal.size()).messages
         await self.compare_arrivals(arrived)
         await check_journal(self.journal)
-        assert not self.journal.segments.damaged
+        assert not self.journal.engine.segments.damaged
 
     async def compare_reads(self):
         arrived = list(dict.fromkeys(Message(r.id, r.msg, r.fields) for _, r in self.records))
@@ -194,7 +194,7 @@ class Model:
             parts = ([message for batch in window.batches for message in checked(batch)] for window in ranges)
             return [message for part in parts for message in sorted(part, reverse=reverse)]
 
-        return await self.journal.in_background(read)
+        return await self.journal.engine.in_background(read)
 
 
 def checked(batch):
@@ -239,7 +239,7 @@ async def test_a_thousand_field_names_need_few_columns():
     await model.merge()
     await model.compare()
 
-    (batch,) = await model.journal.in_background(lambda log: list(next(windows(log, "", ABOVE_ALL)).batches))
+    (batch,) = await model.journal.engine.in_background(lambda log: list(next(windows(log, "", ABOVE_ALL)).batches))
     assert len(batch.columns) <= 100
     assert len(batch.names()) >= 1_000
     assert [None] * 9 + ["7"] == batch.field("f9_7").to_pylist()

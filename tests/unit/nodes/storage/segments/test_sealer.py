@@ -32,8 +32,8 @@ from tests.unit.nodes.storage.segments.journals import BEGIN_S, TINY, everything
 def running(**options):
     """A journal in memory whose sealer and compactor run."""
     journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, **options)
-    journal.sealing = True
-    tasks = [asyncio.create_task(job.run()) for job in (journal.sealer, journal.compactor)]
+    journal.maintenance.sealing = True
+    tasks = [asyncio.create_task(job.run()) for job in (journal.engine.sealer, journal.engine.compactor)]
     yield journal
     assert all([task.cancel() for task in tasks])  # noqa: C419 (all are cancelled)
 
@@ -67,15 +67,15 @@ def with_keys(entries):
 async def test_rows_are_sealed_by_size_and_after_a_pause():
     """But only while sealing is on. A full disk is reported, and sealing resumes after it."""
     with running(sizes=TINY) as journal:
-        journal.sealing = False
+        journal.maintenance.sealing = False
         await journal.commit([range_of(messages(30))], None)
         assert 0 == await sealed_after(journal, 100)
         await journal.commit([range_of(messages(45)[30:], after=30)], None)
-        journal.sealing = journal.tables.connection.full = True
+        journal.maintenance.sealing = journal.tables.connection.full = True
         assert 0 == await sealed_after(journal, 2)
-        assert "full" in journal.sealer.error
+        assert "full" in journal.engine.sealer.error
         journal.tables.connection.full = False
-        assert (40, "") == (await sealed_after(journal, sealer.RETRY_S + 1), journal.sealer.error)
+        assert (40, "") == (await sealed_after(journal, sealer.RETRY_S + 1), journal.engine.sealer.error)
         assert 45 == await sealed_after(journal, backlog.QUIET_S)
 
 
@@ -99,7 +99,7 @@ async def test_erased_texts_leave_the_files_within_a_minute():
     with running() as journal:
         await journal.commit([range_of(entries)], None)
         assert 1_500 == await sealed_after(journal, 5)
-        journal.sealing, kept = False, set(range(1_500))
+        journal.maintenance.sealing, kept = False, set(range(1_500))
         for numbers in (erased, [1]):
             await commit_own(journal, [Record(0, entries[n].id, "", term=ERASURE) for n in numbers])
             kept -= set(numbers)
@@ -124,22 +124,22 @@ async def test_a_record_takes_at_most_35_bytes(path, as_range):
     with sealing(path, SegmentLimits()) as journal:
         empty_bytes = path.stat().st_size  # a page for each table and index
         await journal.commit([as_range(entries)], None)
-        await journal.compactor.compact()
-        await journal.forget_keys(BEGIN_S)
-        assert journal.key_bytes <= 15 * len(entries)
+        await journal.engine.compactor.compact()
+        await journal.maintenance.forget_keys(BEGIN_S)
+        assert journal.maintenance.key_bytes <= 15 * len(entries)
         grown_bytes = sum(file.stat().st_size for file in path.parent.rglob("*")) - empty_bytes
-        assert grown_bytes <= 35 * len(entries) + journal.key_bytes
+        assert grown_bytes <= 35 * len(entries) + journal.maintenance.key_bytes
 
 
 async def test_retention_by_size_counts_sealed_bytes(path):
     """It removes no more than needed, and whole files go."""
     with sealing(path) as journal:
         await journal.commit([range_of(entries := messages(100))], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         before = files(path)
         limit = (await journal.size()).sealed_bytes - int(2.02 * before[0].stat().st_size)
         assert 40 < await expire(journal, entries[-1].id, above_bytes=limit) <= 55
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert before[3:] == files(path)[1:]
 
 
@@ -149,8 +149,8 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
     with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:
         await journal.commit([keyed := with_keys(messages(1_000))], None)
         await journal.commit([range_of(messages(5_000)[1_000:], after=1_000)], None)
-        await journal.compactor.compact()
-        await journal.forget_keys(BEGIN_S)
+        await journal.engine.compactor.compact()
+        await journal.maintenance.forget_keys(BEGIN_S)
         size = await journal.size()
         limit = size.sealed_bytes * 9 // 10
 
@@ -163,7 +163,7 @@ async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
     with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:
         await journal.commit([range_of(entries := messages(3_000))], None)
         await journal.commit([range_of(entries, after=3_000)], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         limit = (await journal.size()).sealed_bytes * 9 // 10
 
         assert 0 < await expire(journal, entries[-1].id, above_bytes=limit) <= 1_000
@@ -177,8 +177,12 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
         keys = [key for (key,) in connection.execute("SELECT key FROM keys")]
     with sealing(path, SegmentLimits(), meta(path)["cluster"]) as journal:
         before, claims = await everything(journal), await journal.find_keys(keys)
-        assert (True, False, True) == (journal.inherited, journal.has_sealed, meta(path)["format"] < "5")
-        await journal.compactor.compact()
+        assert (True, False, True) == (
+            journal.cluster.inherited,
+            journal.maintenance.has_sealed,
+            meta(path)["format"] < "5",
+        )
+        await journal.engine.compactor.compact()
         await check_journal(journal)
         sealed_claims, by_id = await journal.find_keys(keys), {message.id: message for message in before}
         assert (before, claims.keys()) == (await everything(journal), sealed_claims.keys())
@@ -197,7 +201,7 @@ async def test_sqlite_returns_its_space(path, auto_vacuum):
         await journal.commit([range_of(entries)], None)
     execute(path, f"PRAGMA auto_vacuum = {auto_vacuum}", "VACUUM")
     with sealing(path, SegmentLimits(segment_bytes=3_500_000)) as journal:
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert (await journal.size()).bytes < 400_000
         assert (2, entries) == (len(files(path)), await everything(journal))
     with sealing(path) as journal:
@@ -210,7 +214,7 @@ async def test_fields_of_a_broken_peer_come_back_unchanged(path):
     entries = [message._replace(fields=fields) for message, fields in zip(messages(7), odd, strict=True)]
     with sealing(path) as journal:
         await journal.commit([range_of(entries)], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert entries == await everything(journal)
 
 
@@ -221,7 +225,7 @@ async def test_the_documented_queries_run_in_duckdb(tmp_path):
     entries = [message._replace(fields=canonical(f)) for message, f in zip(messages(301), fields, strict=True)]
     with sealing(path := tmp_path / "journal-5002.sqlite", SegmentLimits(segment_rows=300)) as journal:
         await journal.commit([range_of(entries)], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
     document = (ROOT / "docs/storage.md").read_text()
     queries = re.findall(r"```sql\n(.*?)```", document.replace("'data/", f"'{tmp_path}/"), re.DOTALL)
 

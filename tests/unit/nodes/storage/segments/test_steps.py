@@ -19,9 +19,9 @@ from tests.support.nodes.journals import check_journal, commit_own, range_of
 from tests.unit.nodes.storage.segments.journals import TINY, erase, everything, files, messages, sealed_ids, sealing
 
 JOBS = {
-    "seal": lambda journal: journal.sealer.seal(),
-    "merge": lambda journal: journal.compactor.merge(eager=True),
-    "rewrite": lambda journal: journal.compactor.rewrite(),
+    "seal": lambda journal: journal.engine.sealer.seal(),
+    "merge": lambda journal: journal.engine.compactor.merge(eager=True),
+    "rewrite": lambda journal: journal.engine.compactor.rewrite(),
 }
 ERASED, *KEPT = ALL = messages(21)
 
@@ -31,7 +31,7 @@ async def prepare(path):
     with sealing(path, TINY._replace(block_rows=6)) as journal:
         for start in (0, 5):
             await journal.commit([range_of(ALL[start : start + 5], after=start)], None)
-            await journal.sealer.seal()
+            await journal.engine.sealer.seal()
         await journal.commit([range_of(ALL[10:15], after=10), range_of(ALL[15:], after=15)], None)
         await erase(journal, [ERASED])
 
@@ -66,7 +66,7 @@ async def assert_whole(journal, path, expected):
     """The journal has exactly these messages; after compaction, so have its files."""
     assert expected == await everything(journal)
     await check_journal(journal)
-    await journal.compactor.compact()
+    await journal.engine.compactor.compact()
     await check_journal(journal)
     assert expected == await everything(journal)
     assert [message.id for message in expected] == sealed_ids(path)
@@ -123,8 +123,8 @@ async def test_changes_during_a_job_are_kept(path, job):
 
     with with_fault(path, 1, lambda: asyncio.run_coroutine_threadsafe(change(), loop).result()) as journal:
         await JOBS[job](journal)
-        await journal.compactor.settle()
-        await journal.compactor.rewrite(waste=1)
+        await journal.engine.compactor.settle()
+        await journal.engine.compactor.rewrite(waste=1)
         assert not {message.id for message in erased}.intersection(sealed_ids(path))
         await assert_whole(journal, path, [message for message in KEPT if message not in erased])
         assert ["k3", "k14", "k16"] == [(await journal.load(100 + n, 0, 1)).records[0].key for n in (3, 14, 16)]
@@ -143,5 +143,5 @@ async def test_a_read_keeps_its_snapshot(path):
         return [log.message(message) for message in (first, *stored)]
 
     with sealing(path) as journal:
-        assert KEPT == await journal._read(journal._scanners, read)
+        assert KEPT == await journal.engine.read(journal.engine.files.scanners, read)
         await assert_whole(journal, path, KEPT)

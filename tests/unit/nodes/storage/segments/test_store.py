@@ -20,7 +20,7 @@ async def fill(path, sizes=TINY):
     """A journal with all messages sealed."""
     with sealing(path, sizes) as journal:
         await journal.commit([range_of(ALL)], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
 
 
 async def test_a_missing_segment_fails_only_what_needs_it(path):
@@ -29,7 +29,7 @@ async def test_a_missing_segment_fails_only_what_needs_it(path):
     data = (lost := files(path)[0]).read_bytes()
     lost.unlink()
     with sealing(path) as journal:
-        assert {lost.name: "it is missing"} == journal.segments.damaged
+        assert {lost.name: "it is missing"} == journal.engine.segments.damaged
         for call in (
             journal.read("", 100),
             journal.get([ALL[3].id]),
@@ -58,20 +58,20 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
         await erase(journal, [ALL[5]])
         await expire(journal, ALL[1].id)
         await journal.commit([range_of([ALL[7]], origin=12, key="k")], None)  # it is a row again
-        await journal.compactor.settle()
+        await journal.engine.compactor.settle()
         await erase(peer, ALL[39:])
         last_arrival = journal.last_arrival()
         shutil.rmtree(files(path)[0].parent)
         await journal.repairs.verify()
 
-        for name in journal.segments.damaged:
+        for name in journal.engine.segments.damaged:
             with pytest.raises(StoreError, match="missing for the repair"):
                 await journal.repairs.rebuild(name, [await peer.load(ORIGIN, 0, 10)])
             await journal.repairs.rebuild(name, [await peer.load(*span) for span in await journal.repairs.spans(name)])
 
         await check_journal(journal)
         assert ALL[2:5] + ALL[6:39] == await everything(journal)
-        assert ({}, last_arrival) == (journal.segments.damaged, journal.last_arrival())
+        assert ({}, last_arrival) == (journal.engine.segments.damaged, journal.last_arrival())
 
 
 async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_own(path):
@@ -79,12 +79,12 @@ async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_ow
     await fill(path)
     old = path.read_bytes()
     with sealing(path, TINY._replace(segment_rows=50)) as journal:
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
     (merged,) = files(path)
     path.write_bytes(old)
     with sealing(path) as journal:
-        await journal.compactor.compact()
-        assert (3, True) == (len(journal.segments.damaged), merged.exists())
+        await journal.engine.compactor.compact()
+        assert (3, True) == (len(journal.engine.segments.damaged), merged.exists())
 
 
 async def test_a_missing_sqlite_file_does_not_delete_the_segments(path):
@@ -103,7 +103,7 @@ async def test_a_damaged_row_is_not_sealed(path):
         await journal.commit([range_of(ALL)], None)
         execute(path, "UPDATE messages SET msg = 'x' WHERE arrival = 7")
         with pytest.raises(StoreError, match=r"broken: .* damaged"):
-            await journal.sealer.seal()
+            await journal.engine.sealer.seal()
     assert [] == files(path)
 
 
@@ -117,12 +117,12 @@ async def test_reads_and_commits_open_only_the_files_that_they_need(path):
         return sum(len(batch.texts()) for window in windows(log, ALL[21].id, ALL[28].id) for batch in window.batches)
 
     with sealing(path) as journal:
-        assert 6 == await journal.in_background(scan)
+        assert 6 == await journal.engine.in_background(scan)
         await journal.commit([range_of(ALL[25:26], origin=12, key="k")], None)
         newest = await journal.read("", 5, newest_first=True)
         files(path)[-1].unlink()
         assert ALL[:-6:-1] == newest.entries == (await journal.read("", 5, newest_first=True)).entries
-        assert {} == journal.segments.damaged
+        assert {} == journal.engine.segments.damaged
 
 
 def test_a_cache_evicts_the_least_recently_used():

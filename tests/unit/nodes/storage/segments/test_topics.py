@@ -28,7 +28,9 @@ def spread(count, topics, run=1):
 
 async def listed(journal, tier=Tier.FILE):
     """The topic and the number of messages of each segment, in the order of arrival."""
-    return await journal.in_background(lambda log: [(s.topic, s.messages) for s in catalog.in_tier(log.sql, tier)])
+    return await journal.engine.in_background(
+        lambda log: [(s.topic, s.messages) for s in catalog.in_tier(log.sql, tier)]
+    )
 
 
 @in_virtual_time
@@ -93,14 +95,14 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
     with sealing(path) as journal:
         for after in (0, 18):
             await journal.commit([range_of(entries[after : after + 18], after=after)], None)
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
         assert [(topic, 12) for topic in THREE] == await listed(journal)
         everything_sent = await journal.load(ORIGIN, 0, 36)
         assert everything_sent.records[1::3] == (await journal.load(ORIGIN, 0, 36, ALL_IDS, ["audit"])).records
         for file in files(path)[1:]:
             file.write_bytes(b"damaged")
         await journal.repairs.verify()
-        for name in journal.segments.damaged:
+        for name in journal.engine.segments.damaged:
             await journal.repairs.rebuild(name, [everything_sent])
         assert ([(topic, 12) for topic in THREE], entries) == (await listed(journal), await everything(journal))
         await check_journal(journal)
@@ -122,7 +124,7 @@ async def test_a_range_of_several_topics_becomes_a_block_for_each_long_run(path,
             assert tuple(records) == (await journal.load(ORIGIN, 0, 14)).records
             assert list(packed) == [one._replace(node="") for one in (await journal.arrivals(0, 14))[0]]
             await check_journal(journal)
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
 
 
 async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
@@ -136,7 +138,7 @@ async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
         assert (300, before) == (sizes.pop("debug").messages, sizes)
         assert (10, ids.time_ms(small[1].id)) == (sizes["audit"].messages, sizes["audit"].oldest_ms)
         assert sizes[""].bytes < 2_000
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         sizes = await journal.topic_sizes()
         assert {catalog.topic_of(file.name): file.stat().st_size for file in files(path)} == {
             topic: size.bytes for topic, size in sizes.items()
@@ -154,7 +156,7 @@ async def test_a_journal_with_a_topic_keeps_format_7(path):
         await journal.commit([range_of(entries[1:], after=1)], None)
         assert "7" == meta(path)["format"]
         await commit_own(journal, [Record(0, entry.id, "", term=ERASURE) for entry in entries])
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         assert ([], "7") == (await everything(journal), meta(path)["format"])
 
 
@@ -165,7 +167,7 @@ async def test_a_damaged_topic_of_a_row_is_noticed(path, job):
         await journal.commit([range_of(spread(1, ["audit"]))], None)
         execute(path, "UPDATE messages SET topic = 'audiu'")
         with pytest.raises(StoreError, match=r"broken: .* damaged"):
-            await (check_journal(journal) if job == "check" else journal.sealer.seal())
+            await (check_journal(journal) if job == "check" else journal.engine.sealer.seal())
 
 
 @pytest.mark.parametrize(("first", "is_sealed"), [("audit", False), ("debug", True)])
@@ -176,9 +178,9 @@ async def test_an_id_that_two_nodes_imported_into_different_topics_stays_in_one(
     with sealing(path) as journal:
         await journal.commit([range_of([kept])], None)
         if is_sealed:
-            await journal.compactor.compact()
+            await journal.engine.compactor.compact()
         await journal.commit([range_of([other], origin=12)], None)
-        await journal.compactor.compact()
+        await journal.engine.compactor.compact()
         await check_journal(journal)
         assert [kept] == await everything(journal)
         assert (Record.of(kept, 1),) == (await journal.load(12, 0, 1)).records
