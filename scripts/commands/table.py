@@ -1,26 +1,21 @@
 """`threefold query`: the table that a query with `stats` computes."""
 
-import csv
 import json
-import re
 import sys
 from collections.abc import Iterator
 
 import click
 from rich.cells import cell_len
 
-from common.process import printable
 from scripts.client import Table
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
 from scripts.commands.count import cell, local_zone
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
 from scripts.commands.terminal import Terminal, read_topics_option
-from scripts.shared import output
+from scripts.shared import output, spreadsheets
 
 WIDEST_COLUMN = 80  # a longer cell is printed whole, but does not widen the other rows
-
-_FORMULA = re.compile(r"(?![-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?\Z)(\s*[-=+@]|[\t\r])")  # for a spreadsheet
 
 
 @click.command("query", cls=SearchCommand)
@@ -52,9 +47,7 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
             encode = json.JSONEncoder(ensure_ascii=sys.stdout.isatty()).encode
             sys.stdout.writelines(encode(row) + "\n" for row in result)
         case "csv":
-            writer = csv.writer(sys.stdout)
-            writer.writerow(printable(name, sys.stdout) for name in result.columns)
-            writer.writerows(map(_csv_cell, row) for row in result.rows)
+            spreadsheets.write_csv(sys.stdout, result.columns, result.rows)
         case _ if sys.stdout.isatty():
             sys.stdout.writelines(_aligned_lines(result))
         case _:
@@ -88,9 +81,3 @@ def _rounded(value: Cell) -> str:
 
 def _exact(value: Cell) -> str:
     return "" if value is None else cell(str(value))
-
-
-def _csv_cell(value: Cell) -> Cell:
-    if not isinstance(value, str):
-        return value
-    return printable(f"'{value}" if _FORMULA.match(value) else value, sys.stdout)

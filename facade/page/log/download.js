@@ -5,17 +5,11 @@ import { html } from "./elements.js";
 import { number } from "./format.js";
 import { rowsUrl } from "./rows.js";
 import { splitTable, urlOf } from "./search.js";
+import { guarded } from "./spreadsheets.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
 const COLUMNS = 1000; // fields with a column of their own; some spreadsheets open only 1,024 columns
 const OVERFLOW = "other fields"; // the column that has the rest, as JSON
-const SIGN = "[=+\\-@＝＋－＠﹦﹢﹣﹫]"; // starts a formula, also in its wide and small forms
-const BREAK = "[,;\\t-\\r\\x1c-\\x1e\\x85\\u2028\\u2029]"; // ends a cell or a row in some spreadsheet
-const SKIPPED = '[\\s"\\p{Cc}\\p{Cf}]'; // a spreadsheet may drop it from the start of a cell
-const FORMULA = new RegExp(`^(?:[\\t\\r]|${SKIPPED}*${SIGN})`, "u");
-// A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may start inside a value.
-const INNER_FORMULA = new RegExp(`${BREAK}(?:(?!${BREAK})${SKIPPED})*(?=${SIGN})`, "gu");
-const NUMBER = /^[-+]?\d+(\.\d+)?(e[-+]?\d+)?$/;
 
 /** Collects text as a Blob. */
 class Collected {
@@ -57,7 +51,7 @@ async function* linesOf(stream) {
 /** A cell of a table (RFC 4180) in which no spreadsheet finds a formula, wherever it splits the line. */
 function cell(value) {
   const text = String(value ?? "").replaceAll("\0", "\\x00"); // many programs stop reading at a NUL
-  const safe = (FORMULA.test(text) && !NUMBER.test(text) ? "'" : "") + text.replace(INNER_FORMULA, "$&'");
+  const safe = guarded(text);
   return /[",;\r\n\t]/.test(safe) || safe !== text ? `"${safe.replaceAll('"', '""')}"` : safe;
 }
 

@@ -1,0 +1,13 @@
+// Guards CSV against formulas. This is a copy of `guarded` in scripts/shared/spreadsheets.py; a test compares both.
+const SIGN = "[=+\\-@＝＋－＠﹦﹢﹣﹫]"; // starts a formula, also in its wide and small forms
+const BREAK = "[,;\\t-\\r\\x1c-\\x1e\\x85\\u2028\\u2029]"; // ends a cell or a row in some spreadsheet
+const SKIPPED = '[\\s"\\p{Cc}\\p{Cf}]'; // a spreadsheet may drop it from the start of a cell
+const FORMULA = new RegExp(`^(?:[\\t\\r]|${SKIPPED}*${SIGN})`, "u");
+// A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may start inside a value.
+const INNER_FORMULA = new RegExp(`${BREAK}(?:(?!${BREAK})${SKIPPED})*(?=${SIGN})`, "gu");
+const NUMBER = /^[-+]?\d+(\.\d+)?([eE][-+]?\d+)?$/;
+
+/** The text of a cell with a ' before anything that could run as a formula, wherever a spreadsheet splits the line. */
+export function guarded(text) {
+  return (FORMULA.test(text) && !NUMBER.test(text) ? "'" : "") + text.replace(INNER_FORMULA, "$&'");
+}

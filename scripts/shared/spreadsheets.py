@@ -1,0 +1,55 @@
+"""Writes CSV in which no spreadsheet finds a formula. Log text comes from strangers, and a formula can run commands.
+
+The page has a copy of `guarded` in facade/page/log/spreadsheets.js; a test compares both.
+"""
+
+import csv
+import re
+import unicodedata
+from collections.abc import Iterable, Sequence
+from typing import TextIO
+
+from common.process import printable
+
+_SIGN = re.compile("[-=+@\uff1d\uff0b\uff0d\uff20\ufe66\ufe62\ufe63\ufe6b]")  # also in its wide and small forms
+_BREAKS = frozenset(",;\t\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029")  # each ends a cell or a row in some spreadsheet
+_INVISIBLE = frozenset(("Cc", "Cf", "Zs", "Zl", "Zp"))  # the Unicode categories of controls and spaces
+_NUMBER = re.compile(r"[-+]?[0-9]+(\.[0-9]+)?([eE][-+]?[0-9]+)?")
+
+
+def write_csv(stream: TextIO, header: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
+    """Write a table with guarded cells, also in its header. None is an empty cell."""
+
+    def cell(value: object) -> str:
+        return "" if value is None else printable(guarded(str(value)), stream)
+
+    writer = csv.writer(stream)
+    writer.writerow(map(cell, header))
+    writer.writerows(map(cell, row) for row in rows)
+
+
+def guarded(text: str) -> str:
+    """The text of a cell with a `'` before anything that could run as a formula. A number stays a number.
+
+    A spreadsheet that splits at semicolons or tabs does not see our quotes, so a cell may also start inside the text.
+    """
+    if _NUMBER.fullmatch(text):
+        return text
+    needs_prefix = text.startswith(("\t", "\r"))
+    parts: list[str] = []
+    copied = 0  # the characters of the text that are in `parts`
+    for sign in _SIGN.finditer(text):
+        # The sign is harmless unless a spreadsheet may drop all that stands between the start of a cell and it.
+        start = sign.start()
+        while start and _may_be_dropped(text[start - 1]):
+            start -= 1
+        if start == 0:
+            needs_prefix = True
+        if not _BREAKS.isdisjoint(text[max(start - 1, 0) : sign.start()]):
+            parts += text[copied : sign.start()], "'"
+            copied = sign.start()
+    return ("'" if needs_prefix else "") + "".join(parts) + text[copied:]
+
+
+def _may_be_dropped(character: str) -> bool:
+    return character == '"' or unicodedata.category(character) in _INVISIBLE
