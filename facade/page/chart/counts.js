@@ -1,5 +1,6 @@
 // Counts the messages of a view by level and step of time. Times are milliseconds since 1970.
 import { jsonOf } from "./access.js";
+import { durationMs } from "./durations.js";
 import { timeOf, zoneOffset } from "./format.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
 import { urlOf } from "./search.js";
@@ -11,12 +12,11 @@ const SHORTEST_MS = 3e5; // of a chart without a chosen range
 const RECOUNT_MS = 500; // shortest pause between two counts
 const REST = 5; // the pause is at least so many times as long as the last count took
 const REMEMBERED = 50000; // ids of new messages, which a stream may repeat after a failover
-const UNITS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
+const SHORTEST_STEP_MS = 1000; // that /v1/counts takes
+const LONGEST_STEP_MS = durationMs("99999d"); // so that the end of a step is a valid date
 const STEPS = "1s 2s 5s 10s 15s 30s 1m 2m 5m 10m 15m 30m 1h 2h 3h 6h 12h 1d 2d 7d 14d 30d 90d 365d 3650d 36500d".split(
   " ",
 );
-
-const lengthOf = (step) => parseInt(step, 10) * UNITS[step.at(-1)];
 
 /** Add to the number of a level in the step that begins at a time. */
 function add(steps, begin, level, number) {
@@ -29,20 +29,22 @@ class Scale {
   constructor(from, to, wanted) {
     this.from = from;
     this.to = Math.max(to, from + 1);
-    this.automatic = STEPS.find((step) => (to - from) / lengthOf(step) <= BARS) || STEPS.at(-1);
+    this.automatic = STEPS.find((step) => (to - from) / durationMs(step) <= BARS) || STEPS.at(-1);
     this.step = this.fits(wanted) ? wanted : this.automatic;
-    this.length = lengthOf(this.step);
+    this.length = durationMs(this.step);
     this.offset = zoneOffset(to);
     this.tz = (this.offset < 0 ? "-" : "+") + iso(Math.abs(this.offset)).slice(11, 16);
   }
 
   fits(step) {
-    return /^[1-9]\d{0,4}[smhd]$/.test(step) && (this.to - this.from) / lengthOf(step) <= MOST_BARS;
+    const length = durationMs(step);
+    const isValid = Number.isInteger(length) && length >= SHORTEST_STEP_MS && length <= LONGEST_STEP_MS;
+    return isValid && (this.to - this.from) / length <= MOST_BARS;
   }
 
   /** The steps that the user may choose. */
   choices() {
-    return STEPS.filter((step) => this.fits(step) && lengthOf(step) <= this.to - this.from);
+    return STEPS.filter((step) => this.fits(step) && durationMs(step) <= this.to - this.from);
   }
 
   beginOf(time) {

@@ -1,8 +1,8 @@
 // What is shown, as the address bar has it, so that a link shows the same.
 import { useEffect, useState } from "preact/hooks";
+import { durationMs } from "./durations.js";
 import { LEVELS } from "./levels.js";
 
-const UNITS_MS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5, w: 6048e5 };
 export const STATISTICS = ["p50", "p90", "p95", "p99", "mean", "max", "sum"];
 const USUAL_STATISTIC = "p95";
 const CHOICES = {
@@ -13,13 +13,6 @@ const CHOICES = {
   view: ["list", "table", "patterns", "compare"],
 };
 const INCLUDED = { error: "fatal", debug: "trace" }; // by `level`, the parameter in links of earlier releases
-
-/** The length of a range such as 90m or 1h30m; 0 if it is invalid. */
-function durationMs(text) {
-  const parts = [...text.matchAll(/(\d+(?:\.\d+)?)([smhdw])/gy)];
-  if (parts.map(([part]) => part).join("") !== text) return 0;
-  return parts.reduce((sum, [, count, unit]) => sum + count * UNITS_MS[unit], 0);
-}
 
 function isTime(text) {
   return /\b\d{4}\b/.test(text) && !Number.isNaN(Date.parse(text)); // Chromium takes "now-1" for a day in 2001
