@@ -12,8 +12,8 @@ from common.protocol.alerts import InspectAlerts
 from common.protocol.messages import Erased
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
 from common.query import membership
+from common.query.plan import StagedQuery
 from common.query.sources import SUBJECTS
-from common.query.stages import StagedQuery
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Or
 
 

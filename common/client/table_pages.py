@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from common.client.discovery import LOGGING
 from common.errors import TableLimitError, UnavailableError
-from common.protocol.tables import Tabulate, Tabulated
+from common.protocol.tables import Answer, Tabulate, Tabulated
 
 RUNS = 6  # limit on the computations of one table; each failover starts one
 
@@ -23,6 +23,10 @@ class TablePages:
     @property
     def is_complete(self) -> bool:
         return bool(self.pages) and len(self.pages) == self.pages[-1].pages
+
+    @property
+    def answer(self) -> Answer:
+        return Answer(self.pages)
 
     def add(self, reply: Tabulated) -> None:
         """Take in a reply. One from another computation discards the earlier pages.

@@ -11,11 +11,12 @@ from common.protocol.notifications import LINES, Notification
 from common.protocol.position import PositionText
 from common.protocol.search import FieldName, Search
 from common.query.dimensions import DIMENSIONS
-from common.query.table.plan import Cell
+from common.query.schema import Cell
 from common.topics import Topic, Topics
 
 WATCHES = 200  # limit on the searches of one Match
 JOINED = 3  # limit on the further positions of one Watch
+REPORTED_COLUMNS = 8  # limit on the columns of each caveat of a rule, so that those of all rules fit into one report
 LISTED_GROUPS = 1_000  # limit on the firing groups that a report lists
 
 
@@ -154,6 +155,15 @@ class FiringGroup(Struct, frozen=True, kw_only=True, omit_defaults=True):
     values: tuple[tuple[str, Cell], ...] = ()
 
 
+class RuleCaveats(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The Caveats of the last window of a rule that had matches. `warning` has them in words."""
+
+    warning: Reason = ""
+    skipped: dict[str, int] = {}
+    approximate: tuple[str, ...] = ()
+    unmatched: int = 0
+
+
 class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The state of a rule.
 
@@ -181,6 +191,7 @@ class RuleReport(Struct, frozen=True, kw_only=True, omit_defaults=True):
     missed_ms: Timestamp = 0
     error: Reason = ""
     is_broken: bool = False
+    caveats: RuleCaveats | None = None
     history: tuple[Notified, ...] = ()
     groups: tuple[FiringGroup, ...] = ()
     revision: str = ""  # of the RuleEntry to whose topics and dimensions the groups belong

@@ -396,7 +396,7 @@ class Sample(BaseScan, frozen=True, kw_only=True):
     """Asks a logging node for random messages as columns, newest first. Answered by Sampled.
 
     Attributes:
-        selection: tells the matches from the other messages. It has no stages, but sees the fields of the search's.
+        selection: tells the matches from the other messages. Without stages, it sees the fields of the search's.
         match_share, other_share: the probability that a message of each kind is drawn.
         names: the dimensions of the columns.
         step_ms: the length of the time steps in the first column.

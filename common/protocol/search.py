@@ -5,27 +5,33 @@ from collections.abc import Callable
 from typing import Annotated, NamedTuple
 
 import msgspec
-from msgspec import Meta
-from msgspec.structs import replace
+from msgspec import Meta, Struct
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Content
 from common.query import membership, numbers
-from common.query.cost import cost_of, stage_cost
+from common.query.cost import cost_of
 from common.query.message import DecodedMessage
-from common.query.stages import Stage, StagedQuery
+from common.query.message_row import is_found
+from common.query.plan import SEARCH_STAGES, StagedQuery
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
 from common.query.text import composed, folded
 from common.query.tree import (
+    EVERYTHING,
     And,
     Builtin,
     Condition,
     Contains,
     Equals,
+    Expression,
     HasElement,
     InNetwork,
     IsNumber,
     Not,
     Or,
+    Subject,
     Wildcard,
     terms,
 )
@@ -40,7 +46,24 @@ TOO_COSTLY = "the search takes too long for one message"  # the reason with whic
 Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 FieldName = Annotated[str, Meta(min_length=1, max_length=NAME_CHARACTERS)]
 
-decoded_tree = msgspec.json.Decoder(Condition | StagedQuery).decode
+
+class _Extraction(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """The attributes of an Extract, and the condition after it."""
+
+    source: Subject
+    pattern: str
+    names: Annotated[tuple[FieldName, ...], Meta(min_length=1)]
+    condition: Condition = EVERYTHING
+
+
+class _Extractions(Expression, frozen=True, tag="stagedquery"):
+    """The encoding of a StagedQuery that only extracts and filters. Stored rules and earlier releases have it."""
+
+    condition: Condition
+    stages: Annotated[tuple[_Extraction, ...], Meta(max_length=SEARCH_STAGES)]
+
+
+_decode_tree = msgspec.json.Decoder(Condition | StagedQuery | _Extractions).decode
 
 
 class Search(NamedTuple):
@@ -58,7 +81,7 @@ class Search(NamedTuple):
 
     @classmethod
     def of(cls, condition: Condition | StagedQuery) -> "Search":
-        return cls(tree=msgspec.json.encode(condition).decode())
+        return cls(tree=msgspec.json.encode(_as_extractions(condition) or condition).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""
@@ -66,6 +89,36 @@ class Search(NamedTuple):
 
 
 NO_SEARCH = Search()
+
+
+def decoded_tree(tree: str) -> Condition | StagedQuery:
+    """The inverse of `Search.of`; raises ValueError or RecursionError."""
+    decoded: Condition | StagedQuery | _Extractions = _decode_tree(tree)
+    if not isinstance(decoded, _Extractions):
+        return decoded
+    stages: list[RowStage] = []
+    for stage in decoded.stages:
+        stages.append(Extract(stage.source, stage.pattern, stage.names))
+        if stage.condition != EVERYTHING:
+            stages.append(Where(stage.condition))
+    return StagedQuery(decoded.condition, tuple(stages))
+
+
+def _as_extractions(query: Condition | StagedQuery) -> _Extractions | None:
+    """The earlier encoding of a query with stages; None if it has none."""
+    if not isinstance(query, StagedQuery):
+        return None
+    extractions: list[_Extraction] = []
+    for stage in query.stages:
+        if type(stage) is Extract:
+            extractions.append(_Extraction(stage.source, stage.pattern, stage.names))
+        elif isinstance(stage, Where) and extractions:
+            earlier = extractions[-1].condition
+            condition = stage.condition if earlier == EVERYTHING else And((earlier, stage.condition))
+            extractions[-1] = msgspec.structs.replace(extractions[-1], condition=condition)
+        else:
+            return None
+    return _Extractions(query.condition, tuple(extractions))
 
 
 @functools.lru_cache(maxsize=256)
@@ -77,7 +130,7 @@ def staged_of(search: Search) -> StagedQuery:
     if search.tree:
         try:
             decoded = rewritten(decoded_tree(search.tree), membership.from_regexes)
-        except (msgspec.DecodeError, RecursionError) as error:
+        except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise InvalidMessageError(f"the tree of a search is not valid: {error}") from error
         if isinstance(decoded, StagedQuery):
             return StagedQuery(And((*operands, decoded.condition)), decoded.stages)
@@ -101,10 +154,7 @@ def upgraded_search(search: Search) -> Search:
 
 def rewritten(query: Condition | StagedQuery, rewrite: Callable[[Condition], Condition]) -> Condition | StagedQuery:
     """A query in which `rewrite` has replaced the conditions before and after each stage."""
-    if not isinstance(query, StagedQuery):
-        return rewrite(query)
-    stages = (replace(stage, condition=rewrite(stage.condition)) for stage in query.stages)
-    return StagedQuery(rewrite(query.condition), tuple(stages))
+    return query.with_conditions(rewrite) if isinstance(query, StagedQuery) else rewrite(query)
 
 
 def _with_numbers(condition: Condition) -> Condition:
@@ -127,15 +177,15 @@ def condition_of(search: Search) -> Condition:
     return staged_of(search).condition
 
 
-def stages_of(search: Search) -> tuple[Stage, ...]:
-    """The stages of a search, each with the conditions after it."""
+def stages_of(search: Search) -> tuple[RowStage, ...]:
+    """The stages of a search, including its later filters."""
     return staged_of(search).stages
 
 
 @functools.lru_cache(maxsize=256)
 def search_cost(search: Search) -> int:
     """The worst-case work for one byte of a message; see `common.query.cost`."""
-    return cost_of(staged_of(search).conditions) + sum(map(stage_cost, stages_of(search)))
+    return cost_of(staged_of(search).conditions) + sum(stage.cost() for stage in stages_of(search))
 
 
 class Matcher:
@@ -145,4 +195,5 @@ class Matcher:
         self._staged = staged_of(search)
 
     def matches(self, content: Content) -> bool:
-        return DecodedMessage(content.msg, content.fields, getattr(content, "topic", "")).passes(self._staged)
+        message = DecodedMessage(content.msg, content.fields, getattr(content, "topic", ""), getattr(content, "id", ""))
+        return is_found(message, self._staged)

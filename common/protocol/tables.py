@@ -1,21 +1,25 @@
 """The messages of table queries. One node computes a whole table, and sends its rows in pages."""
 
 import functools
-from typing import Annotated, ClassVar, NamedTuple
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Annotated, Any, ClassVar, NamedTuple
 
 import cramjam
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
 from common.errors import InvalidMessageError
 from common.protocol.content import Vector
 from common.protocol.messages import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
-from common.query.table.plan import COLUMNS, Name, Plan
-from common.query.tree import ValueKind
+from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
+from common.query.plan import Plan
+from common.query.schema import COLUMNS, Name
+from common.query.tree import Unreadable, ValueKind
 
 PLAN_CHARACTERS = 131_072  # limit on a plan as JSON
 SKIPPED_COLUMNS = 1_000  # limit on the columns whose skipped values are reported
-EXAMPLE_CHARACTERS = 100  # the example of a skipped value is truncated to this length
 PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade each hold a whole answer
 
 Amount = Annotated[int, Meta(ge=0)]
@@ -31,14 +35,17 @@ class Tabulate(BaseScan, frozen=True, kw_only=True):
         job: a random number that all requests for one table share. A node that does not know it starts to compute.
         ticket: if it equals `job`, a node answers PENDING while it computes. Otherwise it answers without pages.
         run, page: the `run` of the last reply, and the page wanted of it. Another run answers with its first page.
+        now_ms: the result of `now()`; 0 for the node's time.
     """
 
+    ADDED = (*BaseScan.ADDED, "now_ms")
     newest_first: ClassVar[bool] = False
 
     plan: Annotated[str, Meta(max_length=PLAN_CHARACTERS)]
     job: Ticket = 0
     run: Ticket = 0
     page: Amount = 0
+    now_ms: Amount = 0
 
 
 class Skipped(NamedTuple):
@@ -50,7 +57,7 @@ class Skipped(NamedTuple):
 
 
 class UnreadableCell(NamedTuple):
-    """A cell that a comparison after the first Stats could not read."""
+    """A cell that a comparison on a column could not read."""
 
     column: Name
     kind: ValueKind
@@ -66,10 +73,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         refusal: the limit that the table exceeds, or "".
         pages: the page count; 0 while the node is computing. Only the first page has the next six attributes.
         messages: the number of messages that the search has selected.
-        skipped: for each name with skipped values, also if a later stage has dropped its column.
-        approximate: the columns that are, or are computed from, an approximate percentile or a number from 2**53 on.
-        unmatched: the number of messages that did not fit a stage of the search.
-        unreadable: the first cell that a comparison could not read.
+        skipped, approximate, unmatched, unreadable: its Caveats.
         is_readable, node, vector: as in BaseScanReply.
     """
 
@@ -86,10 +90,62 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
 
+    @property
+    def caveats(self) -> Caveats:
+        cell = self.unreadable
+        return Caveats(
+            skipped=Counter({skipped.column: skipped.values for skipped in self.skipped}),
+            examples={skipped.column: skipped.example for skipped in self.skipped},
+            approximate=set(self.approximate),
+            unmatched=self.unmatched,
+            unreadable=UnreadableValue(Unreadable(cell.column, cell.kind), cell.example) if cell else None,
+        )
+
+    def with_caveats(self, caveats: Caveats, columns: Sequence[str]) -> "Tabulated":
+        """The first page of a table with some columns."""
+        skipped = [Skipped(name, values, caveats.examples[name]) for name, values in caveats.skipped.items()]
+        value = caveats.unreadable
+        return replace(
+            self,
+            skipped=tuple(skipped[:SKIPPED_COLUMNS]),
+            approximate=tuple(name for name in columns if name in caveats.approximate),
+            unmatched=caveats.unmatched,
+            unreadable=UnreadableCell(str(value.term.subject), value.term.kind, value.example) if value else None,
+        )
+
     def json_rows(self) -> bytes:
         if self.rows.startswith(b"["):
             return self.rows
         return bytes(cramjam.zstd.decompress(self.rows, max_output_size=REPLY_BYTES))
+
+
+class Answer(NamedTuple):
+    """A whole table. Whoever shows its rows, or anything computed from them, must also pass on its `caveats`."""
+
+    pages: Sequence[Tabulated]
+
+    @property
+    def messages(self) -> int:
+        """The number of messages that the search has selected."""
+        return self.pages[0].messages
+
+    @property
+    def caveats(self) -> Caveats:
+        return self.pages[0].caveats
+
+    @property
+    def is_readable(self) -> bool | None:
+        """As in BaseScanReply."""
+        return self.pages[0].is_readable
+
+    @property
+    def node(self) -> str:
+        return self.pages[0].node
+
+    def rows(self) -> Iterator[list[Any]]:
+        """The cells of each row. Only one page is decoded at a time."""
+        for page in self.pages:
+            yield from msgspec.json.decode(page.json_rows())
 
 
 def packed_rows(json_rows: bytes) -> bytes:

@@ -9,7 +9,6 @@ import time
 from collections import Counter
 
 from common.errors import OverrunError
-from common.query.stages import Stage
 from common.query.tree import (
     Condition,
     HasElement,
@@ -76,7 +75,3 @@ def term_cost(term: Term) -> int:
     if isinstance(term, Pattern):
         return FORM_COST
     return max(1, compiled(term.expression).programsize // 2) if isinstance(term, Regex | Wildcard | WildWord) else 1
-
-
-def stage_cost(stage: Stage) -> int:
-    return max(1, int(compiled(stage.expression, captures=True).programsize) // 2)

@@ -5,26 +5,21 @@ Stored messages are never searched this way; nodes scan them by column.
 
 import itertools
 import unicodedata
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 
 from common.formats.wrappers import unwrapped
-from common.query import sources
-from common.query.labels import extracted_name, is_in_line, label_of, labels_of
+from common.query import sources, tree
+from common.query.labels import is_in_line, label_of, labels_of
 from common.query.levels import level_of
-from common.query.masking import error_of
-from common.query.stages import Stage, StagedQuery
+from common.query.masking import error_of, form_of, with_error
 from common.query.text import SPELLINGS, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
-    EVERYTHING,
-    And,
     Builtin,
     Condition,
     Contains,
     IsNumber,
     LineRegex,
-    Not,
-    Or,
     Pattern,
     Regex,
     Subject,
@@ -43,7 +38,8 @@ Normalise = Callable[[str], str]
 class DecodedMessage:
     """The text and the topic of a message, and its fields, which are decoded from JSON when they are first needed."""
 
-    def __init__(self, text: str, fields: str, topic: str = "") -> None:
+    def __init__(self, text: str, fields: str, topic: str = "", message_id: str = "") -> None:
+        self.id = message_id
         self._text, self._topic = text, topic
         self._encoded_fields = fields
         self.characters = len(text) + len(fields)
@@ -52,12 +48,12 @@ class DecodedMessage:
     @cached_property
     def level(self) -> str:
         """The normalised level, or ""."""
-        return level_of(self._text, self._fields)
+        return level_of(self._text, self.fields)
 
     @cached_property
     def labels(self) -> dict[str, str]:
         """The stored fields, the service and the level, as Loki's API names them."""
-        return labels_of(self._fields, self.level)
+        return labels_of(self.fields, self.level)
 
     def strings_in_line(self, stream_labels: tuple[str, ...]) -> list[str]:
         """The values of the fields that a line filter of LogQL searches."""
@@ -65,45 +61,18 @@ class DecodedMessage:
 
     def has_object(self, path: str) -> bool:
         """True if some fields are the members of an object, as `user.id` is of `user`."""
-        return any(name.startswith(f"{path}.") for name in self._fields)
+        return any(name.startswith(f"{path}.") for name in self.fields)
 
-    def passes(self, staged: StagedQuery) -> bool:
-        """True if the message meets the conditions before and after each stage."""
-        if not self.satisfies(staged.condition):
-            return False
-        extracted: dict[str, str] = {}
-        for stage in staged.stages:
-            extracted |= self._extract(stage, extracted)
-            if not self.satisfies(stage.condition, extracted):
-                return False
-        return True
+    @property
+    def form(self) -> str:
+        """The form by which patterns group this message."""
+        error = error_of(self.fields)
+        return with_error(form_of(self._text), error and form_of(error))
 
-    def fields_after(self, stages: Iterable[Stage]) -> dict[str, FieldValue]:
-        """The stored fields, with those that some stages add or replace."""
-        extracted: dict[str, str] = {}
-        for stage in stages:
-            extracted |= self._extract(stage, extracted)
-        return {name: value for name, value in self._fields.items() if composed(name) not in extracted} | extracted
+    def satisfies(self, condition: Condition) -> bool:
+        return tree.holds(condition, self.passes)
 
-    def _extract(self, stage: Stage, extracted: Mapping[str, str]) -> dict[str, str]:
-        if isinstance(stage.source, str) and (name := extracted_name(stage.source)) in extracted:
-            return stage.fields(extracted[name])
-        return next(map(stage.fields, self.values_of(stage.source).values()), {})
-
-    def satisfies(self, condition: Condition, extracted: Mapping[str, str] | None = None) -> bool:
-        """True if the message matches, with some `extracted` fields in place of the stored ones."""
-        match condition:
-            case And(operands):
-                return all(self.satisfies(operand, extracted) for operand in operands)
-            case Or(operands):
-                return any(self.satisfies(operand, extracted) for operand in operands)
-            case Not(operand):
-                return not self.satisfies(operand, extracted)
-            case Term(str(subject)) if extracted and (name := extracted_name(subject)) in extracted:
-                return not isinstance(condition, IsNumber) and condition.accepts(extracted[name])
-        return self._passes_term(condition)
-
-    def _passes_term(self, term: Term) -> bool:
+    def passes(self, term: Term) -> bool:
         match term:
             case Contains(Builtin.ANY_TEXT, text) if text not in self._all_text:
                 return False
@@ -114,43 +83,12 @@ class DecodedMessage:
             case LineRegex(Builtin.ANY_TEXT):
                 return any(map(term.accepts, (self._text, *self.strings_in_line(term.stream_labels))))
             case Pattern():
-                return term.accepts(self._text, error_of(self._fields))
+                return term.accepts(self._text, error_of(self.fields))
             case _:
                 return any(map(term.accepts, self.values_of(term.subject).values()))
 
-    def matched_subjects(self, staged: StagedQuery) -> set[Subject]:
-        """Where this message, which passes a query, has what the query requires. A negated term requires nothing.
-
-        A field that a stage extracts counts as the source of that stage.
-        """
-        subjects = self._matched_by(staged.condition, {}, is_positive=True)
-        extracted: dict[str, str] = {}
-        for stage in staged.stages:
-            extracted |= self._extract(stage, extracted)
-            if stage.condition != EVERYTHING:
-                subjects |= self._matched_by(stage.condition, extracted, is_positive=True)
-        for stage in reversed(staged.stages):
-            if made := subjects & extracted.keys() & set(stage.names):
-                subjects = (subjects - made) | {stage.source}
-        return subjects
-
-    def _matched_by(self, condition: Condition, extracted: Mapping[str, str], *, is_positive: bool) -> set[Subject]:
-        match condition:
-            case Not(operand):
-                return self._matched_by(operand, extracted, is_positive=not is_positive)
-            case And(operands) | Or(operands):
-                # A branch that fails as a whole is not the reason for the match, even if one of its terms holds.
-                deciding = (operand for operand in operands if self.satisfies(operand, extracted) == is_positive)
-                return {
-                    subject
-                    for operand in deciding
-                    for subject in self._matched_by(operand, extracted, is_positive=is_positive)
-                }
-        return self._matched_by_term(condition, extracted) if is_positive else set()
-
-    def _matched_by_term(self, term: Term, extracted: Mapping[str, str]) -> set[Subject]:
-        if isinstance(term.subject, str) and (name := extracted_name(term.subject)) in extracted:
-            return {name}
+    def matched_by(self, term: Term) -> set[Subject]:
+        """Where a term matches."""
         if isinstance(term, IsNumber):
             return set(self._with_number(term))
         if isinstance(term, Pattern):
@@ -185,13 +123,11 @@ class DecodedMessage:
 
     def _with_number(self, term: IsNumber) -> list[str]:
         """The fields that pass a term."""
-        names = [
-            name for name, value in self._fields.items() if not isinstance(value, str) and term.accepts(str(value))
-        ]
+        names = [name for name, value in self.fields.items() if not isinstance(value, str) and term.accepts(str(value))]
         return [name for name in names if term.subject in (Builtin.ANY_TEXT, composed(name))]
 
     def _whole_fields(self, names: Iterable[Subject]) -> dict[Subject, list[Span]]:
-        return {name: [(0, len(as_text(self._fields[str(name)])))] for name in names}
+        return {name: [(0, len(as_text(self.fields[str(name)])))] for name in names}
 
     def _word_spans(self, word: Contains) -> dict[Subject, list[Span]]:
         """Where a word matches. The search of the fields ends when all its occurrences are found."""
@@ -226,12 +162,13 @@ class DecodedMessage:
         return self._forms[value, normalise]
 
     @cached_property
-    def _fields(self) -> dict[str, FieldValue]:
+    def fields(self) -> dict[str, FieldValue]:
+        """The stored fields."""
         return fields_of(self._encoded_fields)
 
     @cached_property
     def _texts(self) -> dict[Subject, str]:
-        values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self._fields.items()]
+        values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self.fields.items()]
         return {name: value for name, value in values if isinstance(value, str) and name != SPELLINGS}
 
     @cached_property
@@ -250,7 +187,7 @@ class DecodedMessage:
             case Builtin.TOPIC:
                 return {subject: shown_name(self._topic)}
             case Builtin.SERVICE | Builtin.HOST:
-                return sources.source_of(subject, self._text, self._fields)
+                return sources.source_of(subject, self._text, self.fields)
             case Builtin.ANY_TEXT:
                 return self._texts
             case _:
@@ -263,7 +200,7 @@ class DecodedMessage:
                 unwraps = label.wrapper_start is not None and self._text.startswith(label.wrapper_start)
                 found = unwrapped(self._text)[0] if unwraps else self._text
             return {subject: found} if found else {}
-        return {name: as_text(value) for name, value in self._fields.items() if composed(name) == subject}
+        return {name: as_text(value) for name, value in self.fields.items() if composed(name) == subject}
 
 
 class _Normalised:

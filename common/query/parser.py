@@ -1,321 +1,289 @@
-"""Parses the query language of docs/search.md by recursive descent.
+"""Parses whole queries: a condition, and the stages after it. Each stage parses its own arguments.
 
-    query   = any? ("|" ("extract" | "regexp") phrase ("from" name)? ("|"? any)*)*
-    any     = all ("OR" all)*
-    all     = operand ("AND"? operand)*
-    operand = ("NOT" | "-") operand | "(" any ")" | name operator value | phrase | word
+    pipeline = ">"? condition? ("|" stage)*
 
-What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer. A `|`
-is a word too, unless it stands alone before a stage. After a stage, no word begins with it.
+A table query is always a pipeline. A search is one only if it begins with `>`. In a *plain search*, a `|` is a word,
+because log lines have pipes, and what such a search finds must never change. Its stages begin at the first
+`| extract "` or `| regexp "`; the words after a later `|` are a filter unless they are reserved.
 """
 
-import json
-import math
 import re
-from typing import Any, NoReturn
+from typing import NamedTuple
 
-from msgspec.structs import replace
+from common.query import plan, stages
+from common.query.expressions import Formula
+from common.query.plan import SEARCH_STAGES, STAGES, Plan, StagedQuery
+from common.query.schema import INTERNAL
+from common.query.stages.base import RowStage, Stage
+from common.query.stages.extract import Extract
+from common.query.stages.math import Intermediate
+from common.query.stages.where import Where
+from common.query.syntax.conditions import QUERY_CHARACTERS
+from common.query.syntax.stages import StageParser
+from common.query.tree import EVERYTHING, Condition, Subject
 
-from common.errors import QueryError
-from common.query import dialects, levels, masking, membership, numbers, quantities, sources, stages
-from common.query.dimensions import LEVEL, TOPIC
-from common.query.stages import Stage, StagedQuery
-from common.query.text import composed, folded
-from common.query.tree import (
-    EVERYTHING,
-    NUMBER,
-    RELATIONS,
-    And,
-    Builtin,
-    Compare,
-    CompareQuantity,
-    Condition,
-    Contains,
-    Equals,
-    HasShape,
-    Not,
-    Or,
-    Pattern,
-    Regex,
-    Subject,
-    Wildcard,
-    WildWord,
-)
+EXAMPLE = "level>=error | stats count() as n by host | sort n desc | limit 10"
+_PIPELINE_MARK = r"\s*>\s"  # begins a search that is a pipeline
 
-QUERY_CHARACTERS = 4_000
-PATTERN_CHARACTERS = 1_000
-TERMS = 100
-DEPTH = 20  # of parentheses and negations
-
-# In quotes, these are names of fields like any other.
-_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **sources.SUBJECTS}
-_OPERATOR = "!=|!~|<=|>=|[=~<>]"
-_LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
-_NAME = rf"{_LETTER}(?:[./-]*{_LETTER})*(?={_OPERATOR})"
-_KEYWORD_END = r'(?![^\s()"])'
-_WORD_END = r"(?![^\s)])"
-_LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
-_STAGE = r'\|\s+(?:extract|regexp)\s*"'
-_FOREIGN_STAGE = (  # of other tools; as words, they would find nothing without saying why
+# These lists never grow, because a query that is valid keeps its meaning.
+_FIRST_STAGE_OF_SEARCH = r'\|\s+(?:extract|regexp)\s*"'
+_RESERVED_IN_SEARCH = (  # the stages of other tools, too; as words, they would find nothing without saying why
     r"(?i:stats|sort|order|group|limit|head|tail|top|uniq|dedup|count|sum|avg|min|max|fields|table|keep|drop|rename"
     r"|eval|math|json|logfmt|unpack\w*|\w+_format|pattern|parse|rex|regexp?|extract\w*|grep|wc)(?![^\s(])|[=~|]"
 )
-_ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
+_FIRST_KEYWORDS = ("stats", "math", "where", "sort", "limit", "extract", "regexp")  # of the first tables
+# In any other place, a `|` inside a word belongs to it, as in `msg~error|fields`.
+_ATTACHED_STAGE = re.compile(rf"\|\s*(?ai:{'|'.join(_FIRST_KEYWORDS)})\s+[^\s|]")
+_FILTER_WITHOUT_WHERE = r'(?=[-("]|NOT\b|[^\s|=~<>!]+\s*[=~<>!])'  # a plain word may be a mistyped stage
+
+
+class TableQuery(NamedTuple):
+    """A parsed table query.
+
+    Attributes:
+        search: selects the messages. It has the first stages, as long as they are `extract` and filters.
+        filters: each condition on messages as it was typed, also those in the plan, for hints.
+        search_text: `search` as a query.
+    """
+
+    search: Condition | StagedQuery
+    plan: Plan
+    filters: tuple[str, ...]
+    search_text: str
 
 
 def parse(query: str, *, has_topics: bool = False) -> Condition | StagedQuery:
-    """The tree of a query; EVERYTHING for a blank one.
+    """The tree of a search; EVERYTHING for a blank one.
 
     `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field, as in earlier releases.
 
     Raises:
         QueryError: the query is not understood, or exceeds a limit.
     """
-    return QueryParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
+    return _SearchParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
 
 
-class QueryParser:
-    """Parses one search. `common.query.table.parser` extends it."""
+def parse_table(query: str, *, step_ms: int = 0, tz: str = "", has_topics: bool = False) -> TableQuery:
+    """The search and the plan of a query. With `step_ms`, each `stats` groups by TIME, unless the first one names it.
 
-    def __init__(self, query: str, *, has_topics: bool) -> None:
-        self._query = query
-        self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
-        self._position = 0
-        self._terms = 0
-        self._pipe = _STAGE  # what ends a filter
-        self._word_end = _WORD_END  # what may follow a value
+    Raises:
+        QueryError: the query is not understood, or exceeds a limit.
+    """
+    return _TableParser(query, has_topics=has_topics, has_step=bool(step_ms)).parse(step_ms, tz)
 
-    def parse(self) -> Condition | StagedQuery:
-        if len(self._query) > QUERY_CHARACTERS:
-            self._fail(f"a query has at most {QUERY_CHARACTERS} characters", "disk full", QUERY_CHARACTERS)
-        condition, found = self._filter(), list[Stage]()
-        self._pipe = r"\|"
-        while self._take(r"\|\s*"):
-            if kind := self._take(r"(extract|regexp)(?![^\s\"'])\s*"):
-                if len(found) == stages.STAGES:
-                    self._fail(f"a query has at most {stages.STAGES} stages", '| extract "<method> <path> <status>"')
-                found.append(self._stage(kind[1]))
-            elif self._take(r"(?=(?:stats|math|sort|limit)\s)"):
-                reason = "expected extract, regexp or a filter; this stage works only in threefold query and /v1/table"
-                self._fail(reason, "threefold query '| stats count() by host'")
-            elif self._take(rf"(?=\Z|{_FOREIGN_STAGE})"):
-                self._fail("expected extract, regexp or a filter; quote a word to search for it", "| ms>100")
-            else:
-                self._take(r"(?:filter|where)\s+(?=[^\s|])")  # as other tools write it
-            found[-1] = replace(found[-1], condition=And((found[-1].condition, self._filter())))
-        if self._position < len(self._query):
-            self._fail("this parenthesis was not opened", "(disk OR memory) full")
-        return StagedQuery(condition, tuple(found)) if found else condition
 
-    def _filter(self) -> Condition:
-        return EVERYTHING if self._take(rf"\s*(?=\Z|{self._pipe})") else self._any(0)
+def is_pipeline(search: str) -> bool:
+    """True if a search begins with the mark that makes each `|` the start of a stage."""
+    return bool(re.match(_PIPELINE_MARK, search))
 
-    def _stage(self, kind: str) -> Stage:
-        start, is_template = self._position, kind == "extract"
-        example = '| extract "took <ms>ms on <host>"' if is_template else '| regexp "took (?P<ms>[0-9]+)ms"'
-        if (pattern := self._quoted(is_raw=not is_template)) is None:
-            self._fail("expected a pattern in double quotes", example)
-        if len(pattern) > PATTERN_CHARACTERS:
-            self._fail(f"a pattern has at most {PATTERN_CHARACTERS} characters", example, start)
-        source: Subject = Builtin.TEXT
-        if self._take(rf"\s*(?i:from){_KEYWORD_END}\s*"):
-            if bare := self._take(rf"{_LETTER}(?:[./-]*{_LETTER})*(?![^\s|])"):
-                source = Builtin.TEXT if bare[0] == "msg" else composed(bare[0])
-            elif not (source := composed(self._quoted() or "")):
-                self._fail("expected the name of a field after from", '| extract "/orders/<order>" from path')
+
+class _PipelineParser(StageParser):
+    """Parses a pipeline, and hands each stage to the `_place` of a subclass."""
+
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool = False) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step)
+        self.example = EXAMPLE
+        self._is_pipeline = False  # the strict rules of pipelines apply, not those of a plain search
+        self._stage_start = 0
+        self._filters: list[str] = []
+
+    def add(self, stage: Stage) -> None:
+        self._place(stage)
         try:
-            return (stages.from_template if is_template else stages.from_regexp)(source, composed(pattern))
+            stage.advance(self.schema)
         except ValueError as error:
-            self._fail(f"this pattern is not valid ({error})", example, start)
+            self.fail(str(error), self.example, self._stage_start)
+        self.last_stage = stage
 
-    def _any(self, depth: int) -> Condition:
-        operands = [self._all(depth)]
-        while self._take(f"OR{_KEYWORD_END}"):
-            operands.append(self._all(depth))
-        return Or(tuple(operands)) if len(operands) > 1 else operands[0]
+    def intermediate(self, formula: Formula, start: int) -> str:
+        name = self.typed_since(start)
+        if name in self.schema.shown:  # that column must stay
+            name = f"{INTERNAL}{start}"
+        self.add(Intermediate(name, formula))
+        return name
 
-    def _all(self, depth: int) -> Condition:
-        operands = [self._operand(depth)]
-        while not self._take(rf"\s*(?=\Z|\)|OR{_KEYWORD_END}|{self._pipe})"):
-            self._take(rf"\s*AND{_KEYWORD_END}")
-            operands.append(self._operand(depth))
-        return And(tuple(operands)) if len(operands) > 1 else operands[0]
+    def condition(self) -> Condition:
+        start = self.position
+        condition = self._any(0)
+        if self.schema.is_open:
+            self._filters.append(self._query[start : self.position].strip())
+        return condition
 
-    def _operand(self, depth: int) -> Condition:
-        self._take(r"\s*")
-        start = self._position
-        if depth > DEPTH:
-            self._fail(f"parentheses and negations nest at most {DEPTH} deep", "(disk OR memory) -cron")
-        if self._take(rf"\Z|\)|(?:AND|OR){_KEYWORD_END}|{self._pipe}"):
-            self._fail("expected a word or a condition", "timeout OR status>=500", start)
-        if self._take(rf"NOT{_KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
-            return Not(self._operand(depth + 1))
-        if self._take(r"\("):
-            condition = self._any(depth + 1)
-            if self._take(r"(?=\|)"):
-                self._fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
-            if not self._take(r"\)"):
-                self._fail("this parenthesis is not closed", "(disk OR memory) full", start)
-            return condition
-        self._terms += 1
-        if self._terms > TERMS:
-            self._fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
-        if shaped := self._take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
-            return self._shape(shaped[1], shaped[2])
-        return self._term()
+    def optional_filter(self) -> None:
+        if not self.take(rf"\s*(?=\Z|{self._pipe})"):
+            self.add(Where(self.condition()))
+
+    def _place(self, stage: Stage) -> None:
+        raise NotImplementedError
+
+    def _check_length(self) -> None:
+        if len(self._query) > QUERY_CHARACTERS:
+            self.fail(f"a query has at most {QUERY_CHARACTERS} characters", self.example, QUERY_CHARACTERS)
+
+    def _begin_pipeline(self) -> None:
+        self._is_pipeline = True
+        self._pipe = r"\|"
+        self._word_end = r"(?![^\s)|])"
+
+    def _stages(self) -> None:
+        """Consume the rest of a pipeline."""
+        while self.take(r"\s*\|\s*"):
+            self._stage()
+        self._check_end()
+
+    def _check_end(self) -> None:
+        if not self.take(r"\s*\Z"):
+            self.fail("this parenthesis was not opened", "(disk OR memory) full")
+
+    def _stage(self) -> None:
+        self._stage_start = self.position
+        stage_class = self._keyword_of_stage() or self._unnamed_stage()
+        self._check_allowed(stage_class)
+        self.example = stage_class.example
+        stage_class.parse(self)
+        self.take(r"\s*")
+        if not self.take(r"(?=\||\Z)"):
+            others = f"{stage_class.continuations} or " if stage_class.continuations else ""
+            self.fail(f"expected {others}| and the next stage", stage_class.example)
+
+    def _check_allowed(self, stage_class: type[Stage]) -> None:
+        """Fail for a stage that this kind of query cannot have."""
+
+    def _keyword_of_stage(self) -> type[Stage] | None:
+        for keyword, stage_class in stages.by_keyword().items():
+            words = "|".join((keyword, *stage_class.aliases))
+            # Any but the first keywords may be the name of a column in a valid query, as in `| fill >= 5`.
+            unless = "" if keyword in _FIRST_KEYWORDS else r"(?!\s*[=~<>!])"
+            if self.take(rf'(?ai:{words})(?![^\s("|]){unless}\s*'):
+                return stage_class
+        return None
+
+    def _unnamed_stage(self) -> type[Stage]:
+        if self.take(_FILTER_WITHOUT_WHERE):
+            return Where
+        word = re.split(r"\W", self._query[self.position :], maxsplit=1)[0].lower()
+        known = stages.by_keyword()
+        example = next((stage.example for stage in known.values() if word in stage.foreign_names), EXAMPLE)
+        return self.fail(f"expected a stage: {', '.join(known)}; quote a | or a word to search for it", example)
 
     def _term(self) -> Condition:
-        start = self._position
-        if self._take(_LOOSE_OPERATOR):
-            self._fail("an operator follows a field name without a space", "status>=500", start)
-        subject: Subject
-        if name := self._take(_NAME):
-            subject = self._builtins.get(name[0], composed(name[0]))
-        elif (phrase := self._quoted()) is not None:
-            subject = composed(phrase)
-        else:
-            return self._bare_word()
-        if not (operator := self._take(_OPERATOR)):
-            return numbers.word(folded(str(subject)))
-        if self._take(f"(?=[=~<>])|{_WORD_END}"):
-            self._fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
-        relation = operator[0].removeprefix("!")
-        if name and subject == "@pattern" and relation == "=":
-            condition = self._pattern()
-        elif name and subject == LEVEL:
-            condition = self._stored_or_derived_level(relation)
-        else:
-            condition = self._condition(subject, relation)
-        if not self._take(self._word_end):
-            self._fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
-        return Not(condition) if operator[0].startswith("!") else condition
+        if self._is_pipeline and self.schema.is_open:
+            self._check_term_on_messages()
+        return super()._term()
 
-    def _condition(self, subject: Subject, relation: str) -> Condition:
-        if relation == "=":
-            return self._equality(subject)
-        return self._regex(subject) if relation == "~" else self._comparison(subject, relation)
-
-    def _stored_or_derived_level(self, relation: str) -> Condition:
-        """`@level` is a stored field of that name, or else the level. Some values make sense for only one of them."""
-        start = self._position
-        try:
-            derived = self._condition(Builtin.LEVEL, relation)
-        except QueryError:
-            self._position = start
-            return self._condition(LEVEL, relation)
-        if relation in RELATIONS:
-            return derived
-        self._position = start
-        return Or((self._condition(LEVEL, relation), And((Not(Contains(LEVEL, "")), derived))))
-
-    def _bare_word(self) -> Condition:
-        """A word matches any part of a text, so a `*` at its start or end changes nothing.
-
-        Several stars alone are literal. A single one matches every message, as in every release with queries.
-        """
-        start, word = self._position, self._word()
-        if word == "*":
-            return EVERYTHING
-        parts = tuple(folded(part) for part in word.split("*") if part)
-        if len(parts) <= 1:
-            return numbers.word(parts[0] if parts else word)
-        try:
-            return WildWord(Builtin.ANY_TEXT, parts)
-        except ValueError:
-            self._fail(
-                "this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start
-            )
-
-    def _equality(self, subject: Subject) -> Condition:
-        start = self._position
-        if self._take(r"[(']"):
-            self._fail("expected one value, bare or in double quotes", '(host="web 1" OR host=db)', start)
-        before = [""] if self._take(r'\*(?=")') else []
-        if (text := self._quoted()) is None:
-            parts = re.split(r"\*+", self._word())
-        else:
-            parts = [*before, text, *([""] if self._take(r"\*") else [])]
-        if len(parts) == 1:
-            value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
-            return membership.widened(numbers.equality(subject, value))
-        return membership.widened(Wildcard(subject, tuple(map(folded, parts)))) if any(parts) else Contains(subject, "")
-
-    def _pattern(self) -> Condition:
-        start, text = self._position, self._quoted()
-        if text is None or len(template := masking.parsed(text)) > masking.FORM_CHARACTERS:
-            reason = f"expected a pattern of at most {masking.FORM_CHARACTERS} characters in double quotes"
-            self._fail(reason, '@pattern="took <*> ms"', start)
-        return Pattern(Builtin.TEXT, template)
-
-    def _shape(self, name: str, operator: str) -> Condition:
-        start = self._position
-        shape = self._quoted()
-        shape = (self._word() or None) if shape is None else shape
-        if shape is None or operator not in ("=", "!=") or not self._take(self._word_end):
-            self._fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
-        term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
-        return term if operator == "=" else Not(term)
-
-    def _regex(self, subject: Subject) -> Condition:
-        start, example = self._position, 'msg~"fail(ed|ure)"'
-        pattern = self._quoted(is_raw=True)
-        pattern = self._word() if pattern is None else pattern
-        if len(pattern) > PATTERN_CHARACTERS:
-            self._fail(f"a regular expression has at most {PATTERN_CHARACTERS} characters", example, start)
-        try:
-            return Regex(subject, composed(pattern))
-        except ValueError as error:
-            self._fail(f"RE2 does not accept this regular expression ({error})", example, start)
-
-    def _comparison(self, subject: Subject, relation: Any) -> Condition:
-        start = self._position
-        value = self._quoted() or self._word()
-        if subject is Builtin.LEVEL:
-            bound, holds = levels.LEVELS.index(self._level(value, start)), RELATIONS[relation]
-            return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
-        if re.fullmatch(NUMBER, number := value.strip(quantities.BLANKS)):
-            return Compare(subject, relation, number)
-        for kind in ("duration", "size"):
-            if (amount := quantities.READERS[kind](value)) is not None and math.isfinite(amount):
-                return CompareQuantity(subject, relation, kind, amount)
-        example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
-        return self._fail(f"expected a number, a duration or a size after {relation}", example, start)
-
-    def _level(self, name: str, start: int) -> str:
-        if name.lower() not in levels.NAMES:
-            example = 'level>=warn, or "level"=30 for the field as it is stored'
-            self._fail(f"the levels are {', '.join(levels.LEVELS)}", example, start)
-        return levels.NAMES[name.lower()]
-
-    def _quoted(self, *, is_raw: bool = False) -> str | None:
-        """Consume a quoted text, if one starts here. `is_raw` keeps its escapes, which RE2 interprets itself."""
-        start = self._position
-        if not self._take('"'):
-            return None
-        if not (match := self._take(r'(?s)((?:[^"\\]|\\.)*)"')):
-            self._fail("this quote is not closed", '"disk full"', start)
-        text = match[1] if is_raw else _ESCAPES.sub(lambda escapes: json.loads(f'"{escapes[0]}"'), match[1])
-        if re.search("[\ud800-\udfff]", text):
-            self._fail("an escape is half of a surrogate pair", r'"\ud83d\ude00"', start)
-        return text
+    def _single_condition(self, subject: Subject, relation: str) -> Condition:
+        if self._is_pipeline:
+            return super()._single_condition(subject, relation)
+        return super(StageParser, self)._single_condition(subject, relation)  # there, even `@time` is only a field
 
     def _word(self) -> str:
-        """Consume everything up to a space, or up to a closing parenthesis that the word has not opened."""
-        start, depth = self._position, 0
-        while piece := self._take(r"\\[()]|[^\s()\\]+|[\\(]" + (r"|\)" if depth else "")):
-            depth += {"(": 1, ")": -1}.get(piece[0], 0)
-        return self._query[start : self._position]
+        start = self.position
+        super()._word()
+        if self._is_pipeline and (stage := _ATTACHED_STAGE.search(self._query, start)):
+            self.position = min(self.position, stage.start())
+        return self._query[start : self.position]
 
-    def _take(self, pattern: str) -> re.Match[str] | None:
-        """Consume a match of `pattern`, if one starts here."""
-        if match := re.compile(pattern).match(self._query, self._position):
-            self._position = match.end()
-        return match
 
-    def _fail(self, reason: str, example: str, position: int | None = None) -> NoReturn:
-        position = self._position if position is None else position
-        mistake = f"the query is not understood at position {position}: {reason}. Example: {example}"
-        hint = dialects.hint(self._query[:QUERY_CHARACTERS])
-        if self._pipe == _STAGE and re.search(r"\|\s*stats\s", self._query[:position]):  # it was taken as a word
-            hint = "The stage stats works only in threefold query and /v1/table."
-        raise QueryError(f"{mistake}. {hint}" if hint else mistake, position)
+class _SearchParser(_PipelineParser):
+    def __init__(self, query: str, *, has_topics: bool) -> None:
+        super().__init__(query, has_topics=has_topics)
+        self.example = "disk full"
+        self._found: list[RowStage] = []
+
+    def parse(self) -> Condition | StagedQuery:
+        self._check_length()
+        if self.take(_PIPELINE_MARK):
+            self._begin_pipeline()
+        else:
+            self._pipe = _FIRST_STAGE_OF_SEARCH
+        condition = EVERYTHING if self.take(rf"\s*(?=\Z|{self._pipe})") else self._any(0)
+        self._pipe = r"\|"
+        while not self._is_pipeline and self.take(r"\|\s*"):
+            self._stage_of_plain_search()
+        self._stages()
+        return StagedQuery(condition, tuple(self._found)) if self._found else condition
+
+    def _stage_of_plain_search(self) -> None:
+        self._stage_start = self.position
+        if keyword := self.take(r"(extract|regexp)(?![^\s\"'])\s*"):
+            stages.by_keyword()[keyword[1]].parse(self)
+        elif self.take(rf"(?=\Z|{_RESERVED_IN_SEARCH})"):
+            if not self._keyword_of_stage():
+                reason = "expected a stage such as extract, or a filter; quote a word to search for it"
+                self.fail(reason, "| ms>100", self._stage_start)
+            self.position = self._stage_start
+            self._begin_pipeline()
+            self._stage()
+        else:
+            self.take(r"(?:filter|where)\s+(?=[^\s|])")  # as other tools write it
+            self.optional_filter()
+
+    def _check_allowed(self, stage_class: type[Stage]) -> None:
+        if not issubclass(stage_class, RowStage):
+            reason = "this needs all rows, so it works only in threefold query and /v1/table"
+            self.fail(reason, "threefold query '| stats count() by host'", self._stage_start)
+
+    def _place(self, stage: Stage) -> None:
+        self._check_allowed(type(stage))
+        if isinstance(stage, RowStage):
+            self._found.append(stage)
+        if StagedQuery(EVERYTHING, tuple(self._found)).is_too_long:
+            reason = f"a search has at most {SEARCH_STAGES} stages"
+            self.fail(reason, '| extract "<method> <path> <status>"', self._stage_start)
+
+    def _hint(self, position: int, /) -> str:
+        if self._pipe == _FIRST_STAGE_OF_SEARCH and re.search(r"\|\s*stats\s", self._query[:position]):
+            return "The stage stats works only in threefold query and /v1/table."  # it was taken as a word
+        return super()._hint(position)
+
+
+class _TableParser(_PipelineParser):
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step)
+        self._begin_pipeline()
+        self._searched: list[RowStage] = []
+        self._planned: list[Stage] = []
+        self._selection_texts: list[str] = []  # of the filters before the first `extract`
+        self._stage_texts: list[str] = []  # of the other stages of the search
+
+    def parse(self, step_ms: int, tz: str) -> TableQuery:
+        self._check_length()
+        self.take(_PIPELINE_MARK)
+        if self.take(r"\s*(?=stats\s+[\w.]+\()"):
+            self._stage()
+        else:
+            self.optional_filter()
+        self._stages()
+        self._name_columns()
+        search = plan.combined([StagedQuery(EVERYTHING, tuple(self._searched))])
+        table = Plan(tuple(self._planned), step_ms or 1, tz)
+        return TableQuery(search, table, tuple(self._filters), self._search_text())
+
+    def _name_columns(self) -> None:
+        if self.schema.is_open:
+            self.fail("a table needs a stage stats", EXAMPLE)
+
+    def _place(self, stage: Stage) -> None:
+        if isinstance(stage, Extract):
+            extractions = sum(isinstance(other, Extract) for other in (*self._searched, *self._planned))
+            if extractions == SEARCH_STAGES:
+                reason = f"a query has at most {SEARCH_STAGES} stages extract and regexp"
+                self.fail(reason, self.example, self._stage_start)
+        # Nodes of the previous release, and stored rules, expect exactly these stages in the search.
+        if self._planned or not isinstance(stage, Extract | Where):
+            if len(self._planned) == STAGES:
+                self.fail(f"a table has at most {STAGES} stages and formulas", EXAMPLE, self._stage_start)
+            self._planned.append(stage)
+            return
+        self._searched.append(stage)
+        if isinstance(stage, Extract):
+            self._stage_texts.append(self._query[self._stage_start : self.position].strip())
+        elif self._stage_texts:
+            self._stage_texts.append(f"where {self._filters[-1]}")
+        else:
+            self._selection_texts.append(self._filters[-1])
+
+    def _search_text(self) -> str:
+        texts = self._selection_texts
+        selection = texts[0] if len(texts) == 1 else " ".join(f"({text})" for text in texts)
+        return " | ".join([selection, *self._stage_texts]).strip()

@@ -1,4 +1,4 @@
-"""Reads a text as a number, a duration or a size. `nodes.query.quantities` gives the same floats for whole columns.
+"""Reads a text as a number, a duration or a size. `arrow.quantities` gives the same floats for whole columns.
 
 Equal quantities give equal floats whatever their unit, so `1.1s` is neither more nor less than `1100ms`.
 The patterns here are valid for both `re` and RE2.

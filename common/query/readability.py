@@ -1,9 +1,17 @@
 """The conditions that find the values which the comparisons of a query cannot read."""
 
+import json
 from collections import defaultdict
 
-from common.query import tree
-from common.query.tree import And, Condition, Not, Or, Subject, Unreadable
+from common.query import quantities, tree
+from common.query.sources import SUBJECTS
+from common.query.tree import And, Builtin, Condition, Not, Or, Subject, Unreadable
+
+SHOWN_CHARACTERS = 60  # of an unreadable value
+
+_NAMES: dict[Subject, str] = {subject: name for name, subject in SUBJECTS.items()}
+_NAMES |= {Builtin.TEXT: "msg", Builtin.TOPIC: "@topic"}
+_PLURALS = {"number": "numbers", "duration": "durations", "size": "sizes", "address": "IP addresses"}
 
 
 def unreadable_tests(condition: Condition) -> dict[Unreadable, Condition]:
@@ -26,6 +34,29 @@ def lenient(condition: Condition, *, is_positive: bool = True) -> Condition:
         case Not(operand):
             return Not(lenient(operand, is_positive=not is_positive))
     return Or((condition, unreadable)) if is_positive and (unreadable := _unreadable_for(condition)) else condition
+
+
+def explained(term: Unreadable, value: str, *, quotes_value: bool = True) -> str:
+    """The hint for a value that a comparison cannot read."""
+    name = _NAMES.get(term.subject, term.subject)
+    hint = f"The comparison is false for {described(term, value if quotes_value else None)}."
+    if term.kind == "address":
+        return hint
+    if quantities.number(value) is not None:
+        return f"{hint} Compare values without a unit to a plain number, such as {name}>100."
+    if quantities.seconds(value) is not None:
+        return f"{hint} To compare durations, write a unit, such as {name}>1s."
+    if quantities.size(value) is not None:
+        return f"{hint} To compare sizes, write a unit, such as {name}>10MB."
+    return hint
+
+
+def described(term: Unreadable, example: str | None) -> str:
+    """The unreadable values of a subject, as a part of a sentence."""
+    values = f"values of {_NAMES.get(term.subject, term.subject)} that are not {_PLURALS[term.kind]}"
+    if example is None:
+        return values
+    return f"{values}, such as {json.dumps(example[:SHOWN_CHARACTERS], ensure_ascii=not example.isprintable())}"
 
 
 def _unreadable_for(condition: Condition | tree.Term) -> Unreadable | None:

@@ -8,7 +8,7 @@ import enum
 import functools
 import operator
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import Annotated, Any, ClassVar, Literal
 
@@ -333,6 +333,23 @@ def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[T
                 yield from terms(operand, is_positive=is_positive)
         case _:
             yield condition, is_positive
+
+
+def subjects(condition: Condition) -> list[Subject]:
+    """What the terms of a tree read."""
+    return [term.subject for term, _ in terms(condition)]
+
+
+def holds(condition: Condition, passes: Callable[[Term], bool]) -> bool:
+    """Evaluate a tree for one row, given the results of its terms. `nodes.query.filters` does so for whole batches."""
+    match condition:
+        case And(operands):
+            return all(holds(operand, passes) for operand in operands)
+        case Or(operands):
+            return any(holds(operand, passes) for operand in operands)
+        case Not(operand):
+            return not holds(operand, passes)
+    return passes(condition)
 
 
 @functools.lru_cache(maxsize=128)

@@ -11,6 +11,7 @@ from common.protocol.content import Message
 from common.protocol.search import Search, search_cost, staged_of
 from common.query import sources
 from common.query.message import DecodedMessage
+from common.query.message_row import matched_subjects
 from common.query.tree import Builtin, Subject
 from facade.api.schema import FieldMatches
 from facade.ingest.turns import Turns, checkpoint
@@ -36,8 +37,8 @@ def count(scheduler: Scheduler, search: Search, matches: Iterable[Message]) -> t
     examined = 0
     with Turns(scheduler, is_contended=lambda: False):
         for match in matches:
-            message = DecodedMessage(match.msg, match.fields, match.topic)
-            subjects = offloaded(scheduler, cost * message.characters, partial(message.matched_subjects, staged))
+            message = DecodedMessage(match.msg, match.fields, match.topic, match.id)
+            subjects = offloaded(scheduler, cost * message.characters, partial(matched_subjects, message, staged))
             by_field.update(map(_name_in_query, subjects))
             examined += 1
             if examined == MOST_EXAMINED or len(by_field) >= MOST_FIELDS:

@@ -19,8 +19,10 @@ from common.protocol.search import (
     TREE_CHARACTERS,
     Search,
 )
-from common.query import numbers, parser, stages
+from common.query import numbers, parser
 from common.query.cost import TimeBudget
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.syntax.conditions import TERMS
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
 
@@ -112,8 +114,8 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
     pairs = tuple((name, value) for name, values in fields.items() for value in values)
     if len(fields) > FIELDS:
         raise RequestError(f"{len(fields)} field filters are over the limit of {FIELDS}")
-    if len(queries) > QUERIES or len(texts) + len(pairs) > parser.TERMS:
-        raise RequestError(f"q may be given {QUERIES} times, contains and field.NAME {parser.TERMS} times together")
+    if len(queries) > QUERIES or len(texts) + len(pairs) > TERMS:
+        raise RequestError(f"q may be given {QUERIES} times, contains and field.NAME {TERMS} times together")
     if not all(1 <= len(name) <= NAME_CHARACTERS for name in fields):
         raise RequestError(f"field.NAME needs a name of 1 to {NAME_CHARACTERS} characters")
     if any(len(text) > CONTAINS_CHARACTERS for text in (*texts, *(value for _, value in pairs))):
@@ -125,16 +127,16 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
         return Search(texts[0], pairs)  # the documented simple form, which needs no tree
     conditions += map(Or, filters)
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
-    whole = stages.combined(conditions)
-    if isinstance(whole, stages.StagedQuery) and len(whole.stages) > stages.STAGES:
-        raise RequestError(f"the queries have at most {stages.STAGES} stages together")
-    combined = Search.of(whole)
-    if len(combined.tree) > TREE_CHARACTERS:
+    whole = combined(conditions)
+    if isinstance(whole, StagedQuery) and whole.is_too_long:
+        raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
+    encoded = Search.of(whole)
+    if len(encoded.tree) > TREE_CHARACTERS:
         raise RequestError(TOO_LONG)
-    return combined
+    return encoded
 
 
-def _parsed(queries: Sequence[str], budget: TimeBudget, *, has_topics: bool) -> list[Condition | stages.StagedQuery]:
+def _parsed(queries: Sequence[str], budget: TimeBudget, *, has_topics: bool) -> list[Condition | StagedQuery]:
     conditions = []
     try:
         for text in queries:

@@ -15,8 +15,9 @@ from common.protocol.alert_rules import RULE_NAME
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
-from common.query.parser import QUERY_CHARACTERS
+from common.query import stages
 from common.query.reducers.histograms import MOST_BINS
+from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
 from facade import problem
 from facade.api import documents, erasures, searches, topics
@@ -87,6 +88,7 @@ _Moment = Annotated[  # other forms are taken, too: common.times
         examples=["2026-11-24T08:00:00Z", "1795507200", "1h"],
     ),
 ]
+_STAGES = ", ".join(stages.by_keyword())
 _Step = Annotated[str, Meta(examples=["5m", "1h30m", "all"])]  # common.durations
 _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
@@ -254,7 +256,7 @@ ROUTES: Mapping[str, Route] = {
             table.get,
             Scope.READ,
             "getTable",
-            "Compute a table with the stages stats, math, where, sort and limit",
+            f"Compute a table with the stages {_STAGES}",
             {200: {JSON: TableBody}},
             (400, 414, 503),
             query={

@@ -21,6 +21,7 @@ from common.protocol.content import Message, content_bytes
 from common.protocol.position import NOW, Position
 from common.protocol.search import Search, staged_of
 from common.query.message import DecodedMessage
+from common.query.message_row import is_found
 from common.topics import Topics, intersection
 from facade.client.client import Client
 from facade.scheduler import Event, Scheduler
@@ -80,7 +81,7 @@ class FeedDelivery:
         for _ in scheduler.paced(self.entries):  # during a pause, another follower continues the same list
             if len(verdicts) == len(self.entries):
                 break
-            verdicts.append(self._decoded[len(verdicts)].passes(staged))
+            verdicts.append(is_found(self._decoded[len(verdicts)], staged))
         if search not in self._parts:
             self._parts[search] = self._part(verdicts)
         return self._parts[search]
@@ -117,7 +118,7 @@ class FeedDelivery:
 
     @cached_property
     def _decoded(self) -> list[DecodedMessage]:
-        return [DecodedMessage(entry.msg, entry.fields, entry.topic) for entry in self.entries]
+        return [DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id) for entry in self.entries]
 
     @cached_property
     def _start_vector(self) -> dict[int, int]:

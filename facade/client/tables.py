@@ -6,15 +6,13 @@ from contextlib import ExitStack, contextmanager
 from common.client.discovery import LOGGING
 from common.client.table_pages import TablePages
 from common.errors import UnavailableError
-from common.protocol.tables import Tabulate, Tabulated
+from common.protocol.tables import Answer, Tabulate, Tabulated
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 
 
 @contextmanager
-def tabulate(
-    client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool]
-) -> Iterator[list[Tabulated]]:
+def tabulate(client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool]) -> Iterator[Answer]:
     """The result of `fetch_table`. The memory for its pages is reserved until the block ends."""
     with ExitStack() as held:
 
@@ -26,7 +24,7 @@ def tabulate(
 
 def fetch_table(
     client: Client, request: Tabulate, timing: Timing, must_end: Callable[[], bool], reserve: Callable[[int], None]
-) -> list[Tabulated]:
+) -> Answer:
     """All pages of one computation, however long it takes. If its node fails, another one starts over.
 
     `reserve` gets the bytes of a table of several pages, before the second one is fetched.
@@ -40,12 +38,12 @@ def fetch_table(
     node = next(iter(load.idle(client.listed_nodes())), "")
     load.running[node] += 1
     try:
-        pages = _fetch(client, request, node, timing, must_end, reserve=reserve)
+        answer = _fetch(client, request, node, timing, must_end, reserve=reserve)
     finally:
         load.running[node] -= 1
-    if pages[0].node != node:
+    if answer.node != node:
         load.prefer_last(node)
-    return pages
+    return answer
 
 
 def _fetch(
@@ -56,14 +54,14 @@ def _fetch(
     must_end: Callable[[], bool],
     *,
     reserve: Callable[[int], None],
-) -> list[Tabulated]:
+) -> Answer:
     table = TablePages(request)
     has_memory = False
     while True:
         reply = client.ask(LOGGING, table.request, Tabulated, timing=timing, first=node, must_end=must_end)
         table.add(reply)
         if table.is_complete:
-            return table.pages
+            return table.answer
         if must_end():
             raise UnavailableError(LOGGING, "the request was ended before the table was complete")
         if reply.pages and not has_memory:  # the other pages have about the size of the first

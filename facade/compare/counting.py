@@ -8,9 +8,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-import msgspec
-from msgspec.structs import replace
-
 from common import ids
 from common.client.discovery import LOGGING
 from common.client.progress import LONGEST_QUESTION_S
@@ -20,10 +17,14 @@ from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import sources
 from common.query.dimensions import LEVEL, PATTERN, TOPIC, shaped_field
+from common.query.expressions import Aggregate
+from common.query.plan import Plan, StagedQuery
 from common.query.reducers import templates
 from common.query.reducers.summaries import FIELD_NAMES, most_common
-from common.query.stages import StagedQuery
-from common.query.table import plan
+from common.query.schema import TIME
+from common.query.stages.extract import Extract
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
 from common.query.text import SPELLINGS, folded
 from common.query.tree import EVERYTHING, Builtin, terms
 from common.telemetry.metrics import Timing
@@ -78,9 +79,11 @@ class ClusterSource:
         self._ends_s = time.monotonic() + LONGEST_QUESTION_S
         self._slices = TimeSlices(client.scheduler)
         staged = staged_of(search)
-        stages = tuple(replace(stage, condition=EVERYTHING) for stage in staged.stages)
+        stages = tuple(stage for stage in staged.stages if not isinstance(stage, Where))
         self._search, self._selection = search, staged.conditions
         self._everything = Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH  # with extracted fields
+        # A stage such as `rename` removes what an earlier condition has tested, so the nodes must run them in order.
+        self._has_other_stages = not all(isinstance(stage, Extract) for stage in stages)
         self._left_out = defaultdict[str, list[str]](list)  # names by the reason
         self.terms = Terms(has_topics=has_topics)
         self.periods, self.total = list[Period](), MatchCounts()
@@ -110,13 +113,13 @@ class ClusterSource:
         """Random messages of each period, with all dimensions that can be compared."""
         names = tuple(dict.fromkeys(self._dimensions(against)))
         shares = self.shares(len(names))
-        spellings = {name: dict[str, str]() for name in (plan.TIME, *names)}
+        spellings = {name: dict[str, str]() for name in (TIME, *names)}
         mergers = [_SampleMerger(spellings, self.paced, self._client.memory.sample_bytes) for _ in range(2)]
 
         def draw(period: Period, merger: _SampleMerger) -> Period:
             request = Sample(
                 search=self._everything,
-                selection=Search.of(self._selection),
+                selection=self._search if self._has_other_stages else Search.of(self._selection),
                 names=names,
                 match_share=shares.matches,
                 other_share=shares.others,
@@ -168,10 +171,10 @@ class ClusterSource:
     def _count(self, groups: Sequence[Group], period: Period, search: Search) -> list[int]:
         self._must_end()
         conditions = enumerate(map(self.terms.condition, groups))
-        stats = plan.Stats(tuple(plan.Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
-        request = Tabulate(search=search, plan=encoded_plan(plan.Plan((stats,))), **period.bounds)
-        with tabulate(self._client, request, self._timing, self._must_end) as (page,):
-            return msgspec.json.decode(page.json_rows(), type=list[list[int]])[0]
+        stats = Stats(tuple(Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
+        request = Tabulate(search=search, plan=encoded_plan(Plan((stats,))), **period.bounds)
+        with tabulate(self._client, request, self._timing, self._must_end) as answer:
+            return next(answer.rows())
 
     def _survey(self) -> FieldMerger:
         """The fields of the matches in the range; or those of all its messages, if indexes list them quickly."""
@@ -210,7 +213,7 @@ class ClusterSource:
             is_restated |= Builtin.LEVEL in subjects and states_level(name)
             if name == SPELLINGS or is_restated or summary.messages < FEWEST_MATCHES:
                 continue
-            if name in (LEVEL, PATTERN, TOPIC, plan.TIME) or name.startswith("@shape(") or not name:
+            if name in (LEVEL, PATTERN, TOPIC, TIME) or name.startswith("@shape(") or not name:
                 self._left_out["their names are reserved"].append(name)
             elif is_clock(name, values):
                 self._left_out["they are clocks"].append(name)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from common.query.reducers.templates import Paced
-from common.query.table.plan import TIME
+from common.query.schema import TIME
 from facade.compare.model import FEWEST_MATCHES, Group
 from facade.compare.statistics import MatchCounts, Split
 

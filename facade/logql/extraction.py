@@ -5,9 +5,9 @@ import re
 import re2
 
 from common.errors import RequestError
-from common.query import stages
 from common.query.labels import LABEL_NAME
-from common.query.stages import Stage
+from common.query.stages.extract import Extract
+from common.query.stages.regexp import from_regexp
 from common.query.text import composed
 from common.query.tree import Subject, compiled
 from facade.logql.syntax import TextParser
@@ -15,7 +15,7 @@ from facade.logql.syntax import TextParser
 _EXAMPLES = {"regexp": "took (?P<ms>[0-9]+)ms", "pattern": "<method> <_> took <ms>ms"}
 
 
-def stage_of(parser: TextParser, source: Subject) -> Stage:
+def stage_of(parser: TextParser, source: Subject) -> Extract:
     """The stage that extracts the labels of a parser from a source; raises RequestError."""
     build = _from_regexp if parser.kind == "regexp" else _from_pattern
     try:
@@ -29,12 +29,12 @@ def stage_of(parser: TextParser, source: Subject) -> Stage:
     return stage
 
 
-def _from_regexp(source: Subject, expression: str) -> Stage:
+def _from_regexp(source: Subject, expression: str) -> Extract:
     compiled(expression)  # the flag could make an invalid one valid
-    return stages.from_regexp(source, f"(?-i){expression}")
+    return from_regexp(source, f"(?-i){expression}")
 
 
-def _from_pattern(source: Subject, pattern: str) -> Stage:
+def _from_pattern(source: Subject, pattern: str) -> Extract:
     """A pattern starts at the first character. A capture ends before the text that follows it, or with the line."""
     first, *rest = re.split(f"<({LABEL_NAME})>", pattern)
     captures, delimiters = rest[::2], rest[1::2]
@@ -51,7 +51,7 @@ def _from_pattern(source: Subject, pattern: str) -> Stage:
         expression += f"{value}(?:{re2.escape(delimiter)}|$)"
     if not names:
         raise ValueError("it has no <name>")
-    return Stage(source, expression, tuple(names))
+    return Extract(source, expression, tuple(names))
 
 
 def _check_names(names: tuple[str, ...]) -> None:

@@ -50,14 +50,7 @@ def line_condition(line_filter: LineFilter, subject: Subject, stream_labels: tup
 
 def holds(condition: Condition, values_of: Callable[[Subject], Iterable[str]]) -> bool:
     """Evaluate a condition from this module. Empty values count as missing."""
-    match condition:
-        case And(operands):
-            return all(holds(operand, values_of) for operand in operands)
-        case Or(operands):
-            return any(holds(operand, values_of) for operand in operands)
-        case Not(operand):
-            return not holds(operand, values_of)
-    return any(condition.accepts(value) for value in values_of(condition.subject) if value)
+    return tree.holds(condition, lambda term: any(term.accepts(value) for value in values_of(term.subject) if value))
 
 
 def _whole_match(matcher: LabelMatcher, subject: Subject) -> Condition:

@@ -4,8 +4,11 @@ import sys
 from collections.abc import Iterable, Sequence
 
 from common.errors import RequestError, TableLimitError
+from common.query.expressions import Aggregate, Dimension, Value
 from common.query.labels import Label
-from common.query.table.plan import Aggregate, Dimension, Limit, Plan, Stats, Value
+from common.query.plan import Plan
+from common.query.stages.limit import Limit
+from common.query.stages.stats import Stats
 from facade.logql.lines import LABEL_BYTES, LineScanner
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from common.errors import RequestError
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Read
-from common.query.cost import cost_of, stage_cost
+from common.query.cost import cost_of
 from common.query.tree import Builtin
 from facade.logql import extraction, filters, syntax
 from facade.logql.pipeline import LabelledLine, LogPipeline
@@ -92,7 +92,7 @@ def _cost(stage: syntax.PipelineStage) -> int:
     """The worst-case work of a stage for one byte; see `common.query.cost`."""
     match stage:
         case syntax.TextParser():
-            return stage_cost(extraction.stage_of(stage, "line"))
+            return extraction.stage_of(stage, "line").cost()
         case syntax.LineFilter():
             return cost_of(filters.line_condition(stage, Builtin.TEXT))
         case syntax.LabelMatcher() | syntax.FilterGroup():

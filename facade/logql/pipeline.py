@@ -8,7 +8,7 @@ from functools import partial
 from common.errors import CostlyQueryError, RequestError
 from common.query.labels import label_name
 from common.query.message import DecodedMessage
-from common.query.stages import Stage
+from common.query.stages.extract import Extract
 from common.query.tree import EVERYTHING, Builtin, Condition, Subject
 from facade.logql import extraction, filters, syntax
 from facade.logql.translation import ERROR_LABELS, MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
@@ -60,7 +60,7 @@ class LabelledLine:
                 )
             self._set(label, self._stored(label_name(field)))
 
-    def extract(self, stage: Stage) -> None:
+    def extract(self, stage: Extract) -> None:
         for label, value in stage.fields(self.text).items():
             self._set(label, value)
 

@@ -11,7 +11,7 @@ from common.errors import RequestError, UnavailableError
 from common.protocol.messages import Page, Read
 from common.protocol.search import TOO_LONG, Search
 from common.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
-from common.query.table.plan import Plan
+from common.query.plan import Plan
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.client.scans import DividedScan
@@ -48,7 +48,8 @@ class LogSource:
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         if len(request.plan) > PLAN_CHARACTERS:
             raise RequestError(TOO_LONG)
-        for page in fetch_table(self._client, request, self._timing, self._must_end, self.memory.add):
+        answer = fetch_table(self._client, request, self._timing, self._must_end, self.memory.add)
+        for page in answer.pages:
             yield from self.paced(_decode_rows(page.json_rows()))
 
     def pages(self, request: Read, wanted: float) -> Generator[Page, None, None]:

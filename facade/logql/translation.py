@@ -14,8 +14,11 @@ from common.errors import RequestError
 from common.formats.wrappers import TEXT_NAMES
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.labels import Label, extracted_name, label_name, label_of, may_read_text
-from common.query.parser import TERMS
-from common.query.stages import STAGES, Stage, StagedQuery, combined
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
+from common.query.syntax.conditions import TERMS
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Subject
 from facade.logql import extraction, filters, syntax
 from facade.logql.syntax import FilterGroup, UnsupportedError
@@ -23,7 +26,7 @@ from facade.logql.syntax import FilterGroup, UnsupportedError
 MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # after a parser, the text replaces a missing one
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
 ERROR_LABELS = ("__error__", "__error_details__")  # always empty
-# No field has this label. Unlike Builtin.TEXT, it gives a Stage the line with its wrapper.
+# No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
 
 
@@ -69,7 +72,7 @@ class Translation:
         self._remover = ""  # the stage that has removed labels, which a parser could not restore
         self._parsers: set[str] = set()
         self._is_line_ingested = True  # ingestion has parsed what is now the line
-        self._stages: list[Stage] = []
+        self._stages: list[Extract] = []
         self._conditions: list[list[Condition]] = [[]]  # before the first of `_stages`, and after each
 
         if sum(map(_size, (*log.selector, *log.stages))) > TERMS:
@@ -82,7 +85,9 @@ class Translation:
             else:
                 self._transform(stage)
         first, *later = (And(tuple(conditions)) for conditions in self._conditions)
-        stages = (replace(stage, condition=condition) for stage, condition in zip(self._stages, later, strict=True))
+        stages: list[RowStage] = []
+        for stage_of_search, condition in zip(self._stages, later, strict=True):
+            stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
         self.search = Search.of(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
@@ -183,7 +188,7 @@ class Translation:
         """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
         stage = extraction.stage_of(parser, self.line if isinstance(self.line, str) else WHOLE_LINE)
         self._named += stage.names
-        if isinstance(self.line, Derived) or len(self._stages) == STAGES:
+        if isinstance(self.line, Derived) or len(self._stages) == SEARCH_STAGES:
             self._sources |= dict.fromkeys(stage.names, Derived.FORMATTED)
             return
         self._stages.append(stage)

@@ -127,6 +127,9 @@ def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
 def _rule_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[str]:
     if broken := [rule for rule in reports if rule.is_broken]:
         yield f"{_named(broken)} cannot be evaluated: {_first_error(broken)}"
+    if skipping := [rule for rule in reports if rule.caveats and rule.caveats.skipped]:
+        advice = "threefold alerts show names the columns"
+        yield f"{_named(skipping)} may miss what it watches, because some values are no numbers; {advice}"
     if late := [rule for rule in reports if rule.lag_s >= LAG_S and not rule.is_broken]:
         lag_s, behind = max(rule.lag_s for rule in late), max(rule.behind for rule in late)
         records = f", with {behind:,} records to read" if behind else ""

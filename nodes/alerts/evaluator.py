@@ -8,6 +8,7 @@ A rule goes through its entries in order, each up to the position at which the n
 """
 
 import asyncio
+import itertools
 import math
 from collections.abc import Callable
 
@@ -20,9 +21,19 @@ from common.client.log import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.pacing import Pacer
 from common.protocol.alert_rules import RuleKind
-from common.protocol.alerts import LISTED_GROUPS, WATCHES, FiringGroup, Match, Matched, RuleReport
+from common.protocol.alerts import (
+    LISTED_GROUPS,
+    REPORTED_COLUMNS,
+    WATCHES,
+    FiringGroup,
+    Match,
+    Matched,
+    RuleCaveats,
+    RuleReport,
+)
 from common.protocol.messages import LIST_BYTES, REASON_CHARACTERS, TAIL_S
 from common.protocol.notifications import Occasion
+from common.query.caveats import Caveats
 from nodes.alerts.active_rule import CHANGE_ATTEMPTS, CHECKPOINT_S, ActiveRule
 from nodes.alerts.arrivals import RATE_S, Arrivals
 from nodes.alerts.clock import TOLERANCE_MS, epoch_of
@@ -117,7 +128,8 @@ class RuleEvaluator:
     def _report(self, active: ActiveRule, *, has_details: bool) -> RuleReport:
         condition, is_any = active.condition, active.rule.kind is RuleKind.ANY
         firing = [group for group in condition.groups.values() if is_any or group.is_firing]
-        lists_groups = has_details and not (active.later or condition.state.is_edited)  # else they may be of old topics
+        is_current = not (active.later or condition.state.is_edited)  # else its results may be of old topics
+        lists_groups = has_details and is_current
         listed = (
             FiringGroup(group=group.group, since_ms=condition.firing_since_ms(group), values=group.values)
             for group in firing[: LISTED_GROUPS if lists_groups else 0]
@@ -132,6 +144,7 @@ class RuleEvaluator:
             missed_ms=active.missed_ms,
             error=(active.error or condition.warning)[:REASON_CHARACTERS],
             is_broken=bool(active.error or condition.warning),
+            caveats=_reported(condition.caveats) if is_current else None,
             groups=tuple(next(iter(pages), ())),
             revision=active.entry.revision,
         )
@@ -330,6 +343,18 @@ class RuleEvaluator:
                 active.version = self._version
                 progress.append(active.take_progress())
         self.outbox.save(progress)
+
+
+def _reported(caveats: Caveats) -> RuleCaveats | None:
+    """They quote no value, because an erasure could not remove it from here."""
+    if not caveats:
+        return None
+    return RuleCaveats(
+        warning=" ".join(caveats.sentences(quotes_values=False))[:REASON_CHARACTERS],
+        skipped=dict(itertools.islice(caveats.skipped.items(), REPORTED_COLUMNS)),
+        approximate=tuple(sorted(caveats.approximate)[:REPORTED_COLUMNS]),
+        unmatched=caveats.unmatched,
+    )
 
 
 def _encoded_bytes(message: msgspec.Struct) -> int:

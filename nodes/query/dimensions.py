@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
+from common.query.arrow import strings
 from common.query.dimensions import (
     END,
     ESCAPES,

@@ -109,11 +109,11 @@ def _tested(
     """An iterator of (record, matches, misses a stage), and how many records and bytes one page may test."""
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
-    from nodes.query import filters  # noqa: PLC0415
+    from nodes.query import searching  # noqa: PLC0415
     from nodes.storage.batch import MessageBatch  # noqa: PLC0415 (imports pyarrow)
 
     def test(part: Sequence[ArrivedRecord]) -> Iterator[tuple[ArrivedRecord, bool, bool]]:
-        batch = filters.extracted(MessageBatch([snapshot.message(record[-1]) for record in part]), search, limits)
+        batch = searching.staged(MessageBatch([snapshot.message(record[-1]) for record in part]), search, limits)
         return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     cost = limits.admit(search_cost(search))

@@ -5,7 +5,6 @@ index, it reads only the columns in which it may match, and only the texts whose
 fields come first, and each condition is tested only on the messages that the earlier ones have left undecided.
 """
 
-import math
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
 from typing import TypeGuard
@@ -14,16 +13,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.arrow import strings
-from common.protocol.search import Search, condition_of, search_cost, staged_of, stages_of
 from common.query import tree, words
+from common.query.arrow import strings
+from common.query.arrow.columns import constant
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
-from common.query.labels import is_in_line, label_of, may_read_text
+from common.query.labels import is_in_line, label_of
 from common.query.text import SPELLINGS, composed
 from common.query.tree import Builtin
 from nodes.query import masking, parsing_terms, pruning, sources, substrings
-from nodes.query.extraction import ExtractedBatch
-from nodes.query.limits import UNLIMITED_COST, ScanLimits
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
@@ -36,52 +33,6 @@ OFTEN = 1 / 3  # the same for a word that needs no folding
 SPARSE = 1 / 8  # the same for fields and shapes
 FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
-
-
-def matching(batch: Batch, search: Search, limits: ScanLimits | None = None) -> pa.Array:
-    """Whether the search finds each message, as booleans without nulls; raises OverrunError beyond the limits."""
-    if isinstance(batch, ExtractedBatch):  # the scan has searched it
-        return batch.mask
-    limits = limits or ScanLimits(math.inf)
-    return extracted(batch, search, limits).mask if stages_of(search) else _matching_stored(batch, search, limits)
-
-
-def extracted(batch: Batch, search: Search, limits: ScanLimits) -> ExtractedBatch:
-    """A batch after the conditions and stages of a search; raises OverrunError beyond the limits."""
-    return after_stages(batch, _matching_stored(batch, search, limits), search, limits.budget)
-
-
-def after_stages(batch: Batch, mask: pa.Array, search: Search, budget: TimeBudget) -> ExtractedBatch:
-    """Like `extracted`, given the messages that meet the conditions before the stages."""
-    result = ExtractedBatch(batch, mask)
-    for stage in stages_of(search):
-        if result.mask.true_count:
-            result.extract(stage, budget)
-            evaluator = Evaluator(batch, None, budget, FOLDED_SLICES, fields=result)
-            result.mask = pc.and_(result.mask, evaluator.evaluate(stage.condition, result.mask))
-    return result
-
-
-def _matching_stored(batch: Batch, search: Search, limits: ScanLimits) -> pa.Array:
-    limits.start_batch(len(batch))
-    kept_slices = FOLDED_SLICES if search_cost(search) > UNLIMITED_COST else 0
-    index = batch.index if pruning.uses_indexes(search) else None
-    evaluator = Evaluator(batch, index, limits.budget, kept_slices, keeps_texts=_text_readers(search) > 1)
-    return evaluator.evaluate(condition_of(search))
-
-
-def reads_texts(search: Search) -> bool:
-    """True if a search reads the texts of messages, which are most of a segment."""
-    return _text_readers(search) > 0
-
-
-@lru_cache(maxsize=256)
-def _text_readers(search: Search) -> int:
-    """How many terms and stages of a search read the texts."""
-    staged = staged_of(search)
-    subjects = [term.subject for term, _ in tree.terms(staged.conditions) if not isinstance(term, tree.IsNumber)]
-    subjects += [stage.source for stage in staged.stages]
-    return sum(map(may_read_text, subjects))
 
 
 class Evaluator:
@@ -187,10 +138,7 @@ class Evaluator:
             members = batch.overflow().filter(pc.and_not(mask, batch.overflow().is_text))
             is_named = pa.array(map(is_subject, members.names.dictionary.to_pylist()), pa.bool_())
             masks.append(pc.is_in(pa.arange(0, len(batch)), members.rows.filter(is_named.take(members.names.indices))))
-        mask = _any_of(len(batch), masks)
-        if isinstance(self._fields, ExtractedBatch) and term.subject in self._fields.replaced:  # stages make strings
-            return pc.and_not(mask, self._fields.replaced[term.subject])
-        return mask
+        return _any_of(len(batch), masks)
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         is_sparse = wanted.true_count < SPARSE * len(wanted)
@@ -377,9 +325,3 @@ def _any_of(length: int, masks: Iterable[pa.Array]) -> pa.Array:
             if union.true_count == length:
                 break
     return union
-
-
-@lru_cache(maxsize=32)
-def constant(length: int, *, value: bool) -> pa.Array:
-    bits = (b"\xff" if value else b"\0") * (length // 8 + 1)
-    return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bits)])

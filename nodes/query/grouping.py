@@ -1,17 +1,20 @@
 """Groups rows with Arrow's hash aggregation, for tables and counts.
 
-A batch is reduced to a *partial*: a table of keys and states, in which a key may repeat. States are merged by sum, min
-or max, so a merged table is a partial too.
+A batch is reduced to a *partial*: a table of keys and states, in which a key may repeat. Merging states gives states of
+the same form, so a merged table is a partial too.
 """
 
 import functools
 import itertools
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.arrow.columns import plain
+from common.query.functions.base import Groups, State
 from nodes.query import repeats, threads
 from nodes.query.shards import Shards
 from nodes.query.spill import Workspace, release_spilled_pages
@@ -23,7 +26,15 @@ SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
 PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
 
-Merges = Mapping[str, str]  # the function that merges each state: "sum", "min" or "max"
+
+class OwnMerge(NamedTuple):
+    """Merges all states whose names have a prefix together, as `StateAggregate.merge` does. It sees no prefix."""
+
+    prefix: str
+    merge: Callable[[State, Groups], State]
+
+
+Merges = Mapping[str, str | OwnMerge]  # for each state, "sum", "min" or "max", or its own way
 Order = Sequence[tuple[str, str]]  # sort keys, as Arrow takes them
 
 _ONES = pa.repeat(pa.scalar(1, pa.int64()), 65_536)  # shared by the partials that are not grouped
@@ -109,8 +120,15 @@ class Grouping:
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     """One row for each key, with those of the states that the table has."""
     states = [name for name in table.column_names if name in merges]
-    groups = table.group_by(keys, use_threads=False).aggregate([(name, merges[name]) for name in states])
-    return groups.rename_columns([*keys, *states])
+    kernels = [(name, "list" if isinstance(merges[name], OwnMerge) else merges[name]) for name in states]
+    groups = table.group_by(keys, use_threads=False).aggregate(kernels).rename_columns([*keys, *states])
+    for own in dict.fromkeys(merge for merge in map(merges.get, states) if isinstance(merge, OwnMerge)):
+        lists = {name: groups[name].combine_chunks() for name in states if merges[name] == own}
+        parts = {name.removeprefix(own.prefix): cells.flatten() for name, cells in lists.items()}
+        numbers = pc.list_parent_indices(next(iter(lists.values())))
+        for part, merged in own.merge(parts, Groups(numbers)).items():
+            groups = groups.set_column(groups.column_names.index(own.prefix + part), own.prefix + part, merged)
+    return groups
 
 
 def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], merges: Merges) -> pa.Table:
@@ -127,7 +145,7 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
     codes = _codes(list(columns.values()))
     if not states:
         distinct, totals = codes.unique(), []
-    elif all(state.type == pa.bool_() for state in states.values()):
+    elif all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items()):
         distinct, sizes = codes.value_counts().flatten()
         totals = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
     else:
@@ -165,11 +183,6 @@ def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
             offsets = pa.concat_arrays([starts, ends[-1:]]).buffers()[1]
             return pa.Array.from_buffers(pa.string(), len(rows), [None, offsets, data])
     return column.take(rows)
-
-
-def plain(column: pa.Array) -> pa.Array:
-    """A column without dictionary encoding."""
-    return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
 
 
 def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.arrow.unwrapping import inner_texts
 from common.query.labels import DETECTED_LEVEL, Label
 from common.query.tree import Builtin, Subject
-from nodes.query.unwrapping import inner_texts
 from nodes.storage.batch import Batch
 from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 

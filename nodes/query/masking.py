@@ -3,9 +3,9 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
 from common.query import masking
-from nodes.query.extraction import ExtractedBatch
+from common.query.arrow import strings
+from nodes.query.staged import StagedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import shapes_of
 
@@ -39,7 +39,7 @@ _CACHE = _FormCache()
 def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     """The form of each message, or of at least one that a mask selects, as a dictionary array without unused values."""
     mask = mask if mask is not None and mask.false_count else None
-    stored = batch.stored if isinstance(batch, ExtractedBatch) else batch  # as the term `@pattern` sees it
+    stored = batch.stored if isinstance(batch, StagedBatch) else batch  # as the term `@pattern` sees it
     found = _of_stored_texts(stored, mask)
     if not (columns := [column for column in map(stored.field, masking.ERROR_FIELDS) if column is not None]):
         return found

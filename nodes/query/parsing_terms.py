@@ -3,9 +3,8 @@
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
 from common.query import arrays, networks, tree
-from nodes.query import quantities
+from common.query.arrow import quantities, strings
 from nodes.storage.index import FIELD, PartIndex
 
 RELATIONS = {"<": pc.less, "<=": pc.less_equal, ">": pc.greater, ">=": pc.greater_equal}

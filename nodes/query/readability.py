@@ -8,11 +8,13 @@ from common.protocol.search import staged_of
 from common.protocol.tables import Tabulate, decoded_plan
 from common.query import tree
 from common.query.cost import TimeBudget
+from common.query.plan import on_messages
 from common.query.readability import lenient, unreadable_tests
-from common.query.table.plan import Stats, conditions_of
+from common.query.stages.extract import Extract
+from common.query.stages.where import Where
 from common.query.text import composed
 from nodes.query import filters, parsing_terms, pruning
-from nodes.query.extraction import ExtractedBatch
+from nodes.query.staged import StagedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -27,11 +29,13 @@ class ReadabilityCheck:
     def __init__(self, request: BaseScan) -> None:
         staged = staged_of(request.search)
         self._tests = {pair for condition in _conditions(request) for pair in unreadable_tests(condition).items()}
+        self._tests.update(pair for stage in staged.stages for pair in stage.unreadable_tests().items())
         suspects = tree.Or(tuple(unreadable_tests(staged.condition).values()))
         self._left_out = tree.And((suspects, lenient(staged.condition)))
-        extracted = Counter(name for stage in staged.stages for name in stage.names)
+        extracted = Counter(name for stage in staged.stages for name in stage.writes())
         can_tell = (
             isinstance(request, Read | Count | Tabulate)
+            and all(isinstance(stage, Extract | Where) for stage in staged.stages)
             and max(extracted.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
             and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
         )
@@ -51,20 +55,18 @@ class ReadabilityCheck:
 def _conditions(request: BaseScan) -> Iterator[tree.Condition]:
     """The conditions that a request applies to messages. A statistic reads its field as a comparison does."""
     staged = staged_of(request.search)
-    yield from (staged.condition, *(stage.condition for stage in staged.stages))
+    yield from (staged.condition, *(condition for stage in staged.stages for condition in stage.conditions()))
     if isinstance(request, Count) and request.of:
         yield tree.Compare(composed(request.of), ">", "0")
     if isinstance(request, Tabulate):
-        for stage in decoded_plan(request.plan).stages:
-            yield from conditions_of(stage)
-            if isinstance(stage, Stats):
-                return
+        for stage in on_messages(decoded_plan(request.plan).stages):
+            yield from stage.conditions()
 
 
 def _has_unreadable(batch: Batch, term: tree.Unreadable, test: tree.Condition, budget: TimeBudget) -> bool:
-    if isinstance(batch, ExtractedBatch):
+    if isinstance(batch, StagedBatch):
         extracted = filters.Evaluator(batch.stored, None, budget, 0, fields=batch)
-        if term.subject in batch.replaced and extracted.evaluate(test, batch.replaced[str(term.subject)]).true_count:
+        if term.subject in batch.extracted and extracted.evaluate(test, batch.extracted[str(term.subject)]).true_count:
             return True
         batch = batch.stored
     if batch.index and not pruning.may_match(term, batch.index):

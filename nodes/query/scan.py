@@ -22,7 +22,7 @@ from common import ids
 from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
 from common.protocol.search import condition_of, search_cost, stages_of
 from common.query import tree
-from nodes.query import cuts, filters, pruning, reducers, threads
+from nodes.query import cuts, pruning, reducers, searching, threads
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
 from nodes.storage.batch import Batch, ScanWindow
@@ -108,7 +108,7 @@ class Scan:
     def _add_windows(self, snapshot: Snapshot, pool: Executor) -> None:
         reducer, limits = self.reducer, self.reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
-        reads_texts = filters.reads_texts(reducer.request.search)
+        reads_texts = searching.reads_texts(reducer.request.search)
         reads_only_fields = is_parallel and not (reads_texts or reducer.reads_texts)  # which this node may have cached
         if reads_only_fields or not self._gains_by_division(snapshot):
             limits.end_as_usual()
@@ -142,7 +142,7 @@ class Scan:
             if not stages_of(search):
                 reducer.readability.add(batch, limits.budget)
                 return batch
-            extracted = filters.extracted(batch, search, limits)
+            extracted = searching.staged(batch, search, limits)
             reducer.readability.add(extracted, limits.budget)
             if extracted.unmatched.true_count:
                 keys = batch.ids() if reducer.stops_at_ids else batch.times()  # times are faster to read
@@ -186,7 +186,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         newest_first=request.newest_first,
         cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,
         usual_cost=reducer.limits.expect(search_cost(search) + reducer.condition_cost) + reducer.cost,
-        reads_texts=reducer.reads_texts or filters.reads_texts(search),
+        reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
         # An index knows nothing about extracted fields.
         shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),

@@ -126,7 +126,7 @@ class Scanner:
                     is_large = True
                     if self._large.locked():  # its turn may be far away, and the running table needs the memory
                         with contextlib.suppress(TableLimitError):  # on a full disk, it waits in memory
-                            await self._journal.request(reducer.aggregation.spill)
+                            await self._journal.request(reducer.spill)
                     await held.enter_async_context(self._large)
             try:
                 return await self._journal.request(finish)

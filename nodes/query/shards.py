@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
+from common.query.arrow import strings
 from nodes.query import threads
 from nodes.query.spill import Workspace, release_memory
 

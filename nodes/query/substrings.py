@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.arrow import strings
+from common.query.arrow import strings
 from common.query.words import Words
 
 KEYWORD_CHARACTERS = range(3, 25)  # a shorter word rules out too little, and the beginning of a longer one is enough

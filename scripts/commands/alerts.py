@@ -87,6 +87,7 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
     elif preview:
         click.echo(_preview_text(preview))
         _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
+    notify("warning", preview.get("warning", "") if preview else "")
     notify("hint", preview.get("hint", "") if preview else "")
 
 
@@ -308,6 +309,7 @@ def _cells(alert: dict[str, Any]) -> list[str]:
         alert["missed"] and f"retention removed unread records at {alert['missed']}",
         alert.get("muted_groups") and f"muted groups: {len(alert['muted_groups']):,}",
         alert["error"],
+        alert.get("warning"),
     ]
     return [
         alert["name"],

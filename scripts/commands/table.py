@@ -18,7 +18,16 @@ from scripts.shared import output, spreadsheets
 WIDEST_COLUMN = 80  # a longer cell is printed whole, but does not widen the other rows
 
 
-@click.command("query", cls=SearchCommand)
+class _TableCommand(SearchCommand):
+    def format_epilog(self, _context: click.Context, formatter: click.HelpFormatter) -> None:
+        from common.query import reference  # noqa: PLC0415 (every command would start 50 ms later)
+
+        for sentence in reference.overview().splitlines():
+            formatter.write_paragraph()
+            formatter.write_text(sentence)
+
+
+@click.command("query", cls=_TableCommand)
 @click.option("--step", metavar="LENGTH", help="Also group by time, in steps such as 100ms, 5m or 1d.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
 @click.option("--from", "--since", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
@@ -34,8 +43,6 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
       'service=api | stats count() as n, count() if (level>=error) as errors
        by customer | math errors / n as rate | where n>100 | sort rate desc
        | limit 10'
-
-    The functions are count, distinct, sum, mean, min, max, first, last, and percentiles such as p99.
     """  # noqa: D301 (click keeps the lines after a backspace)
     with SearchProgress():
         document = terminal.client().find_table({**search, **query((), tz=tz or local_zone(), **given)})

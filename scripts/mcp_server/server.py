@@ -28,9 +28,10 @@ class LogServer(MCPServer[None]):
     def __init__(self, client: Client) -> None:
         super().__init__("threefold", instructions=INSTRUCTIONS, version=VERSION)
         self._parameters: dict[str, list[str]] = {}  # by tool
-        for tool in Tools(client).all():
+        tools = Tools(client)
+        for tool in tools.all():
             # Structured output would repeat each result, and double its size.
-            self.add_tool(tool, description=inspect.getdoc(tool), annotations=_READ_ONLY, structured_output=False)
+            self.add_tool(tool, description=tools.description(tool), annotations=_READ_ONLY, structured_output=False)
             self._parameters[tool.__name__] = list(inspect.signature(tool).parameters)
 
     async def call_tool(

@@ -1,5 +1,6 @@
 """The tools. Their docstrings and the descriptions of their parameters are what an agent reads."""
 
+import inspect
 import time
 from collections.abc import Callable, Mapping
 from datetime import UTC
@@ -10,7 +11,8 @@ from urllib.parse import urlencode
 from pydantic import Field
 
 from common import ids, times
-from common.query.table.parser import parse_table
+from common.query import reference
+from common.query.parser import parse_table
 from scripts.client import Client
 from scripts.client.client import connection_of
 from scripts.client.search import Json, Search
@@ -43,6 +45,11 @@ class Tools:
 
     def all(self) -> list[Callable[..., str]]:
         return [self.search, self.context, self.fields, self.table, self.patterns, self.compare, self.alerts]
+
+    def description(self, tool: Callable[..., str]) -> str:
+        """What an agent reads about a tool."""
+        text = inspect.getdoc(tool) or ""
+        return f"{text}\n{reference.overview()}" if tool == self.table else text
 
     def search(
         self,
@@ -143,7 +150,7 @@ class Tools:
     def table(
         self,
         *,
-        query: Annotated[str, Field(description="A search, which may be empty, then `| stats` and further stages.")],
+        query: Annotated[str, Field(description="A search, which may be empty, then stages such as `| stats`.")],
         since: Since = "",
         until: Until = "",
         topic: Topic = "",
@@ -155,9 +162,7 @@ class Tools:
         - `level>=error | stats count() as n by @service | sort n desc | limit 10`
         - `| stats count() as n, count() if (status>=500) as bad by host | math bad / n as rate | where n>100`
         - `| extract "took <ms>ms" | stats p95(ms) by @shape(path)`; `@shape` masks the ids in a path.
-        Functions: count, distinct, sum, mean, min, max, p50 or any other percentile, first, last.
-        `seconds(dur)` and `bytes(size)` read values with units. `min(@time)` tells when something began.
-        After a timeout, narrow the search or the time range.
+        `min(@time)` tells when something began. After a timeout, narrow the search or the time range.
         """
         step = "" if step == WHOLE_RANGE else step
         parse_table(query, step_ms=1 if step else 0)  # so that errors are about the query as it was typed

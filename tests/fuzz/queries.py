@@ -8,9 +8,10 @@ from common.protocol.content import Message, canonical
 from common.protocol.search import Search, staged_of
 from common.query import parser
 from common.query.message import DecodedMessage
-from common.query.stages import StagedQuery
-from common.query.tree import And, terms
-from nodes.query import filters
+from common.query.message_row import is_found
+from common.query.plan import StagedQuery, combined
+from common.query.tree import terms
+from nodes.query import searching
 from nodes.storage.batch import MessageBatch
 from tests.fuzz.outcome import Outcome
 
@@ -47,11 +48,11 @@ def _check(query, batch):
         raise
     search, messages = (
         Search.of(condition),
-        [DecodedMessage(message.msg, message.fields, message.topic) for message in MESSAGES],
+        [DecodedMessage(message.msg, message.fields, message.topic, message.id) for message in MESSAGES],
     )
     given, staged = condition if isinstance(condition, StagedQuery) else StagedQuery(condition, ()), staged_of(search)
-    assert StagedQuery(And((given.condition,)), given.stages) == staged
-    assert [message.passes(staged) for message in messages] == filters.matching(batch, search).to_pylist()
+    assert combined([given]) == combined([staged])
+    assert [is_found(message, staged) for message in messages] == searching.matching(batch, search).to_pylist()
     for message in messages:
         list(message.matches(term for term, _ in terms(staged.conditions)))
     return "parsed"

@@ -2,7 +2,7 @@
 
 import random
 
-from common.query.table.plan import TIME
+from common.query.schema import TIME
 from facade.compare.counting import SAMPLE_MESSAGES
 from facade.compare.model import Against, Model, Shares
 from facade.compare.ranking import Ranking

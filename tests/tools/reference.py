@@ -5,9 +5,12 @@ import textwrap
 import msgspec
 
 from common import config
+from common.query import reference
 from scripts.launcher.processes import ROOT
 
 CONFIGURATION = ROOT / "common" / "config" / "KEYS.md"
+
+LANGUAGE = ROOT / "docs" / "language.md"
 
 COLUMNS = 120  # of a line of a document
 
@@ -16,12 +19,32 @@ _HEAD = """# Configuration keys
 [The manual](../../docs/configuration.md) says how to set them. `make docs` generates this page from
 [schema.py](schema.py); do not edit it.
 """
+_LANGUAGE_HEAD = """# Stages and functions
+
+[Tables](tables.md) explains how they work together. The stages for each row also work in
+[searches](search.md#stages-in-a-search). `make docs` generates this page from the code; do not edit it.
+"""
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
 
 def configuration():
     """The document: for each table of config.toml a list of its keys."""
     return _HEAD + "".join(_tables())
+
+
+def language():
+    """The document: each stage and function of queries, with an example."""
+    sections = {
+        "Stages for each row": reference.row_stages(),
+        "Stages for a whole table": reference.table_stages(),
+        "Functions of `stats`": reference.aggregates(),
+        "Functions of values": reference.scalars(),
+    }
+    return _LANGUAGE_HEAD + "".join(f"\n## {title}\n\n{_entries(entries)}" for title, entries in sections.items())
+
+
+def _entries(entries):
+    return "".join(_wrapped(f"- **`{entry.usage}`**: {entry.summary}.") + f"  `{entry.example}`\n" for entry in entries)
 
 
 def _tables():
@@ -64,3 +87,4 @@ def _toml(value):
 
 if __name__ == "__main__":
     CONFIGURATION.write_text(configuration())
+    LANGUAGE.write_text(language())

@@ -138,6 +138,11 @@ def test_the_configuration_is_that_of_the_code():
     assert reference.configuration() == reference.CONFIGURATION.read_text()
 
 
+def test_the_stages_and_functions_are_those_of_the_code():
+    """docs/language.md is what `make docs` writes."""
+    assert reference.language() == reference.LANGUAGE.read_text()
+
+
 def test_every_resource_is_documented():
     """The table of paths in docs/http.md covers the API. The OpenAPI description has the details."""
     documented = tuple(re.findall(r"`(/[^`]+)`", section(HTTP, "## Paths")))

@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from common.protocol.alert_rules import Rule
-from common.query.table.plan import Cell
+from common.query.schema import Cell
 
 
 class StepMatches(NamedTuple):

@@ -20,7 +20,7 @@ from common.protocol.alert_rules import MOST_RULES, Group, GroupMute, Retirement
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
-from common.protocol.tables import Tabulated
+from common.protocol.tables import Answer, Tabulated
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.api import json_body, query, topics
@@ -169,7 +169,7 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     within, must_end = services.within(rule.topics), request.context.must_end
     if rule.plan:
         question = table.parse({"q": rule.query}, has_topics=services.has_topics)
-        counted = Tabulated(rows=b"[]", messages=answer.matches)
+        counted = Answer([Tabulated(rows=b"[]", messages=answer.matches)])
         hint = table_hints.for_table(within, question.messages, question.table.plan, counted, must_end)
     else:
         wanted = query.Query(search=rule.search, given={"q": rule.query})

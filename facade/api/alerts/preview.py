@@ -12,28 +12,21 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
 from common.errors import UnavailableError
 from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.tables import Tabulate, decoded_plan, encoded_plan
-from common.query.table.plan import (
-    STAGES,
-    TIME,
-    Aggregate,
-    Arithmetic,
-    Cell,
-    Constant,
-    Dimension,
-    Limit,
-    Math,
-    Plan,
-    Stats,
-    Value,
-    Where,
-)
+from common.query.caveats import Caveats
+from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
+from common.query.plan import STAGES, Plan
+from common.query.schema import INTERNAL, TIME, Cell
+from common.query.stages.base import RowStage, Stage, TableStage
+from common.query.stages.limit import Limit
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing
 from facade.api.alerts import firings
 from facade.api.alerts.firings import Firing, StepMatches
@@ -48,7 +41,7 @@ MOST_ROWS = 300_000  # limit on the rows in memory, one for each group and step
 LISTED_FIRINGS = 100
 GROWTH = 4  # each range is this many times as long as the one before
 
-_WINDOW = "@window"  # the column that tells apart the windows of one table
+_WINDOW = f"{INTERNAL}window"  # the column that tells apart the windows of one table
 
 
 class _Replay(NamedTuple):
@@ -68,7 +61,8 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
     step_ms, to_ms = rule.step_ms or _step_ms(rule), ids.now_ms() + 1
     from_ms = (to_ms - DAY_MS) // step_ms * step_ms
     replay_rule = _replay_table if rule.plan else _replay_counts
-    replay = replay_rule(_Tables(client, rule, timing, must_end), rule, from_ms, to_ms)
+    tables = _Tables(client, rule, timing, must_end)
+    replay = replay_rule(tables, rule, from_ms, to_ms)
     fired = [
         (group, firing)
         for group, of_group in client.scheduler.paced(replay.groups.items())
@@ -87,7 +81,9 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
     ]
     is_estimate = bool(fired) and (rule.kind is RuleKind.ANY or rule.cooldown_ms > 0)
     since, until = ids.text_of_ms(replay.from_ms), ids.text_of_ms(to_ms)
-    return AlertPreview(len(fired), replay.matches, since, until, is_estimate or replay.from_ms > from_ms, listed)
+    is_approximate = is_estimate or replay.from_ms > from_ms
+    warning = " ".join(tables.caveats.sentences()) or UNSET
+    return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning)
 
 
 class _Tables:
@@ -95,6 +91,7 @@ class _Tables:
 
     def __init__(self, client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> None:
         self.paced = client.scheduler.paced
+        self.caveats = Caveats()
         self._client, self._rule, self._timing, self._must_end = client, rule, timing, must_end
         self._deadline_s, self._rows_left = time.monotonic() + PREVIEW_S, MOST_ROWS
 
@@ -108,10 +105,12 @@ class _Tables:
             search=self._rule.search,
             topics=self._rule.topics,
             plan=encoded_plan(replace(plan, stages=(*plan.stages, Limit(self._rows_left + 1))[:STAGES])),
+            now_ms=to_ms if plan.reads_clock else 0,
         )
         try:
-            with tabulate(self._client, request, self._timing, self._is_over) as pages:
-                rows = [row for page in self.paced(pages) for row in msgspec.json.decode(page.json_rows())]
+            with tabulate(self._client, request, self._timing, self._is_over) as answer:
+                rows = list(self.paced(answer.rows()))
+                self.caveats.add(answer.caveats.without_internal())
         except UnavailableError as error:
             if self._is_over():
                 raise _ExhaustedError from error
@@ -175,8 +174,7 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
 
 
 def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
-    plan, width = decoded_plan(rule.plan), len(rule.by)
-    names = list(plan.schema().columns)[width:]
+    names = list(decoded_plan(rule.plan).schema().shown)
     groups: dict[Group, dict[int, dict[str, Cell]]] = defaultdict(dict)
     read_ms, matches = to_ms, 0
     with contextlib.suppress(_ExhaustedError):
@@ -184,8 +182,9 @@ def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Rep
             steps = [step for _, step in tables.matches((), begin_ms - rule.window_ms, end_ms)]
             windows = _rows_by_window(tables, rule, range(begin_ms, end_ms, rule.step_ms), steps)
             for window_end_ms, row in tables.paced(windows):
-                group = tuple(None if cell is None else str(cell) for cell in row[:width])
-                groups[group][window_end_ms] = dict(zip(names, row[width:], strict=True))
+                values = dict(zip(names, row, strict=True))
+                group = tuple(None if cell is None else str(cell) for cell in map(values.pop, rule.by))
+                groups[group][window_end_ms] = values
             matches += sum(step.messages for step in steps if step.first_ms >= begin_ms)
             read_ms = begin_ms
     return _Replay(
@@ -208,28 +207,36 @@ def _rows_by_window(
         start_ms = disjoint[0] - window_ms
         if shared := _by_window(plan, start_ms, window_ms):
             table = tables.rows(shared, start_ms, disjoint[-1])
-            rows += ((disjoint[0] + row[0] * window_ms, row[1:]) for row in tables.paced(table))
+            place = list(shared.schema().shown).index(_WINDOW)
+            rows += ((disjoint[0] + row.pop(place) * window_ms, row) for row in tables.paced(table))
         else:
             rows += ((end_ms, row) for end_ms in disjoint for row in tables.rows(plan, end_ms - window_ms, end_ms))
     return [(end_ms, row) for end_ms, row in rows if end_ms in ends_ms]  # a scan also has the windows between them
 
 
 def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
-    """A plan that computes consecutive windows at once, with their numbers in the first column.
+    """A plan that computes consecutive windows at once, with their numbers in the column _WINDOW.
 
-    None if that would change the rows: a Limit would span the windows, and a Stats without dimensions would lack its
-    row for a window that a Where has emptied.
+    None if that would change the rows: a stage such as `limit` would span the windows, and a Stats without dimensions
+    would lack its row for a window that a filter has emptied.
     """
+    if plan.reads_clock or any(stage.uses_range() for stage in plan.stages):
+        return None
     elapsed = Arithmetic("-", (Value(TIME), Constant(start_ms)))
     number = Math(_WINDOW, Arithmetic("floor", (Arithmetic("/", (elapsed, Constant(window_ms))),)))
-    window, stages, is_filtered = Dimension(_WINDOW, Value(_WINDOW)), [], False
+    window = Dimension(_WINDOW, Value(_WINDOW))
+    stages: list[Stage] = []
+    is_filtered = False
     for stage in plan.stages:
-        if isinstance(stage, Limit):
+        if isinstance(stage, Stats):
+            if is_filtered and not stage.by:
+                return None
+            stages.append(replace(stage, by=(window, *stage.by)))
+        elif isinstance(stage, TableStage) and not stage.only_orders:
             return None
-        if isinstance(stage, Stats) and is_filtered and not stage.by:
-            return None
-        is_filtered |= isinstance(stage, Where)
-        stages.append(replace(stage, by=(window, *stage.by)) if isinstance(stage, Stats) else stage)
+        else:
+            stages.append(stage)
+            is_filtered |= isinstance(stage, RowStage) and not stage.writes()
     try:
         return Plan((number, *stages)) if len(stages) < STAGES else None
     except ValueError:  # there is no room for the column

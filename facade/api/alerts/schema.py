@@ -6,7 +6,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.protocol.alert_rules import Severity
 from common.protocol.notifications import Occasion
-from common.query.table.plan import Cell
+from common.query.schema import Cell
 from facade.api.schema import Hint
 
 Change = Literal["created", "changed", "unchanged"]
@@ -15,6 +15,10 @@ Scalar = str | int | float | bool
 GroupValues = Annotated[dict[str, str | None], Meta(description="The value of each dimension of `by`")]
 GroupRequest = Annotated[
     dict[str, Scalar | None], Meta(description="A value for each dimension of `by`", examples=[{"host": "web-1"}])
+]
+CaveatText = Annotated[str, Meta(description="What its table has skipped or approximated, in words")]
+SkippedValues = Annotated[
+    dict[str, int], Meta(description="By column: values that were no numbers, in the last window")
 ]
 Values = Annotated[dict[str, Cell], Meta(description="The computed columns of the group's row")]
 
@@ -130,6 +134,10 @@ class Alert(Struct, frozen=True, kw_only=True):
     failed: Annotated[int, Meta(description="Its deliveries that were given up")]
     missed: Annotated[str | None, Meta(description="When retention last removed records that it had not read")]
     error: Annotated[str | None, Meta(description="Why it is not evaluated, or why a delivery is pending")]
+    warning: CaveatText | UnsetType = UNSET
+    skipped: SkippedValues | UnsetType = UNSET
+    approximate: Annotated[list[str], Meta(description="The columns that may not be exact")] | UnsetType = UNSET
+    unmatched: Annotated[int, Meta(description="The messages that did not fit a stage")] | UnsetType = UNSET
     changed_by: Annotated[str, Meta(description="The token or user that last changed it")] | UnsetType = UNSET
     changed: Annotated[str, Meta(description="When that token or user changed it")] | UnsetType = UNSET
     muted_by: Annotated[str, Meta(description="The token or user that has muted it")] | UnsetType = UNSET
@@ -180,3 +188,4 @@ class AlertPreview(Struct, frozen=True, rename={"since": "from", "until": "to", 
     is_approximate: Annotated[bool, Meta(description="`notifications` is an estimate")]
     firings: Annotated[list[AlertFiring], Meta(description="The last 100, the oldest first")]
     hint: Hint | UnsetType = UNSET
+    warning: CaveatText | UnsetType = UNSET

@@ -13,7 +13,8 @@ from common.protocol.content import MESSAGE_BYTES
 from common.protocol.search import NAME_CHARACTERS, search_cost
 from common.query import dimensions
 from common.query.cost import STEP_WORK
-from common.query.table.plan import Math, Plan, Stats
+from common.query.plan import Plan
+from common.query.stages.stats import Stats
 from common.topics import Topics
 from facade import previous_release
 from facade.api import query
@@ -152,13 +153,15 @@ def _every_ms(given: str | float | None, window_ms: int) -> int:
 
 def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
     """The columns that tell the rows of a table apart."""
-    index, stats = [(index, stage) for index, stage in enumerate(plan.stages) if isinstance(stage, Stats)][-1]
-    by = tuple(dimension.name for dimension in stats.by)
+    schema = plan.schema()
+    by = tuple(schema.dimension_names())
     if given and given != by:
         raise RequestError(f"a query with stats has its by in the query, as in {_TABLE_EXAMPLE}")
-    for stage in plan.stages[index:]:
-        if isinstance(stage, Math) and stage.name in by:
-            raise RequestError(f"math must not replace {stage.name}, which names the group; choose another name")
+    if len(by) < schema.dimensions:
+        stats = next(stage for stage in reversed(plan.stages) if isinstance(stage, Stats))
+        kept = {column.dimension for column in schema.columns.values()}
+        lost = next(dimension.name for place, dimension in enumerate(stats.by) if place not in kept)
+        raise RequestError(f"no stage may replace or remove {lost}, which names the group; choose another name")
     return by
 
 

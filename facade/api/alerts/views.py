@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from common import durations, ids
 from common.client.objects import KEEP_MS
 from common.protocol.alert_rules import Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
-from common.protocol.alerts import AlertReport, Delivery, Notified, RuleReport
+from common.protocol.alerts import AlertReport, Delivery, Notified, RuleCaveats, RuleReport
 from common.topics import is_within, shown_name
 from facade.api.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 from facade.client import alerts
@@ -36,6 +36,7 @@ def alert(
     state, is_muted = known or RuleReport(name=rule.name), entry.muted_until_ms > ids.now_ms()
     if request.context.topics is not None:
         state = _for_limited_token(state)
+    caveats = state.caveats or RuleCaveats()
     return Alert(
         name=rule.name,
         kind=_KINDS.get(rule.kind, "any"),
@@ -68,6 +69,10 @@ def alert(
         failed=state.failed,
         missed=_time(state.missed_ms),
         error=(state.error or report.problem or None) if report else alerts.NO_EVALUATOR,
+        warning=caveats.warning or UNSET,
+        skipped=caveats.skipped or UNSET,
+        approximate=list(caveats.approximate) or UNSET,
+        unmatched=caveats.unmatched or UNSET,
         changed_by=entry.author or UNSET,
         changed=ids.text_of_ms(entry.edited_ms) if entry.author else UNSET,
         muted_by=entry.muted_by if is_muted and entry.muted_by else UNSET,

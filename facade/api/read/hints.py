@@ -13,11 +13,27 @@ from common import ids
 from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
-from common.query import dialects, networks
+from common.query import dialects, networks, parser, reference, stages
 from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
+from common.query.plan import StagedQuery, is_changed
+from common.query.schema import TIME, is_internal
 from common.query.sources import FIELDS, SUBJECTS
-from common.query.stages import StagedQuery
-from common.query.tree import And, Builtin, Condition, Contains, Equals, Not, Or, Subject, Term, WildWord, terms
+from common.query.stages.base import RowStage
+from common.query.stages.extract import Extract
+from common.query.tree import (
+    And,
+    Builtin,
+    Condition,
+    Contains,
+    Equals,
+    Not,
+    Or,
+    Subject,
+    Term,
+    WildWord,
+    subjects,
+    terms,
+)
 from common.topics import shown_name
 from facade.api import query
 from facade.api.read import unreadable
@@ -32,7 +48,6 @@ _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[
 _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
-_TABLE_STAGE = r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(stats|math|where|sort|limit)\s+\S"
 _LIKE_NETWORK = r"(\d+(\.\d+){2,3}|[\da-f:]*::)/[\d.]+"
 _ESCAPE_IN_PATH = r'"[^"]*(?<!\\)\\[nrt]\w'
 _WORD_START = r"(?<!\S)(?:-?\(|(?:AND|OR|NOT)\()*-?"  # with its parentheses and negations
@@ -98,11 +113,8 @@ def for_text(wanted: query.Query) -> str:
         return "The range ends before it starts. Relative times count backwards, such as from=2h and to=1h."
     if not (typed := _typed(wanted)):
         return ""
-    if stage := re.search(_TABLE_STAGE, re.split(r"\|\s+(?:extract|regexp)\b", _unquoted(typed))[0]):
-        return (
-            f"Here, {stage[1]} is a word to search for. It is a stage only in /v1/table and on the command line: "
-            "threefold query 'level>=error | stats count() by host'."
-        )
+    if hint := next(filter(None, map(_for_stage_as_word, _queries(wanted))), ""):
+        return hint
     if hint := next(filter(None, map(dialects.hint, _queries(wanted))), ""):
         return hint
     if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
@@ -116,6 +128,34 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     """Like `for_query`, but also searches the range for a value that a comparison cannot read."""
     hint = for_query(services, wanted, must_end, has_matches=has_matches)
     return hint or unreadable.for_comparisons(services.client, wanted, must_end)
+
+
+def _for_stage_as_word(text: str) -> str:
+    """The hint for a plain search in which the name of a stage follows a `|`."""
+    if parser.is_pipeline(text):
+        return _for_call_as_word(_unquoted(text))
+    before_stages = re.split(r"\|\s+(?:extract|regexp)\b", _unquoted(text))[0]
+    for found in re.finditer(r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(\w+)(?=\s+\S)", before_stages):
+        stage = stages.by_keyword().get(found[1].lower())
+        if stage is None or issubclass(stage, Extract):
+            continue
+        as_word = f"Here, {found[1]} is a word to search for."
+        if issubclass(stage, RowStage):
+            return f"{as_word} To make it a stage, begin the query with > and a space, or send it to /v1/table."
+        return (
+            f"{as_word} It is a stage only in /v1/table and on the command line: "
+            "threefold query 'level>=error | stats count() by host'."
+        )
+    return _for_call_as_word(before_stages)
+
+
+def _for_call_as_word(text: str) -> str:
+    """The hint for a condition such as `len(path)>5`, which is a word."""
+    names = {entry.name for entry in reference.scalars()}
+    for call in re.finditer(r"(?<![^\s(])((\w+)\([^()\s]*\))[<>=!~]", text):
+        if call[2] in names:
+            return f"A condition compares a name, so this searches the text. Compute it first: | math {call[1]} as x."
+    return ""
 
 
 def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
@@ -145,9 +185,8 @@ def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bo
 
 def for_dimensions(services: Services, search: Search, by: Iterable[str], must_end: Callable[[], bool]) -> str:
     """The hint for grouping by a field that no message has, and that the search does not extract; else ""."""
-    whole, extracted = query.Query(), {name for stage in staged_of(search).stages for name in stage.names}
-    fields = (name if is_field(name) else shaped_field(name) for name in by if name != f"@shape({TEXT})")
-    stored = (field for field in fields if field and field not in extracted and field not in SUBJECTS)
+    whole = query.Query()
+    stored = (field for field in fields_behind(by) if not is_changed(field, staged_of(search).stages))
     if name := _missing_field(services, whole, stored, must_end):
         return f"{_for_field(services, whole, name)}Grouping by it keeps no matches apart."
     return ""
@@ -200,14 +239,18 @@ def _unquoted(typed: str) -> str:
 
 def _stored_fields(staged: StagedQuery) -> Iterator[str]:
     """The fields that a search reads from stored messages."""
-    yield from (term.subject for term, _ in terms(staged.condition) if isinstance(term.subject, str))
-    extracted: set[str] = set()
-    for stage in staged.stages:
-        if isinstance(stage.source, str) and stage.source not in extracted:
-            yield stage.source
-        extracted.update(stage.names)
-        subjects = (term.subject for term, _ in terms(stage.condition))
-        yield from (name for name in subjects if isinstance(name, str) and name not in extracted)
+    yield from (subject for subject in subjects(staged.condition) if isinstance(subject, str))
+    for index, stage in enumerate(staged.stages):
+        read = (subject for subject in stage.reads() if not is_changed(subject, staged.stages[:index]))
+        # The subject of a term is the name of a field, whatever it looks like.
+        yield from (name for name in read if isinstance(name, str)) if stage.conditions() else fields_behind(read)
+
+
+def fields_behind(names: Iterable[Subject]) -> Iterator[str]:
+    """The stored fields that some names of a stage or of a grouping stand for. `@host` and the like need none."""
+    for name in names:
+        if isinstance(name, str) and name not in (*SUBJECTS, TIME, f"@shape({TEXT})") and not is_internal(name):
+            yield from filter(None, [name if is_field(name) else shaped_field(name)])
 
 
 def _required_fields(condition: Condition) -> set[Subject]:

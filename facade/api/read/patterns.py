@@ -17,10 +17,11 @@ from common.protocol.messages import Classified, Classify
 from common.protocol.summaries import FormCount
 from common.query import masking, parser
 from common.query.levels import LEVELS
+from common.query.plan import StagedQuery
 from common.query.reducers import templates
 from common.query.reducers.templates import Paced, Seen
-from common.query.stages import StagedQuery
 from common.query.steps import trend_step_ms
+from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.query.text import fields_of
 from common.query.tree import HasElement, Or
 from common.telemetry.metrics import Timing
@@ -280,7 +281,7 @@ class PatternSearch:
     def _query(self, template: str, search: str | None) -> str:
         """A result of `_as_one_query`, narrowed to a template."""
         term = f"@pattern={_quoted(masking.spelled(template))}"
-        if search is not None and len(search) + len(term) <= parser.QUERY_CHARACTERS:
+        if search is not None and len(search) + len(term) <= QUERY_CHARACTERS:
             return search + term
         self._notes.append("The search is too long to be part of each query; give it as a second q.")
         return term
@@ -293,7 +294,10 @@ def _as_one_query(given: query.Parameters) -> str | None:
         values = [value] if isinstance(value, str) else value
         if name == "q":
             for text in filter(str.strip, values):
-                if isinstance(parsed := parser.parse(text), StagedQuery):
+                parsed = parser.parse(text)
+                if parser.is_pipeline(text):  # the term may need other spelling there, and its mark must come first
+                    return None
+                if isinstance(parsed, StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
                     # A single `name=value` is an Or too, but needs no parentheses.

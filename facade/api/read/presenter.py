@@ -7,6 +7,7 @@ processed in a thread, and the facade's own thread serves other requests meanwhi
 """
 
 import asyncio
+import json
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -28,6 +29,7 @@ from common.protocol.search import Search, search_cost, staged_of, stages_of
 from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
+from common.query.message_row import MessageRow
 from common.query.text import SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
@@ -75,15 +77,19 @@ class Presenter:
         return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
 
     def _with_extras(self, entry: Message, highlighter: "Highlighter") -> MessageBody:
-        message = DecodedMessage(entry.msg, entry.fields, entry.topic)
-        shown = with_extracted(entry, self.search, self.scheduler)
-        body = message_body(shown, self.default_topic)
+        message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
+        shown = message
+        body = message_body(entry, self.default_topic)
+        if stages_of(self.search):
+            row = after_stages(message, self.search, self.scheduler)
+            body = replace(body, fields=_fields_as_sent(entry.fields, row) or UNSET)
+            shown = DecodedMessage(entry.msg, canonical(row.fields()))
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
         if "text" in self.extras and (text := unwrapped(entry.msg)[0]) != entry.msg:
             body = replace(body, text=text)
         if "matches" in self.extras:
-            matches = highlighter.highlights(message if shown is entry else DecodedMessage(shown.msg, shown.fields))
+            matches = highlighter.highlights(shown)
             if body.text is not UNSET:
                 inner = highlighter.highlights(DecodedMessage(body.text, ""))
                 matches = replace(matches, text=inner.msg, incomplete=inner.incomplete or matches.incomplete)
@@ -91,17 +97,29 @@ class Presenter:
         return body
 
 
-def with_extracted(entry: Message, search: Search, scheduler: Scheduler) -> Message:
-    """A message with the fields that a search makes. If RE2 may take long, other requests run meanwhile.
+def after_stages(message: DecodedMessage, search: Search, scheduler: Scheduler) -> MessageRow:
+    """A message after the stages of a search. If they may take long, other requests run meanwhile.
 
     Raises:
         CostlyQueryError: the thread is busy for too long.
     """
-    if not (stages := stages_of(search)):
-        return entry
-    message = DecodedMessage(entry.msg, entry.fields, entry.topic)
-    fields = offloaded(scheduler, search_cost(search) * message.characters, partial(message.fields_after, stages))
-    return entry._replace(fields=canonical(fields) if fields else "")
+    work = partial(MessageRow(message).show, stages_of(search))
+    return offloaded(scheduler, search_cost(search) * message.characters, work)
+
+
+def _fields_as_sent(stored: str, row: MessageRow) -> dict[str, Any]:
+    """The fields of a row, in which each stored number is spelled as it was sent, also under another name."""
+    fields: dict[str, Any] = row.fields()
+    if SPELLINGS not in stored:
+        return fields
+    sent = json.loads(as_sent(stored), parse_float=msgspec.Raw, parse_int=msgspec.Raw)
+    if SPELLINGS not in sent:
+        fields.pop(SPELLINGS, None)
+    for name in fields:
+        origin = row.copied.get(name) if name in row.written else name
+        if origin in sent:
+            fields[name] = sent[origin]
+    return fields
 
 
 class Highlighter:

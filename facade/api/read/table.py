@@ -13,9 +13,9 @@ from msgspec import UNSET
 
 from common.errors import RequestError, TooLargeError
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
-from common.protocol.tables import PLAN_CHARACTERS, Tabulate, Tabulated, encoded_plan
-from common.query import stages
-from common.query.table.parser import TableQuery, parse_table
+from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
+from common.query.parser import TableQuery, parse_table
+from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.tree import EVERYTHING
 from common.times import zone_of
 from facade.api import query, topics
@@ -85,9 +85,9 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
     wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics)
     others = staged_of(wanted.search)
-    whole = stages.combined([others if others.stages else others.condition, table.search])
-    if isinstance(whole, stages.StagedQuery) and len(whole.stages) > stages.STAGES:
-        raise RequestError(f"the queries have at most {stages.STAGES} stages extract and regexp together")
+    whole = combined([others if others.stages else others.condition, table.search])
+    if isinstance(whole, StagedQuery) and whole.is_too_long:
+        raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
     search, plan = NO_SEARCH if whole == EVERYTHING else Search.of(whole), encoded_plan(table.plan)
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError(TOO_LONG)
@@ -117,12 +117,16 @@ def _parameters_in(body: bytes) -> query.Parameters:
 
 def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
     question, context = parse(given, has_topics=services.has_topics), request.context
+    if question.table.plan.needs_start and not question.request.after:
+        raise RequestError(
+            "this query divides by the length of its range; give from, such as 1h, or a step, such as 1m"
+        )
     with ExitStack() as memory:
-        pages = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
-        response.set_header("X-Logging-Node", pages[0].node)
+        answer = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
+        response.set_header("X-Logging-Node", answer.node)
         response.content_type = falcon.MEDIA_JSON
-        chunks = _chunks(services, _without_rows(services, question, pages[0], context.must_end), pages, memory)
-        if len(pages) == 1:
+        chunks = _chunks(services, _without_rows(services, question, answer, context.must_end), answer.pages, memory)
+        if len(answer.pages) == 1:
             response.data = b"".join(chunks)
         else:
             response.append_header("Vary", "Accept-Encoding")
@@ -130,16 +134,18 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
 
 
 def _without_rows(
-    services: Services, question: TableQuestion, first: Tabulated, must_end: Callable[[], bool]
+    services: Services, question: TableQuestion, answer: Answer, must_end: Callable[[], bool]
 ) -> TableBody:
     plan = question.table.plan
+    columns = list(plan.schema().shown)
+    caveats = answer.caveats
     return TableBody(
-        columns=list(plan.schema().columns),
-        messages=first.messages,
-        skipped={skipped.column: skipped.values for skipped in first.skipped} or UNSET,
-        approximate=list(first.approximate) or UNSET,
-        unmatched=first.unmatched if stages_of(question.request.search) else UNSET,
-        hint=table_hints.for_table(services, question.messages, plan, first, must_end) or UNSET,
+        columns=columns,
+        messages=answer.messages,
+        skipped=dict(caveats.skipped) or UNSET,
+        approximate=[name for name in columns if name in caveats.approximate] or UNSET,
+        unmatched=caveats.unmatched if caveats.unmatched or stages_of(question.request.search) else UNSET,
+        hint=table_hints.for_table(services, question.messages, plan, answer, must_end) or UNSET,
         rows=[],
     )
 

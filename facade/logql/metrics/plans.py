@@ -6,19 +6,13 @@ row has the start of its bucket in milliseconds, the values of the labels, and a
 
 from collections.abc import Sequence
 
-from common.query.table.plan import (
-    TIME,
-    Aggregate,
-    Arithmetic,
-    Dimension,
-    Function,
-    Math,
-    Plan,
-    Stats,
-    TableStage,
-    Value,
-    Where,
-)
+from common.query.expressions import Aggregate, Arithmetic, Dimension, Value
+from common.query.plan import Plan
+from common.query.schema import TIME
+from common.query.stages.base import Stage
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
 from common.query.tree import Compare
 from facade.logql.metrics.grid import RangeWindows
 
@@ -28,13 +22,15 @@ _NUMBER, _BIN = "\0number", "\0bin"  # computed fields, which must not replace s
 
 
 def results(
-    windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: Function, percent: str
+    windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: str, percent: str
 ) -> Plan:
     """A table with the result of a function for each bucket. Without `measured`, it counts the lines."""
-    return _plan(windows, labels, measured, Aggregate("number", function, measured and Value(_NUMBER), percent=percent))
+    return _plan(
+        windows, labels, measured, Aggregate("number", function, measured and Value(_NUMBER), parameter=percent)
+    )
 
 
-def partials(windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: Function) -> Plan:
+def partials(windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: str) -> Plan:
     """A table whose buckets can be merged. It has sums for a mean, and the bins of a histogram for a percentile."""
     if function != "percentile":
         return results(windows, labels, measured, "sum" if function == "mean" else function, "")
@@ -46,7 +42,7 @@ def _plan(
     windows: RangeWindows, keys: Sequence[Value], measured: Value | None, number: Aggregate, *fields: Math
 ) -> Plan:
     by = [Dimension("start", Value(TIME)), *(Dimension(f"key{index}", key) for index, key in enumerate(keys))]
-    stages: list[TableStage] = [Stats((number, Aggregate("weight", "count", number.value)), tuple(by))]
+    stages: list[Stage] = [Stats((number, Aggregate("weight", "count", number.value)), tuple(by))]
     if measured:
         stages = [Math(_NUMBER, measured), *fields, *stages, Where(Compare("weight", ">", "0"))]
     in_milliseconds = Math("start", Value("start"))

@@ -14,8 +14,9 @@ from decimal import Decimal
 from common import ids
 from common.errors import RequestError, TableLimitError
 from common.query import quantities
+from common.query.expressions import Value
+from common.query.plan import Plan
 from common.query.reducers.summaries import PERCENT
-from common.query.table.plan import Function, Plan, Value
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid
@@ -30,7 +31,7 @@ from facade.memory import LogqlMemory
 SERIES_LABELS = 60  # limit on the labels of a series; a table needs four more columns
 SERIES_BYTES = 600  # the objects of a series in all vectors and windows, without its labels
 
-_FUNCTIONS: dict[str, Function] = {
+_FUNCTIONS: dict[str, str] = {
     "count_over_time": "count",
     "bytes_over_time": "sum",
     "bytes_rate": "sum",
@@ -51,7 +52,7 @@ class RangeFunction:
         self._windows = grid.windows(query.range_ms, query.offset_ms)
         self._pipeline = LogPipeline(query.log, source.labels)
         self._translation = self._pipeline.translation
-        of_rate: Function = "sum" if query.unwrap else "count"
+        of_rate = "sum" if query.unwrap else "count"
         self._function = of_rate if query.function == "rate" else _FUNCTIONS[query.function]
         self._percent = 100 * Decimal(repr(query.quantile or 0))
 

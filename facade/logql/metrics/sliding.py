@@ -10,7 +10,7 @@ from decimal import Decimal
 from typing import Protocol
 
 from common.errors import RequestError
-from common.query.table.plan import COARSE_BITS, Function
+from common.query.sketch import bucket_of
 from facade.logql.metrics.grid import RangeWindows
 from facade.logql.metrics.vectors import Labels, PacedLoop, Vector
 
@@ -37,7 +37,7 @@ class WindowState(Protocol):
     def value(self) -> float: ...
 
 
-def new_state(function: Function, percent: Decimal) -> WindowState:
+def new_state(function: str, percent: Decimal) -> WindowState:
     """The empty state of a function of tables."""
     match function:
         case "count":
@@ -146,12 +146,12 @@ class _Percentile:
 
     def enter(self, number: float, weight: int) -> None:
         self.weight += weight
-        self._weights[key := _coarse(number)] += weight
+        self._weights[key := bucket_of(number)] += weight
         self._newest[key] = number
 
     def leave(self, number: float, weight: int, /) -> None:
         self.weight -= weight
-        self._weights[key := _coarse(number)] -= weight
+        self._weights[key := bucket_of(number)] -= weight
         if not self._weights[key]:
             del self._weights[key], self._newest[key]
 
@@ -159,9 +159,3 @@ class _Percentile:
         keys = sorted(self._weights)
         ranks = list(itertools.accumulate(map(self._weights.__getitem__, keys)))
         return self._newest[keys[bisect.bisect_left(ranks, math.ceil(self._percent * self.weight / 100))]]
-
-
-def _coarse(number: float) -> float:
-    """The operator `coarse` of tables."""
-    fraction, exponent = math.frexp(number)
-    return math.ldexp(int(fraction * (1 << COARSE_BITS)), exponent - COARSE_BITS)

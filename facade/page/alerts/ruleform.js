@@ -134,7 +134,7 @@ function Preview({ rule }) {
     const timer = setTimeout(
       () =>
         change("POST", "preview/preview", rule, abort.signal).then(
-          (preview) => setText(previewText(preview)),
+          (preview) => setText(`${previewText(preview)} ${visible(preview.warning ?? "")}`.trim()),
           (error) => abort.signal.aborted || setText(`No preview: ${visible(error.message)}`),
         ),
       PREVIEW_MS,

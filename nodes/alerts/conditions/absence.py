@@ -19,7 +19,8 @@ from common.protocol.alerts import MatchTally, Watch
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
-from nodes.alerts.conditions.tables import Row, Tables, normalised
+from nodes.alerts.conditions.tables import Tables, normalised
+from nodes.alerts.conditions.tracing import Row
 
 RECENT_MS = 300_000  # a successor finds the groups of this much of the log with one table
 LOOKBACK_MS = 172_800_000  # a new or changed rule also looks back by its `absent_ms`, up to this limit

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry
 from common.protocol.alerts import MatchTally, Watch
+from common.query.caveats import Caveats
 from nodes.alerts.conditions.state import ConditionState, GroupState
 from nodes.alerts.conditions.tables import Tables
 
@@ -20,6 +21,7 @@ class Condition(abc.ABC):
     Attributes:
         state: all that is stored, except for `groups`.
         warning: why it does not cover all groups.
+        caveats: of the last table that had messages.
         must_store: it has learnt something that a successor could not learn from the log.
     """
 
@@ -29,6 +31,7 @@ class Condition(abc.ABC):
         self.state = replace(state, groups=[], checked_ms=state.checked_ms or start_ms)
         self.retirements: Mapping[Group, Retirement] = {}
         self.warning = ""
+        self.caveats = Caveats()
         self.must_store = False
 
     @abc.abstractmethod

@@ -12,7 +12,8 @@ from common.protocol.notifications import LINES
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import ConditionState, GroupState
-from nodes.alerts.conditions.tables import Row, Tables, normalised
+from nodes.alerts.conditions.tables import Tables, normalised
+from nodes.alerts.conditions.tracing import Row
 from nodes.alerts.conditions.windows import Windows
 
 TALLIED_GROUPS = 10_000  # limit on the groups whose new matches are counted and sampled apart

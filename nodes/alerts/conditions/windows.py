@@ -20,7 +20,8 @@ from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange, StoredWindows
-from nodes.alerts.conditions.tables import Row, Tables
+from nodes.alerts.conditions.tables import Tables
+from nodes.alerts.conditions.tracing import Row
 
 SETTLE_MS = 2_000  # a window waits this long, or a tenth of a step, for the records that are on their way
 QUERIED_STEPS = 30  # limit on the new steps of one `query`, and on its late ones, so that neither kind starves
@@ -117,7 +118,10 @@ class Windows(Condition):
         return replace(super().stored(), windows=windows)
 
     async def _rows(self, tables: Tables, window: Span) -> dict[Group, Row]:
-        return await tables.computed(self.rule, window)
+        table = await tables.computed(self.rule, window)
+        if table.messages:  # an empty window does not show that the values have become readable
+            self.caveats = table.caveats
+        return table.rows
 
     async def _check_open(self, tables: Tables) -> None:
         """Evaluate the window that has not ended. Only a threshold can: computed values may still go either way."""

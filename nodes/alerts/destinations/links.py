@@ -10,10 +10,8 @@ from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
 from common.protocol.notifications import Occasion
 from common.query import dimensions, sources
-from common.query.parser import parse
-from common.query.stages import StagedQuery
-from common.query.table.parser import parse_table
-from common.query.table.plan import Math, Stats
+from common.query.parser import is_pipeline, parse, parse_table
+from common.query.plan import StagedQuery
 from common.topics import shown_name
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 
@@ -56,7 +54,7 @@ def group_query(query: str, group: Mapping[str, str | None]) -> str:
     if not (terms and query):
         return terms or query
     try:
-        if isinstance(parse(query), StagedQuery):  # a stage may make the field
+        if isinstance(parse(query), StagedQuery) or is_pipeline(query):  # a stage may make the field
             narrowed = f"{query} | {terms}"
         else:
             narrowed = f"({query}) {terms}" if "OR" in query else f"{query} {terms}"
@@ -72,12 +70,9 @@ def _search_of(query: str, kind: RuleKind, by: tuple[str, ...]) -> tuple[str, Ma
     if kind != RuleKind.COMPUTED:
         return query, {name: name for name in by}
     table = parse_table(query, has_topics=True)
-    first = next(stage for stage in table.plan.stages if isinstance(stage, Stats))
-    computed = {stage.name for stage in table.plan.stages if isinstance(stage, Math)}
-    fields = {column.name: column.value.source for column in first.by if not column.value.unit}
-    return table.search_text, {
-        name: field for name, field in fields.items() if isinstance(field, str) and not {name, field} & computed
-    }
+    columns = table.plan.schema().columns
+    sources = {name: columns[name].source for name in by if name in columns}
+    return table.search_text, {name: source for name, source in sources.items() if isinstance(source, str)}
 
 
 def _term(dimension: str, value: str | None) -> str:

@@ -6,9 +6,9 @@ from collections.abc import Collection
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.query.arrow import quantities
 from common.query.reducers.histograms import Histogram
 from common.query.reducers.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
-from nodes.query import quantities
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged

@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.tables import Tabulate
-from nodes.query import filters
+from nodes.query import searching
 from nodes.query.limits import ScanLimits
 from nodes.query.readability import ReadabilityCheck
 from nodes.storage.batch import Batch
@@ -65,7 +65,7 @@ class Reducer(ABC, Generic[RequestT]):
 
     def matches(self, batch: Batch) -> pa.Array:
         """Whether the search finds each message of a batch."""
-        return filters.matching(batch, self.request.search, self.limits)
+        return searching.matching(batch, self.request.search, self.limits)
 
     def is_full(self) -> bool:
         """True if the reply has no room for another window."""

@@ -13,9 +13,10 @@ import pyarrow.compute as pc
 from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, Count, Counted, StepCount
 from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
+from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN, characters_of, is_field, key_of
 from common.query.reducers.summaries import VALUE_CHARACTERS, Summary
-from nodes.query import dimensions, filters, grouping, sources
+from nodes.query import dimensions, grouping, searching, sources
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import ParallelReducer
@@ -94,7 +95,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             prepared = _BatchSteps(starts, [sum(groups.values()) for groups in steps], map(self._by_key, steps))
             if not (counted and request.of):
                 return prepared
-        if not (mask := filters.matching(batch, request.search, limits)).true_count:
+        if not (mask := searching.matching(batch, request.search, limits)).true_count:
             return _BatchSteps()
         groups = _groups(batch, request, mask)
         prepared = prepared or self._count(batch, mask, groups)
@@ -178,7 +179,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             return _BatchSteps(starts, messages)
         length = sum(messages)
         keys = {"step": pc.run_end_decode(runs[:length])} if len(starts) > 1 else {}
-        states = {"messages": filters.constant(length, value=True)}
+        states = {"messages": constant(length, value=True)}
         partial = grouping.partial_of(keys | {"group": groups[:length]}, states, _MERGES).drop_null()
         bounds = [0]
         if len(starts) > 1:

@@ -11,10 +11,10 @@ from common.query.reducers.summaries import FIELD_NAMES, KEPT_VALUES, Summary, T
 from common.query.sources import SUBJECTS
 from common.query.text import composed
 from nodes.query import sources
-from nodes.query.extraction import ExtractedBatch
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
 from nodes.query.reducers.base import Reducer
+from nodes.query.staged import StagedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex, Values
 
@@ -83,4 +83,4 @@ def _names(batch: Batch, mask: pa.Array) -> list[str]:
     if len(members.rows):
         counted = members.names.indices.filter(mask.take(members.rows)).value_counts().sort("descending", by="counts")
         names += members.names.dictionary.take(counted.field("values")).to_pylist()
-    return list(dict.fromkeys(map(composed, names))) if isinstance(batch, ExtractedBatch) else names
+    return list(dict.fromkeys(map(composed, names))) if isinstance(batch, StagedBatch) else names

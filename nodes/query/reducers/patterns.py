@@ -12,7 +12,7 @@ from common.protocol.messages import PAGE_BYTES, Classified, Classify
 from common.protocol.summaries import REPLY_FORMS, FormCount
 from common.query.levels import LEVELS
 from common.query.steps import TREND_STEPS, trend_step_ms
-from nodes.query import filters, masking
+from nodes.query import masking, searching
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
 from nodes.storage.batch import Batch
@@ -44,7 +44,7 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
         self._table = _FormTable()
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchForms | None:
-        if not (mask := filters.matching(batch, self.request.search, limits)).true_count:
+        if not (mask := searching.matching(batch, self.request.search, limits)).true_count:
             return None
         forms, newer = masking.of_batch(batch, mask), self._table
         times = batch.times().filter(mask) if self.request.dated else pa.repeat(0, len(forms))

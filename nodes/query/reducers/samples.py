@@ -8,12 +8,13 @@ import pyarrow.compute as pc
 
 from common.protocol.messages import PAGE_BYTES, Sample, Sampled
 from common.protocol.samples import CHUNK_MESSAGES, SAMPLED_CHARACTERS, SampleChunk, SampleColumn
-from common.protocol.search import condition_of, search_cost
+from common.protocol.search import condition_of, search_cost, stages_of
 from common.query.dimensions import PATTERN
-from nodes.query import dimensions, filters
+from nodes.query import dimensions, searching
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
-from nodes.query.table.rows import MessageRows
+from nodes.query.rows import BatchRows
+from nodes.query.staged import StagedBatch, spread
 from nodes.storage.batch import Batch
 
 MOST_BYTES = 3 * PAGE_BYTES  # of a reply
@@ -34,9 +35,8 @@ class SampleReducer(ParallelReducer[Sample, _Chunks], answers=Sample):
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _Chunks:
         request, times = self.request, batch.times()
-        found = filters.matching(batch, request.search, limits)
-        rows = MessageRows(batch, filters.constant(len(batch), value=True), limits.budget)
-        is_match = rows.meeting(condition_of(request.selection))
+        found = searching.matching(batch, request.search, limits)
+        is_match = self._selected(batch, found, limits)
         lots = pc.random(len(batch), initializer=times[0].as_py() + len(batch))
         mask = pc.and_(found, pc.less(lots, pc.if_else(is_match, request.match_share, request.other_share)))
         if not mask.true_count:
@@ -51,6 +51,14 @@ class SampleReducer(ParallelReducer[Sample, _Chunks], answers=Sample):
                 encoded, sizes = zip(*map(_encoded, taken, is_whole), strict=True)
                 chunks.append((SampleChunk(matches, encoded), sum(sizes)))
         return chunks
+
+    def _selected(self, batch: Batch, found: pa.Array, limits: ScanLimits) -> pa.Array:
+        """Whether each found message belongs to the selection."""
+        selection = self.request.selection
+        if stages_of(selection):
+            return searching.matching(batch.stored if isinstance(batch, StagedBatch) else batch, selection, limits)
+        is_match = BatchRows(batch, found, limits.budget).meeting(condition_of(selection))
+        return spread(is_match, found).fill_null(fill_value=False)
 
     def merge(self, prepared: Sequence[_Chunks]) -> None:
         size_bytes = self._size_bytes + sum(size for chunks in prepared for _, size in chunks)

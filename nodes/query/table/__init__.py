@@ -1,1 +1,1 @@
-"""Computes the tables that `common.query.table.plan` defines."""
+"""Computes the tables that `common.query.plan` defines."""

@@ -1,27 +1,38 @@
-"""Runs the stages of a plan up to its first Stats on the batches of a scan."""
+"""Runs the first stages of a plan on the batches of a scan, until one needs all rows.
+
+If that is `stats`, the scan also groups the rows. Otherwise it collects them.
+"""
 
 import itertools
 from collections import defaultdict
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, TypeGuard
 
 import pyarrow as pa
 
+from common import ids
 from common.protocol.search import Search, condition_of, stages_of
 from common.protocol.tables import Tabulate, decoded_plan
+from common.query import tree
+from common.query.caveats import Caveats
 from common.query.cost import FORM_COST, cost_of
 from common.query.dimensions import is_field
+from common.query.plan import Plan, schema_after
+from common.query.schema import TIME, Kind, SortKey, Timeframe
+from common.query.stages.base import RowStage, Stage
+from common.query.stages.stats import Stats, makes_steps
 from common.query.steps import ALL_MS
-from common.query.table.plan import TIME, Math, Schema, Stats, Value, Where, sources_of
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Pattern
-from nodes.query import dimensions, filters
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Pattern, Subject
+from nodes.query import dimensions, searching
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer
 from nodes.query.reducers.cube_counts import CubeCounter, CubeSteps, Group
+from nodes.query.rows import BatchRows
 from nodes.query.spill import Workspace
 from nodes.query.steps import PhasedSteps, Steps
-from nodes.query.table.rows import MessageRows, Remarks
-from nodes.query.table.stats import MAIN, Aggregation, Partials
+from nodes.query.table.aggregation import Aggregation, Partials
+from nodes.query.table.listing import MessageList
+from nodes.query.table.result import ResultTable, Setting
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -31,90 +42,147 @@ _CubeCounts = dict[Condition, CubeSteps]  # of one part
 
 
 class _ReducedBatch(NamedTuple):
+    """The matches of a batch: their number, and their partials or their rows. It has neither if no row is left."""
+
     messages: int
-    partials: Partials
-    remarks: Remarks
+    caveats: Caveats
+    partials: Partials | None = None
+    rows: pa.Table | None = None
 
 
 class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
     """The state of a table while its range is scanned.
 
     Attributes:
-        earlier, later, schema: the stages before and after the first Stats, and its columns.
+        scanned, later: the stages that run within the scan, and the others.
         messages: the number of matches so far.
+        caveats: of the stages within the scan; see `ResultTable.run`.
     """
 
     def __init__(self, request: Tabulate, limits: ScanLimits, workspace: Workspace) -> None:
         super().__init__(request, limits)
-        plan, self.schema = decoded_plan(request.plan), Schema()
-        self.earlier: list[Math | Where] = []
-        for stage in plan.stages:
-            self.schema.apply(stage)
-            if not isinstance(stage, Math | Where):
-                break
-            self.earlier.append(stage)
-        stats = next(stage for stage in plan.stages if isinstance(stage, Stats))
-        self.later = plan.stages[len(self.earlier) + 1 :]
-        self._is_time = [dimension.value == Value(TIME) for dimension in stats.by]
-        steps = PhasedSteps(plan.step_ms, plan.phases_ms) if plan.phases_ms else Steps(plan.step_ms, plan.tz)
-        self._steps = steps if any(self._is_time) else Steps(ALL_MS, "")
-        self.aggregation = Aggregation(stats, self.schema.columns, workspace, self._steps.starts)
-        self.messages, self.remarks = 0, Remarks()
+        plan = decoded_plan(request.plan)
+        self._row_stages = [*itertools.takewhile(_is_row_stage, plan.stages)]
+        self._schema = schema_after(self._row_stages)
+        self._setting = _setting_of(request, plan, workspace)
+        self.scanned: list[Stage] = [*self._row_stages]
+        self.later = plan.stages[len(self.scanned) :]
+        self.messages = 0
+        self.caveats = Caveats()
 
-        sources = {source for stage in (*self.earlier, stats) for source in sources_of(stage)}
-        names = [source for source in sources if isinstance(source, str)]
-        conditions = {node.condition for node in (*self.earlier, *stats.aggregates) if not isinstance(node, Math)}
-        patterns = sum(isinstance(condition, Pattern) for condition in conditions)  # they share the forms of a batch
-        self.condition_cost = cost_of(And(tuple(conditions))) - 1 - (FORM_COST - 1) * max(patterns - 1, 0)
-        self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + len(stats.aggregates) // 8
-        self.reads_texts = dimensions.reads_texts(names) or not sources.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
-        self._cubes = self._cube_counters(stats)
+        self._collected: Aggregation | MessageList
+        self._stats = self.later[0] if self.later and isinstance(self.later[0], Stats) else None
+        if self._stats:
+            self.scanned.append(self._stats)
+            self.later = self.later[1:]
+            timeframe, steps, _ = self._setting
+            self._collected = Aggregation(self._stats, self._schema, timeframe, workspace, steps.starts)
+        else:
+            self._collected = MessageList(self._schema, self.later, self._setting)
+
+        # The scan itself looks for unreadable values in the stored fields, but not in the texts that stages make.
+        schemas = (schema_after(self.scanned[:count]) for count in range(len(self.scanned)))
+        self._texts = [
+            {name for name, column in schema.columns.items() if column.kind is Kind.TEXT} for schema in schemas
+        ]
+        self._tests_time = any(TIME in tree.subjects(condition) for condition in self._conditions())
+        self._estimate_costs()
+        self._cubes = self._cube_counters()
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _ReducedBatch | _CubeCounts:
         if batch.index and batch.is_whole_part and self.is_summarised(batch.index):
             return {condition: counter.steps(batch.index) or [] for condition, counter in self._cubes.items()}
-        rows = MessageRows(batch, filters.matching(batch, self.request.search, limits), limits.budget)
-        messages = len(rows)
-        for stage in self.earlier:
-            if len(rows):
-                rows.apply(stage)
-        return _ReducedBatch(messages, self.aggregation.partials(rows) if len(rows) else {}, rows.remarks)
+        mask = searching.matching(batch, self.request.search, limits)
+        rows = BatchRows(batch, mask, limits.budget, now_ms=self._setting.timeframe.now_ms)
+        reduced = _ReducedBatch(len(rows), rows.caveats)
+        if self._tests_time and len(rows):  # a term would otherwise test a stored field of this name
+            rows.copy({TIME: TIME})
+        for stage, texts in zip(self.scanned, self._texts, strict=True):
+            if texts and len(rows):
+                rows.note_unreadable(stage, texts)
+            if isinstance(stage, RowStage) and len(rows):
+                stage.apply(rows)
+        if not len(rows):
+            return reduced
+        if isinstance(self._collected, Aggregation):
+            return reduced._replace(partials=self._collected.partials(rows))
+        return reduced._replace(rows=self._collected.part_of(rows, limits))
 
     def merge(self, prepared: Sequence[_ReducedBatch | _CubeCounts]) -> None:
         reduced = [batch for batch in prepared if isinstance(batch, _ReducedBatch)]
         if parts := [part for part in prepared if isinstance(part, dict)]:
             reduced.append(self._from_cubes(parts))
-        for messages, partials, remarks in reduced:
-            self.messages += messages
-            self.remarks.add(remarks)
-            self.aggregation.add(partials)
+        for batch in reduced:
+            self.messages += batch.messages
+            self.caveats.add(batch.caveats)
+            if isinstance(self._collected, Aggregation) and batch.partials:
+                self._collected.add(batch.partials)
+            elif isinstance(self._collected, MessageList) and batch.rows is not None:
+                self._collected.add(batch.rows, self.limits)
 
     def is_summarised(self, part: PartIndex) -> bool:
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
 
     def is_large(self) -> bool:
-        return self.aggregation.nbytes > self.aggregation.workspace.memory.small_bytes
+        return self._collected.nbytes > self._setting.workspace.memory.small_bytes
 
-    def _cube_counters(self, stats: Stats) -> dict[Condition, CubeCounter]:
-        """A counter for each condition of a `count()`; none if there are other aggregates."""
-        search, values = self.request.search, [dimension.value for dimension in stats.by]
-        conditions = [*{aggregate.condition for aggregate in stats.aggregates} - {EVERYTHING}]
+    def spill(self) -> None:
+        """Move the state to the disk; raises TableLimitError if that is full."""
+        self._collected.spill()
+
+    def result(self, limits: ScanLimits) -> ResultTable:
+        """The table after a complete scan; raises TableLimitError."""
+        if isinstance(self._collected, MessageList):
+            return self._collected.finish(limits)
+        table = ResultTable(self._collected.finish(), schema_after(self.scanned), self._setting, limits)
+        table.order_by([SortKey(name) for name in table.schema.dimension_names()])
+        self.caveats.approximate |= self._collected.approximate
+        return table
+
+    def _conditions(self) -> set[Condition]:
+        return {condition for stage in self.scanned for condition in stage.conditions()}
+
+    def _estimate_costs(self) -> None:
+        subjects: set[Subject] = {subject for stage in self.scanned for subject in stage.reads()}
+        conditions = self._conditions()
+        if isinstance(self._collected, MessageList):
+            subjects.update(self._collected.subjects)
+            conditions.update(self._collected.terms)
+        names = [subject for subject in subjects if isinstance(subject, str)]
+        patterns = sum(isinstance(condition, Pattern) for condition in conditions)  # they share the forms of a batch
+        self.condition_cost = cost_of(And(tuple(conditions))) - 1 - (FORM_COST - 1) * max(patterns - 1, 0)
+        self.condition_cost += sum(stage.cost() for stage in self.scanned)
+        aggregates = len(self._stats.aggregates) if self._stats else len(subjects)
+        self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + aggregates // 8
+        self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
+
+    def _cube_counters(self) -> dict[Condition, CubeCounter]:
+        """A counter for each condition of an aggregate that counts rows; none if there are other aggregates."""
+        stats = self._stats
+        search = self.request.search
+        if not stats or self._row_stages or stages_of(search) or self._tests_time:
+            return {}
+        if not all(
+            aggregate.value is None and aggregate.implementation().counts_rows for aggregate in stats.aggregates
+        ):
+            return {}
+        values = [dimension.value for dimension in stats.by]
+        conditions = [*set(stats.conditions()) - {EVERYTHING}]
         conditions.append(EVERYTHING)  # last, because the others are more likely to lack a cube
-        if (
-            self.earlier
-            or stages_of(search)
-            or len(conditions) > CUBE_CONDITIONS
-            or any(aggregate.value or TIME in sources_of(aggregate) for aggregate in stats.aggregates)
-            or any(value.unit or not isinstance(value.source, str) for value in values)
+        if len(conditions) > CUBE_CONDITIONS or any(
+            value.function or isinstance(value.source, Builtin) for value in values
         ):
             return {}
         group = [str(value.source) for value in values if value.source != TIME]
+        steps = self._setting.steps if len(group) < len(values) else Steps(ALL_MS, "")
         return {
-            condition: CubeCounter(Search.of(And((condition_of(search), condition))), self._steps.at, group)
+            condition: CubeCounter(Search.of(And((condition_of(search), condition))), steps.at, group)
             for condition in conditions
         }
 
     def _from_cubes(self, parts: Sequence[_CubeCounts]) -> _ReducedBatch:
+        if not (self._stats and isinstance(self._collected, Aggregation)):
+            raise TypeError("only `stats` is answered from cubes")
         counts = {condition: defaultdict[tuple[int, Group], int](int) for condition in self._cubes}
         for condition, totals in counts.items():
             for begin_ms, step in itertools.chain.from_iterable(part[condition] for part in parts):
@@ -123,8 +191,27 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         groups = counts[EVERYTHING]
         texts = zip(*(group for _, group in groups), strict=True)
         times = pa.array([begin_ms for begin_ms, _ in groups], pa.float64())
-        keys = [times if is_time else pa.array(next(texts, ()), pa.string()) for is_time in self._is_time]
-        columns = dict(zip(self.aggregation.keys, keys or [pa.nulls(len(groups), pa.int8())], strict=True))
-        for state, aggregate in self.aggregation.states.items():
-            columns[state] = pa.array(list(map(counts[aggregate.condition].get, groups)), pa.int64())
-        return _ReducedBatch(sum(groups.values()), {MAIN: pa.table(columns)}, Remarks())
+        keys = [
+            times if makes_steps(dimension, self._schema) else pa.array(next(texts, ()), pa.string())
+            for dimension in self._stats.by
+        ]
+        partials = self._collected.counted_partials(
+            keys or [pa.nulls(len(groups), pa.int8())],
+            lambda condition: pa.array(list(map(counts[condition].get, groups)), pa.int64()),
+        )
+        return _ReducedBatch(sum(groups.values()), Caveats(), partials)
+
+
+def _is_row_stage(stage: Stage) -> TypeGuard[RowStage]:
+    return isinstance(stage, RowStage)
+
+
+def _setting_of(request: Tabulate, plan: Plan, workspace: Workspace) -> Setting:
+    steps = PhasedSteps(plan.step_ms, plan.phases_ms) if plan.phases_ms else Steps(plan.step_ms, plan.tz)
+    timeframe = Timeframe(
+        from_ms=ids.time_ms(ids.following(request.after)) if request.after else None,
+        to_ms=ids.time_ms(request.before) if request.before else None,
+        now_ms=request.now_ms or ids.now_ms(),
+        step_at=steps.at,
+    )
+    return Setting(timeframe, steps, workspace)

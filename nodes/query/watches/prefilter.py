@@ -12,12 +12,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import re2
 
-from common.arrow import strings
 from common.protocol.search import Search, condition_of, stages_of
 from common.query import tree, words
+from common.query.arrow import strings
+from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
 from common.query.tree import Builtin
-from nodes.query import filters, pruning, substrings
+from nodes.query import filters, pruning, searching, substrings
 from nodes.storage.batch import Batch
 
 BRANCHES = 6  # into which a prefilter divides its terms
@@ -84,16 +85,16 @@ class SharedFilter(filters.Evaluator):
         """The batch with the fields that a search extracts, and its matches; raises OverrunError beyond the budget."""
         batch, condition = self._batch, condition_of(search)
         if batch.index and pruning.uses_indexes(search) and not pruning.may_match(condition, batch.index):
-            return batch, filters.constant(len(batch), value=False)
+            return batch, constant(len(batch), value=False)
         mask = self.evaluate(condition)
         if not (stages_of(search) and mask.true_count):
             return batch, mask
-        extracted = filters.after_stages(batch, mask, search, self._budget)
+        extracted = searching.after_stages(batch, mask, search, self._budget)
         return extracted, extracted.mask
 
     def everything(self) -> tuple[Batch, pa.Array]:
         """Like `matches`, for a search without conditions."""
-        return self._batch, filters.constant(len(self._batch), value=True)
+        return self._batch, constant(len(self._batch), value=True)
 
     def evaluate(self, condition: tree.Condition, wanted: pa.Array | None = None) -> pa.Array:
         """Tests a term on all messages, because other searches reuse the result."""
@@ -109,7 +110,7 @@ class SharedFilter(filters.Evaluator):
         is_encoded = isinstance(column, pa.DictionaryArray)
         values = column.dictionary if is_encoded else column
         if not (len(values) and (candidates := self._candidates(values).get(term))):
-            return filters.constant(len(column), value=False)
+            return constant(len(column), value=False)
         if isinstance(term, tree.Contains) and len(term.text) < filters.LONG_WORD:
             with self._budget:
                 passes = pc.match_substring_regex(candidates.folded, re2.escape(term.text))

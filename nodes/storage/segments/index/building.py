@@ -6,9 +6,9 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
 from common.batches import batched
 from common.protocol.summaries import SENT_VALUES
+from common.query.arrow import strings
 from common.query.level_versions import RULES
 from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.index import address_filter, cubes, excerpts, id_filter, layout, number_filter, shapes

@@ -6,7 +6,7 @@ Most bytes of a log are words, so the filters of an index are built faster from 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
+from common.query.arrow import strings
 
 SHORTEST = 6  # bytes of anything that a filter looks for
 FEW_BYTES = 20_000  # shorter texts are their own excerpt

@@ -7,7 +7,7 @@ import pytest
 
 from common.errors import QueryError
 from common.protocol.tables import decoded_plan, encoded_plan
-from common.query.table.parser import parse_table
+from common.query.parser import parse_table
 
 BY_HOST = "| stats count() as n by host"
 
@@ -37,9 +37,9 @@ def test_spellings_of_one_query(typed, meant):
     ("query", "advice"),
     [
         ("error^", "needs a stage stats"),
-        ("error | ^sort took", "stats before it"),
+        ("error | sort took^", "needs a stage stats"),
         ("error | ^json | stats count()", "expected a stage"),
-        ("| stats ^avg(took)", "mean(took_ms)"),
+        ("| stats ^avg(took)", "mean(took)"),
         ("| stats ^p101(took)", "p99"),
         ("| stats ^sum()", "needs a name"),
         ("| stats sum(a^ * b)", "compute with math"),
@@ -60,7 +60,7 @@ def test_spellings_of_one_query(typed, meant):
         (f"{BY_HOST} | math ^x = n / 2", "follows the formula"),
         (f"{BY_HOST} | ^head 3", "limit 10"),
         (f"{BY_HOST} | limit ^-1", "number of rows"),
-        (f'{BY_HOST} | ^extract "<a>"', "must come before"),
+        (f'{BY_HOST} | ^extract "<a>"', "no column msg"),
         (f"{BY_HOST} | math {'(' * 21}^{'(' * 2_000}", "20 deep"),
     ],
     ids=lambda value: value[-30:],

@@ -103,7 +103,7 @@ def test_values(ask, query, texts):
     ],
 )
 def test_whole_minutes_are_counted_without_reading_rows(ask, monkeypatch, query):
-    monkeypatch.delattr(reducer, "MessageRows")
+    monkeypatch.delattr(reducer, "BatchRows")
     assert len(ask(query, Grid.covering(START_MS, END_MS + 120_000, 60_000))) == 2
 
 

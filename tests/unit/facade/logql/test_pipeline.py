@@ -12,7 +12,7 @@ from common.protocol.content import Message
 from common.protocol.search import Matcher
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
-from nodes.query.filters import matching
+from nodes.query.searching import matching
 from nodes.storage.batch import MessageBatch
 
 GET, SHORT, LOGFMT, RED = "GET /a took 20ms", "get /b", r'at=db msg="disk \"a\" full"', "\x1b[31mbad\x1b[0m day"

@@ -7,7 +7,7 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.search import Matcher, Search
 from common.query.parser import parse
-from nodes.query import filters
+from nodes.query import searching
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.values import ABOVE_ALL, SegmentLimits
@@ -42,7 +42,7 @@ async def test_random_conditions_on_slices_of_a_file_with_hidden_rows(tmp_path):
             rows, search = range(chance.randrange(90), chance.randrange(500, 601)), Search.of(parse(text))
             batch = FileBatch(reader, rows, log.message, chance.choice([None, *reader.indexes * 3]))
             expected = map(Matcher(search).matches, (messages[row] for row in rows if reader.visible[row]))
-            assert filters.matching(batch, search).to_pylist() == list(expected), text
+            assert searching.matching(batch, search).to_pylist() == list(expected), text
 
     messages = list(map(message, range(600)))
     with closing(SqliteJournal(tmp_path / "j.sqlite", "test", "a:1", sizes=SegmentLimits(group_rows=70))) as journal:

@@ -10,19 +10,20 @@ import pytest
 
 from common.errors import TableLimitError
 from common.query.cost import TimeBudget
-from common.query.table.parser import parse_table
+from common.query.parser import parse_table
+from common.query.schema import Schema, Timeframe
 from nodes.query import grouping, repeats
 from nodes.query.memory import DEFAULT_MEMORY
+from nodes.query.rows import TableRows
 from nodes.query.spill import Workspace
-from nodes.query.table.rows import Rows
-from nodes.query.table.stats import Aggregation
+from nodes.query.table.aggregation import Aggregation
 
 
 def aggregation_of(query, values, memory=DEFAULT_MEMORY):
     plan = parse_table(query).plan
-    aggregation = Aggregation(plan.stages[0], plan.schema().columns, Workspace(memory))
+    aggregation = Aggregation(plan.stages[0], Schema(), Timeframe(None, None, 0, None), Workspace(memory), None)
     for start in range(0, len(values), 1_500):
-        rows = Rows({"x": pa.array(map(str, values[start : start + 1_500]))}, TimeBudget(math.inf), start)
+        rows = TableRows({"x": pa.array(map(str, values[start : start + 1_500]))}, TimeBudget(math.inf), start)
         aggregation.add(aggregation.partials(rows))
     return aggregation
 

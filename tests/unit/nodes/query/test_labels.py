@@ -11,9 +11,11 @@ from common import ids
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count
 from common.protocol.search import Matcher, Search
-from common.query import dimensions, stages, tree
+from common.query import dimensions, tree
 from common.query.labels import Label, labels_of
 from common.query.message import DecodedMessage
+from common.query.plan import StagedQuery, combined
+from common.query.stages.regexp import from_regexp
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
@@ -78,8 +80,8 @@ async def test_nodes_filter_and_group_by_the_labels_that_a_facade_shows(seed, mo
 
     for label in LABELS:
         condition = random_condition(rng, label.subject)
-        stage = stages.from_regexp(LINE.subject, f"in (?P<{label.name}>.+)")
-        staged = stages.combined([stages.StagedQuery(tree.EVERYTHING, (stage,)), tree.OneOf(label.subject, ("Web",))])
+        stage = from_regexp(LINE.subject, f"in (?P<{label.name}>.+)")
+        staged = combined([StagedQuery(tree.EVERYTHING, (stage,)), tree.OneOf(label.subject, ("Web",))])
         for search in map(Search.of, (staged, condition)):
             expected = list(filter(Matcher(search).matches, messages))
             assert expected == list((await search_page(journal, "", 1_000, search=search)).entries), search

@@ -16,7 +16,7 @@ from common.query import membership, tree
 from common.query.cost import TimeBudget
 from common.query.message import DecodedMessage
 from common.query.parser import parse
-from nodes.query import filters
+from nodes.query import searching
 from nodes.query.watches.prefilter import SharedFilter, prefilter_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
@@ -61,7 +61,7 @@ def test_all_evaluators_agree(query):
         search = Search.of(parse(text))
         expected = [(value in FINDS[query]) != text.startswith("-") for value in VALUES]
         assert list(map(Matcher(search).matches, messages)) == expected
-        assert filters.matching(batch, search).to_pylist() == expected
+        assert searching.matching(batch, search).to_pylist() == expected
         shared = SharedFilter(batch, prefilter_of(frozenset([search])), TimeBudget(60))
         assert shared.matches(search)[1].to_pylist() == expected
 

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 
 from common.query import quantities
-from nodes.query import quantities as columns
+from common.query.arrow import quantities as columns
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,12 @@ from contextlib import closing
 import pyarrow as pa
 
 from common import ids
-from common.arrow import strings
 from common.protocol.content import Message, canonical
 from common.protocol.search import Search
+from common.query.arrow import strings
 from common.query.parser import parse
 from common.query.text import folded
-from nodes.query import filters
+from nodes.query import filters, searching
 from nodes.storage import sqlite
 from nodes.storage.batch import MessageBatch
 from nodes.storage.journal import SqliteJournal
@@ -31,8 +31,8 @@ def test_a_word_is_found_in_every_slice_of_a_large_column():
     """Also at its very end, but not across two texts."""
     batch = MessageBatch([Message("", f"{'x' * (filters.SLICE_BYTES // 4)} END{row}") for row in range(10)])
     for row in range(10):
-        assert [other == row for other in range(10)] == filters.matching(batch, Search(f"end{row}")).to_pylist()
-    assert not filters.matching(batch, Search("end0x")).true_count
+        assert [other == row for other in range(10)] == searching.matching(batch, Search(f"end{row}")).to_pylist()
+    assert not searching.matching(batch, Search("end0x")).true_count
 
 
 def test_every_value_of_an_indexed_field_is_found(tmp_path):

@@ -5,7 +5,7 @@ import random
 import pyarrow as pa
 
 from common.formats.wrappers import unwrapped
-from nodes.query.unwrapping import inner_texts
+from common.query.arrow.unwrapping import inner_texts
 
 NAMES = ("msg", "msg", "message", "log", "text", "a", "b.c", "xmsg", "fields", "1", 'a\\"msg')
 TEXTS = (

@@ -19,11 +19,16 @@ from common.errors import StoreError
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count, Read, Survey
 from common.protocol.search import NO_SEARCH, Search, staged_of
-from common.query import numbers, stages, tree, words
+from common.query import numbers, tree, words
 from common.query.labels import Label
 from common.query.message import DecodedMessage
+from common.query.message_row import MessageRow, is_found
 from common.query.parser import parse
+from common.query.plan import StagedQuery, combined
 from common.query.reducers.summaries import Summary
+from common.query.stages.extract import from_template
+from common.query.stages.regexp import from_regexp
+from common.query.stages.where import Where
 from common.query.steps import ALL_MS
 from common.query.text import as_text, composed, folded
 from common.query.value_shapes import shape_of
@@ -182,29 +187,29 @@ def random_stage(rng, messages):
     first, second = (composed(name) for name in rng.sample(NAMES, 2))
     make, pattern = rng.choice(
         [
-            (stages.from_template, f"<{first}>{composed(rng.choice(PIECES))}<{second}>"),
-            (stages.from_template, f"{rng.choice('e0 ')}<{first}> "),
-            (stages.from_regexp, rf"(?P<{first}>\d{{1,3}})(\W)?(?P<{second}>[a-zé])?"),
-            (stages.from_regexp, f"(?P<{first}>dead|web)|(?P<{first}>0+)"),
+            (from_template, f"<{first}>{composed(rng.choice(PIECES))}<{second}>"),
+            (from_template, f"{rng.choice('e0 ')}<{first}> "),
+            (from_regexp, rf"(?P<{first}>\d{{1,3}})(\W)?(?P<{second}>[a-zé])?"),
+            (from_regexp, f"(?P<{first}>dead|web)|(?P<{first}>0+)"),
         ]
     )
     condition = rng.choice([tree.EVERYTHING, tree.Contains(first, ""), random_condition(rng, messages)])
-    return replace(make(source, pattern), condition=condition)
+    return make(source, pattern), Where(condition)
 
 
 def random_staged_query(rng, messages):
     """Up to three stages, half of the time for all messages."""
     condition = rng.choice([random_condition(rng, messages), tree.EVERYTHING])
-    return stages.StagedQuery(condition, tuple(random_stage(rng, messages) for _ in range(rng.randint(1, 3))))
+    return StagedQuery(condition, sum((random_stage(rng, messages) for _ in range(rng.randint(1, 3))), ()))
 
 
 def misses_a_stage(message, staged):
     """True if a message reaches a stage that it does not fit."""
     for number, stage in enumerate(staged.stages):
         earlier = staged.stages[:number]
-        extracted = {composed(name): as_text(value) for name, value in message.fields_after(earlier).items()}
-        fits = message.satisfies(tree.Regex(stage.source, stage.pattern), extracted)
-        if message.passes(replace(staged, stages=earlier)) and not fits:
+        if isinstance(stage, Where) or not is_found(message, replace(staged, stages=earlier)):
+            continue
+        if not MessageRow(message).run(earlier).satisfies(tree.Regex(stage.source, stage.pattern)):
             return True
     return False
 
@@ -212,8 +217,8 @@ def misses_a_stage(message, staged):
 async def check_stages(journal, search, stored, bounds):
     """Nodes extract the values that a facade shows, and each kind of reply counts the same unmatched messages."""
     staged = staged_of(search)
-    name = staged.stages[-1].names[0]
-    shown = (message.fields_after(staged.stages).items() for message in stored if message.passes(staged))
+    name = [name for stage in staged.stages for name in stage.writes()][-1]
+    shown = (MessageRow(message).run(staged.stages).fields().items() for message in stored if is_found(message, staged))
     values = Counter(as_text(value)[:100] for fields in shown for key, value in fields if composed(key) == name)
     count = Count(step_ms=ALL_MS, search=search, by=(name,), top=1_000, **bounds)
     survey = Survey(search=search, name=name, **bounds)
@@ -366,10 +371,10 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
         after, before = sorted(message.id for message in rng.sample(messages, 2)) if rng.random() < 0.3 else ("", "")
         newest_first, bounds = rng.random() < 0.5, {"after": after, "before": before}
         in_range = {key: message for key, message in stored.items() if after < key < (before or "~")}
-        expected = [key for key, message in in_range.items() if message.passes(staged_of(search))]
+        expected = [key for key, message in in_range.items() if is_found(message, staged_of(search))]
         if has_stages:
             await check_stages(journal, search, in_range.values(), bounds)
-            assert expected == await searched(journal, Search.of(stages.combined([query])), after, before), search
+            assert expected == await searched(journal, Search.of(combined([query])), after, before), search
         found = await searched(journal, search, after, before, newest_first=newest_first)
         assert expected == (found[::-1] if newest_first else found), search
         if not has_aggregates:

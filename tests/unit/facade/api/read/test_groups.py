@@ -8,7 +8,7 @@ from decimal import Decimal
 import pyarrow as pa
 import pytest
 
-from common.arrow import strings
+from common.query.arrow import strings
 from common.query.value_shapes import shape_of
 
 SHAPES = {

@@ -160,7 +160,7 @@ def test_a_bar_without_a_stage_is_text(get, store, q):
             (r'| regexp "(?P<a>\C)"', "split"),
             ('| regexp "(?P<1>a)(?P<b>b)"', "letter"),
         ),
-        *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "a filter"), (f"{TOOK} |", "a filter")),
+        *(('(a | extract "<b>")', "parentheses"), (f"{TOOK} | stats count()", "/v1/table"), (f"{TOOK} |", "a filter")),
         *((f'{TOOK} |= "web"', "a filter"), (f"{TOOK} | avg(ms)", "a filter"), (f"{TOOK} | tail 5", "a filter")),
         *((f"{TOOK} from", "after from"), (f"{TOOK} | extract <a>", "double quotes"), (f"a OR {TOOK}", "a word")),
         *((f"{TOOK} " * 9, "8 stages"), ([f"{TOOK} " * 5] * 2, "8 stages"), (f'| extract "<a>{"b" * 999}"', "1000")),

@@ -11,7 +11,7 @@ from collections.abc import Callable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.arrow import strings
+from common.query.arrow import strings
 from common.query.quantities import (
     AMOUNT_AND_UNIT,
     BLANKS,

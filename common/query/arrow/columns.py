@@ -1,0 +1,112 @@
+"""The columns of a query. Texts are strings, maybe in a dictionary. Numbers and times are finite 64-bit floats."""
+
+import functools
+from collections.abc import Iterator, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import quantities
+from common.query.schema import Kind, SortKey
+from common.query.tree import EXACT_FLOATS
+
+SLICE_ROWS, SLICE_BYTES = 32_768, 4_000_000  # that a stage takes at once; reading numbers holds the interpreter lock
+
+_ZERO = pa.scalar(0.0, pa.float64())
+
+
+def type_of(kind: Kind) -> pa.DataType:
+    return pa.string() if kind is Kind.TEXT else pa.float64()
+
+
+@functools.lru_cache(maxsize=32)
+def constant(length: int, *, value: bool) -> pa.Array:
+    """A mask that has one value in all rows."""
+    bits = (b"\xff" if value else b"\0") * (length // 8 + 1)
+    return pa.Array.from_buffers(pa.bool_(), length, [None, pa.py_buffer(bits)])
+
+
+def true_or_null(length: int, mask: pa.Array | None) -> pa.Array:
+    """A column that has a value exactly where a mask is true, or everywhere. The mask's bits become its validity."""
+    everywhere = constant(length, value=True)
+    if mask is None:
+        return everywhere
+    bits = mask.buffers()[1]
+    return pa.Array.from_buffers(pa.bool_(), length, [bits, bits], offset=mask.offset)
+
+
+def plain(column: pa.Array) -> pa.Array:
+    """A column without dictionary encoding."""
+    return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
+
+
+def only(cells: pa.Array, wanted: pa.Array | None) -> pa.Array:
+    """The cells, with null where a mask is false."""
+    if wanted is None or not wanted.false_count:
+        return cells
+    if isinstance(cells, pa.DictionaryArray):
+        return pa.DictionaryArray.from_arrays(only(cells.indices, wanted), cells.dictionary, safe=False)
+    return pc.if_else(wanted, cells, pa.scalar(None, cells.type))
+
+
+def finite(numbers: pa.Array) -> pa.Array:
+    """The numbers as cells: null unless finite, and 0 for -0, which would be a group of its own."""
+    return pc.add(only(numbers, pc.is_finite(numbers)), _ZERO)
+
+
+def largest_magnitude(numbers: pa.Array) -> float:
+    """The highest absolute value; 0 if there is none."""
+    return float(pc.max(pc.abs(numbers)).as_py() or 0)
+
+
+def has_huge(cells: pa.Array) -> bool:
+    """True if a column has a number at which floats cannot tell integers apart."""
+    return bool(cells.type == pa.float64()) and largest_magnitude(cells) >= EXACT_FLOATS
+
+
+def python_numbers(numbers: pa.Array) -> list[float | None]:
+    """The numbers as an answer has them: whole ones are integers."""
+    is_whole = pc.and_(pc.equal(pc.floor(numbers), numbers), pc.less(pc.abs(numbers), float(EXACT_FLOATS)))
+    integers: list[float | None] = only(numbers, is_whole).cast(pa.int64()).to_pylist()
+    if not is_whole.false_count:
+        return integers
+    return [number if whole is None else whole for whole, number in zip(integers, numbers.to_pylist(), strict=True)]
+
+
+def as_texts(cells: pa.Array) -> pa.Array:
+    """The cells as texts. A number is spelled as in an answer."""
+    if cells.type != pa.float64():
+        return cells
+    distinct = cells.dictionary_encode()
+    spellings = pa.array(list(map(repr, python_numbers(distinct.dictionary))), pa.string())
+    return pa.DictionaryArray.from_arrays(distinct.indices, spellings, safe=False)
+
+
+def slices(table: pa.Table) -> Iterator[pa.RecordBatch]:
+    """The rows of a table, in batches that one step of work can take."""
+    rows = 1 + SLICE_BYTES * len(table) // (1 + table.nbytes)
+    return filter(len, table.to_batches(min(rows, SLICE_ROWS)))
+
+
+def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[tuple[str, str]]]:
+    """A table and Arrow's sort keys for it, which together give the order of cells (`common.query.schema`).
+
+    It has the same columns, named by their positions, and after them the numbers that its texts spell.
+    """
+    all_columns = table.columns
+    order = []
+    for key in keys:
+        cells = table[key.column]
+        direction = "descending" if key.descending else "ascending"
+        if cells.type == pa.string() and len(table):
+            numbers = pa.chunked_array([_spelled_numbers(batch[0]) for batch in slices(table.select([key.column]))])
+            if numbers.null_count < len(numbers):
+                order.append((str(len(all_columns)), direction))
+                all_columns.append(pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers))
+        order.append((str(table.column_names.index(key.column)), direction))
+    return pa.table(all_columns, names=list(map(str, range(len(all_columns))))), order
+
+
+def _spelled_numbers(texts: pa.Array) -> pa.Array:
+    """Blanks, signs and digits all sort before ":", which rules out most other texts by their first byte."""
+    return finite(quantities.numbers(only(texts, pc.less(texts, ":"))))

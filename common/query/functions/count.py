@@ -1,0 +1,32 @@
+"""The aggregate `count`."""
+
+from typing import ClassVar
+
+from common.query.arrow.lazy import Column
+from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.schema import NUMBERS, ColumnType
+
+
+class CountRows(StateAggregate):
+    """Counts rows, or the rows that have a value."""
+
+    name = "count"
+    usage = "count(), count(x)"
+    summary = "the number of rows; of those that have `x`"
+    example = "| stats count() as n, count() if (level>=error) as errors by host"
+    foreign_names: ClassVar[tuple[str, ...]] = ("countif", "count_if")
+    needs_value = False
+    reads_numbers = False
+    counts_rows = True
+    without_values = 0
+    when_quiet = 0
+    merges = {"count": "sum"}
+
+    def result_type(self, _value: ColumnType) -> ColumnType:
+        return NUMBERS
+
+    def add(self, values: Column) -> State:
+        return {"count": values.is_valid()}
+
+    def finish(self, state: State, _finishing: Finishing) -> Column:
+        return state["count"]

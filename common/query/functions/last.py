@@ -1,0 +1,13 @@
+"""The aggregate `last`."""
+
+from common.query.functions.first import First
+
+
+class Last(First):
+    """The value of the last row that has one."""
+
+    name = "last"
+    usage = "last(x)"
+    summary = "the value of the newest message; after `stats` or `sort`, of the last row"
+    example = "| stats last(msg) by host"
+    merges = {"picked": "max"}

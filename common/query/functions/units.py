@@ -1,0 +1,70 @@
+"""The functions that read a text as a quantity; see `common.query.quantities`."""
+
+from common.query import quantities
+from common.query.arrow import lazy
+from common.query.arrow.lazy import Column
+from common.query.functions.base import Input, ScalarFunction
+from common.query.schema import ColumnType, Kind, Unit
+
+
+class Number(ScalarFunction):
+    """Reads a plain number. It has no syntax, because it applies wherever a text meets arithmetic."""
+
+    name = "number"
+    inputs = (Input.TEXT,)
+    reads_as = "number"
+
+    def of_cells(self, text: str) -> float | None:
+        return quantities.number(text)
+
+    def of_columns(self, texts: Column) -> Column:
+        return lazy.quantities.numbers(texts)
+
+
+class Seconds(ScalarFunction):
+    """Reads a duration."""
+
+    name = "seconds"
+    usage = "seconds(x)"
+    summary = "the seconds of a duration such as `250ms` or `2m3s`; a number without a unit is skipped"
+    example = "| stats p99(seconds(dur)) as slow | where slow>250ms"
+    inputs = (Input.TEXT,)
+    reads_as = "duration"
+    result = ColumnType(Kind.NUMBER, Unit.SECONDS)
+
+    def of_cells(self, text: str) -> float | None:
+        return quantities.seconds(text)
+
+    def of_columns(self, texts: Column) -> Column:
+        return lazy.quantities.seconds(texts)
+
+
+class Bytes(ScalarFunction):
+    """Reads a size."""
+
+    name = "bytes"
+    usage = "bytes(x)"
+    summary = "the bytes of a size such as `1.5 GiB` or `512`"
+    example = "| stats sum(bytes(size))"
+    inputs = (Input.TEXT,)
+    reads_as = "size"
+    result = ColumnType(Kind.NUMBER, Unit.BYTES)
+
+    def of_cells(self, text: str) -> float | None:
+        return quantities.size(text)
+
+    def of_columns(self, texts: Column) -> Column:
+        return lazy.quantities.sizes(texts)
+
+
+class Length(ScalarFunction):
+    """The bytes of a text in UTF-8, for LogQL's `bytes_over_time`."""
+
+    name = "length"
+    inputs = (Input.TEXT,)
+
+    def of_cells(self, text: str) -> float:
+        return len(text.encode())
+
+    def of_columns(self, texts: Column) -> Column:
+        return lazy.quantities.lengths(texts)

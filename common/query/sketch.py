@@ -1,0 +1,28 @@
+"""The sketch for percentiles of very many numbers.
+
+A distribution is a list of different numbers, each with its *weight*: how often it occurs. If the list grows too long,
+the numbers in one *bucket* are merged. The highest of them stands for all, so the maximum stays exact, and errors do
+not add up however often sketches are merged.
+"""
+
+import struct
+
+from common.query.arrow.lazy import Column, pa, pc
+
+PERCENT = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)"  # the spelling of a percentage
+BUCKET_BITS = 8  # numbers that agree in so many significant bits differ by less than 1 %
+EXACT_POINTS = 100_000  # percentiles of up to so many different numbers are exact on any host
+
+_BUCKET_MASK = -1 << (53 - BUCKET_BITS)  # clears the last bits of a float
+
+
+def bucket_of(number: float) -> float:
+    """The number with only its first BUCKET_BITS significant bits."""
+    (bits,) = struct.unpack("q", struct.pack("d", number))
+    (bucket,) = struct.unpack("d", struct.pack("q", bits & _BUCKET_MASK))
+    return float(bucket)
+
+
+def buckets_of(numbers: Column) -> Column:
+    """`bucket_of` for a column."""
+    return pc.bit_wise_and(numbers.view(pa.int64()), _BUCKET_MASK).view(pa.float64())

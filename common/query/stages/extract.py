@@ -1,0 +1,193 @@
+"""The stage `extract`, which makes fields from a text. Its template becomes one RE2 expression, as `regexp` has it."""
+
+import re
+from collections.abc import Callable, Sequence
+from typing import Annotated
+
+from msgspec import Meta
+
+from common.formats.wrappers import unwrapped
+from common.query.arrow.lazy import Column, pa, pc, strings, unwrapping
+from common.query.cost import STEP_WORK, TimeBudget
+from common.query.functions.base import CellFunction
+from common.query.rows import Rows
+from common.query.stages.base import RowStage
+from common.query.syntax.conditions import KEYWORD_END, LETTER, PATTERN_CHARACTERS
+from common.query.syntax.stages import StageParser
+from common.query.text import composed
+from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject, compiled
+
+NAMES = 32  # limit on the fields of one stage
+FIELD_NAME = r"[^\W\d][\w.-]{0,127}"
+
+_SKIPPED = ("_", "*")  # placeholders that make no field
+
+
+class Extract(RowStage, frozen=True):
+    """Makes fields from the first match of a pattern. The constructor raises ValueError for an invalid or large one.
+
+    A row that does not fit stays as it is.
+
+    Attributes:
+        source: the text, or the name of a field. If the text is a wrapper, the message inside it is tried first.
+        pattern: for RE2. All its groups have names, which Arrow needs.
+        names: the field that each group makes, unless it is empty. Of equal names, the last one with a value counts.
+    """
+
+    keyword = "extract"
+    foreign_names = ("parse",)
+    usage = 'extract "TEMPLATE" from NAME'
+    summary = "makes a field of each `<name>` in the template"
+    example = '| extract "took <ms>ms" | stats mean(ms)'
+
+    source: Subject
+    pattern: str
+    names: Annotated[tuple[Annotated[str, Meta(min_length=1, max_length=128)], ...], Meta(min_length=1)]
+
+    def __post_init__(self) -> None:
+        regex = compiled(self.expression, captures=True)
+        if regex.programsize > PATTERN_INSTRUCTIONS:
+            raise ValueError("pattern too large")
+        if not regex.groups == len(regex.groupindex) == len(self.names) <= NAMES:
+            raise ValueError(f"it may have {NAMES} names, which begin with a letter")
+        if isinstance(self.source, Builtin) and self.source is not Builtin.TEXT:
+            raise ValueError("its source must be the text or a field")
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        parse_pattern(parser, from_template, '| extract "took <ms>ms on <host>"', is_raw=False)
+
+    def reads(self) -> Sequence[Subject]:
+        return (self.source,)
+
+    def writes(self) -> Sequence[str]:
+        return self.names
+
+    def cost(self) -> int:
+        return max(1, int(compiled(self.expression, captures=True).programsize) // 2)
+
+    def apply(self, rows: Rows) -> None:
+        texts = rows.field(self.source) if isinstance(self.source, str) else rows.read(self.source)
+        matches = rows.compute(_FirstMatch(self, rows.budget), texts)
+        rows.count_unmatched(matches)
+        for number, name in enumerate(self.names):
+            rows.write_present(name, rows.compute(_Capture(number), matches))
+
+    @property
+    def expression(self) -> str:
+        """The pattern with its flags."""
+        return f"(?i){self.pattern}"
+
+    def captures(self, value: str) -> list[str] | None:
+        """The text of each group in a value; None if it does not fit."""
+        regex = compiled(self.expression, captures=True)
+        inner = unwrapped(value)[0] if self.source is Builtin.TEXT else value
+        for candidate in dict.fromkeys((inner, value)):
+            if found := regex.search(composed(candidate).encode()):  # bytes need no offsets
+                return [text.decode() if text else "" for text in found.groups()]
+        return None
+
+    def fields(self, value: str) -> dict[str, str]:
+        """The fields in a value; none if it does not fit."""
+        return {name: text for name, text in zip(self.names, self.captures(value) or (), strict=False) if text}
+
+
+class _FirstMatch(CellFunction):
+    """The groups of a match: a list for one text, and a struct for each text of a column."""
+
+    def __init__(self, stage: Extract, budget: TimeBudget) -> None:
+        self._stage = stage
+        self._budget = budget
+
+    def of_cells(self, text: str) -> list[str] | None:
+        return self._stage.captures(text)
+
+    def of_columns(self, texts: Column) -> Column:
+        encoded = texts.dictionary_encode()  # hashing a value is many times as fast as capturing from it
+        if 0 < len(encoded.dictionary) < len(texts):
+            return self._captured(encoded.dictionary).take(encoded.indices)
+        return self._captured(texts.cast(pa.string()))
+
+    def _captured(self, texts: Column) -> Column:
+        stage = self._stage
+        parts = []
+        for some in strings.slices(texts, STEP_WORK // stage.cost()):
+            inner = None if isinstance(stage.source, str) else unwrapping.inner_texts(some)
+            with self._budget:
+                candidates = strings.composed(some)
+                if inner is not None and inner.null_count < len(inner):
+                    inner = strings.composed(inner)
+                    fits = pc.match_substring_regex(inner, stage.expression).fill_null(fill_value=False)
+                    candidates = pc.if_else(fits, inner, candidates)
+                parts.append(pc.extract_regex(candidates, stage.expression))
+        return pa.concat_arrays(parts)
+
+
+class _Capture(CellFunction):
+    """The text of one group of a _FirstMatch; absent if it is empty."""
+
+    def __init__(self, number: int) -> None:
+        self._number = number
+
+    def of_cells(self, captures: list[str]) -> str | None:
+        return captures[self._number] or None
+
+    def of_columns(self, matches: Column) -> Column:
+        texts = pc.struct_field(matches, self._number)
+        return pc.if_else(pc.equal(texts, ""), pa.scalar(None, pa.string()), texts)
+
+
+def parse_pattern(parser: StageParser, build: Callable[[Subject, str], Extract], example: str, *, is_raw: bool) -> None:
+    """Parse `"PATTERN" from NAME`, and the filter that may follow it without a `|`."""
+    start = parser.position
+    pattern = parser.quoted(is_raw=is_raw)
+    if pattern is None:
+        parser.fail("expected a pattern in double quotes", example)
+    if len(pattern) > PATTERN_CHARACTERS:
+        parser.fail(f"a pattern has at most {PATTERN_CHARACTERS} characters", example, start)
+    source = _parse_source(parser)
+    try:
+        stage = build(source, composed(pattern))
+    except ValueError as error:
+        parser.fail(f"this pattern is not valid ({error})", example, start)
+    parser.add(stage)
+    parser.optional_filter()
+
+
+def _parse_source(parser: StageParser) -> Subject:
+    if not parser.take(rf"\s*(?i:from){KEYWORD_END}\s*"):
+        return Builtin.TEXT if parser.schema.is_open else "msg"
+    if bare := parser.take(rf"{LETTER}(?:[./-]*{LETTER})*(?![^\s|])"):
+        return Builtin.TEXT if bare[0] == "msg" and parser.schema.is_open else composed(bare[0])
+    if name := composed(parser.quoted() or ""):
+        return name
+    return parser.fail("expected the name of a field after from", '| extract "/orders/<order>" from path')
+
+
+def from_template(source: Subject, template: str) -> Extract:
+    """The stage of `| extract "took <ms>ms"`; raises ValueError with the reason.
+
+    A placeholder ends at the first occurrence of the text after it, and never takes a line break.
+    """
+    first, *rest = re.split(rf"<({FIELD_NAME}|\*)>", re.sub(r"(?<= )<[_*]>\Z", "", template))
+    pattern, names = _literal(first) if first else "(?m)^", list[str]()
+    for index, (name, following) in enumerate(zip(rest[::2], rest[1::2], strict=True), 1):
+        is_last = 2 * index == len(rest)
+        if not (following or is_last):
+            raise ValueError("two placeholders need a text between them")
+        value, end = ".*?", _literal(following)
+        if is_last and following in ("", " "):  # the rest of the line; a word, also at the end of the line
+            value, end = rf"[^{following}\r\n]*", ""
+        elif following == " ":  # the same meaning, but RE2 need not backtrack
+            value = r"[^ \n]*"
+        if name not in _SKIPPED:
+            value = f"(?P<g{len(names)}>{value})"
+            names.append(name)
+        pattern += value + end
+    if not names:
+        raise ValueError("it has no <name>")
+    return Extract(source, pattern, tuple(names))
+
+
+def _literal(text: str) -> str:
+    return re.sub(r"[!-/:-@\[-`{-~]", r"\\\g<0>", text)

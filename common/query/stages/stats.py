@@ -1,0 +1,138 @@
+"""The stage `stats`. Its functions are in `common.query.functions`, and a node groups the rows for them."""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+from msgspec import Meta
+
+from common.query import expressions, functions
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.functions.base import AggregateFunction
+from common.query.rows import WholeTable
+from common.query.schema import COLUMNS, TIME, Schema, SortKey
+from common.query.stages.base import TableStage
+from common.query.syntax.stages import StageParser
+from common.query.tree import EVERYTHING, Condition, Subject
+
+DIMENSIONS = 16  # limit on the dimensions that a user may write, besides TIME
+
+
+class Stats(TableStage, frozen=True):
+    """Makes a row of each group: its dimensions, then its aggregates. Rows ascend by the dimensions, from the left.
+
+    The rows that lack a dimension are a group too. Without dimensions there is exactly one row, also for no input.
+    With them, a group or step without input has no row.
+    """
+
+    keyword = "stats"
+    usage = "stats FUNCTION, … by NAME, …"
+    summary = "makes a row of each group, in ascending order"
+    example = "| stats count() as n, count() if (level>=error) as errors, p99(took) by host, path"
+    continuations = "if, as, a comma, by"
+
+    aggregates: Annotated[tuple[Aggregate, ...], Meta(min_length=1)]
+    by: Annotated[tuple[Dimension, ...], Meta(max_length=COLUMNS)] = ()
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        aggregates = parser.listed(lambda: _parse_aggregate(parser))
+        start = parser.position
+        by = parser.bracketed(parser.named_value) if parser.keyword("by") else ()
+        others = [dimension for dimension in by if dimension.value.source != TIME]
+        if len(others) > DIMENSIONS or len(by) > DIMENSIONS + 1:
+            parser.fail(f"stats groups by at most {DIMENSIONS} dimensions", cls.example, start)
+        if len(others) < len(by):
+            parser.need_step(f"grouping by {TIME}", start)
+            if not parser.schema.is_grouped:  # the query takes care of its steps, so that it can also combine them
+                parser.repeats_for_steps = False
+        elif parser.repeats_for_steps:
+            name = parser.schema.step_column or TIME
+            by = (Dimension(name, Value(name)), *by)
+        parser.add(cls(aggregates, by))
+
+    def reads(self) -> Sequence[Subject]:
+        return [subject for name in self.writes() for subject in self.sources_of(name)]
+
+    def writes(self) -> Sequence[str]:
+        return [*(dimension.name for dimension in self.by), *(aggregate.name for aggregate in self.aggregates)]
+
+    def changes(self, _name: str) -> bool:
+        return True
+
+    def sources_of(self, name: str) -> Sequence[Subject]:
+        sources = [dimension.value.source for dimension in self.by if dimension.name == name]
+        return sources + [subject for column in self.aggregates if column.name == name for subject in column.reads()]
+
+    def conditions(self) -> Sequence[Condition]:
+        return [aggregate.condition for aggregate in self.aggregates]
+
+    def uses_range(self) -> bool:
+        return any(aggregate.implementation().needs_range for aggregate in self.aggregates)
+
+    def update(self, schema: Schema) -> None:
+        columns = {}
+        for place, dimension in enumerate(self.by):
+            column = expressions.type_of(dimension.value, schema)
+            is_step = column.is_step or makes_steps(dimension, schema)
+            columns[dimension.name] = column._replace(dimension=place, is_step=is_step, when_quiet=None, is_shown=True)
+        for aggregate in self.aggregates:
+            columns[aggregate.name] = aggregate.result_type(schema)
+        if len(columns) < len(self.by) + len(self.aggregates):
+            raise ValueError("two columns have the same name")
+        schema.close(columns)
+        schema.is_grouped = True
+        schema.dimensions = len(self.by)
+
+    def apply(self, table: WholeTable) -> None:
+        table.replace(table.grouped(self.aggregates, self.by, consumes=True))
+        table.order_by(self.order)
+
+    @property
+    def order(self) -> list[SortKey]:
+        return [SortKey(dimension.name) for dimension in self.by]
+
+
+def makes_steps(dimension: Dimension, schema: Schema) -> bool:
+    """True if grouping by a dimension turns the times of messages into the starts of their steps."""
+    return dimension.value == Value(TIME) and not schema.is_grouped
+
+
+def _parse_aggregate(parser: StageParser) -> Aggregate:
+    start = parser.position
+    function, parameter = _parse_function(parser)
+    typed = parser.typed_since(start)
+    value = None
+    if not parser.take(r"\s*\(\s*(?:[*1]\s*)?\)") and parser.take(r"\s*\(\s*"):
+        if function.reads_numbers and parser.schema.is_open and parser.take(r"(?=[\w.-]+/)"):
+            reason = "a function takes one name; divide with math, or quote a name that has a /"
+            parser.fail(reason, "| math took_ms / 1000 as took | stats sum(took)")
+        value = parser.value()
+        if not parser.take(r"\s*\)"):
+            example = "| math price * items as cost | stats sum(cost) if (status=200), distinct(user)"
+            parser.fail("a function takes one name; compute with math, and filter with if", example)
+    elif function.needs_value:
+        parser.fail(f"{typed} needs a name in parentheses", function.example, start)
+    condition: Condition = EVERYTHING
+    if parser.keyword("if"):
+        if not parser.take(r"\("):
+            parser.fail("expected a condition in parentheses after if", Stats.example)
+        condition = parser.condition()
+        parser.close_parenthesis()
+    name = parser.alias(start)
+    if parser.take(r"\s+(?=if\b)"):
+        parser.fail("a function has one if, before as", Stats.example)
+    return Aggregate(name, function.name, value, condition, parameter)
+
+
+def _parse_function(parser: StageParser) -> tuple[type[AggregateFunction], str]:
+    """Consume the name of an aggregate. Returns its class, and the parameter in the name."""
+    start = parser.position
+    typed = parser.take(r"[\w.]+")
+    word = typed[0].lower() if typed else ""
+    known = [function for function in functions.aggregates().values() if function.usage]
+    for function in known:
+        if (parameter := function.parameter_in(word)) is not None:
+            return function, parameter
+    example = next((function.example for function in known if word in function.foreign_names), Stats.example)
+    names = ", ".join(name for function in known for name in function.spellings())
+    return parser.fail(f"expected a function: {names}", example, start)

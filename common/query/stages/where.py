@@ -1,0 +1,51 @@
+"""The stage `where`."""
+
+from collections.abc import Sequence
+
+from common.query import tree
+from common.query.rows import Rows
+from common.query.schema import Kind, Schema
+from common.query.stages.base import RowStage, Stage
+from common.query.syntax.stages import StageParser
+from common.query.text import folded
+from common.query.tree import Condition, Subject
+
+
+class Where(RowStage, frozen=True):
+    """Keeps the rows that meet a condition, in their order.
+
+    On messages, it is an ordinary search. On a table, the subject of every term is a column. A term is false for an
+    absent cell, and otherwise `term.accepts(as_text(cell))`. The parser turns `=` on numbers into comparisons.
+    """
+
+    keyword = "where"
+    aliases = ("filter",)
+    foreign_names = ("having",)
+    usage = "where CONDITION"
+    summary = "keeps the rows that match, in the search language"
+    example = "| stats count() as n by host | where n>100"
+
+    condition: Condition
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        parser.add(cls(parser.condition()))
+
+    def reads(self) -> Sequence[Subject]:
+        return tree.subjects(self.condition)
+
+    def conditions(self) -> Sequence[Condition]:
+        return (self.condition,)
+
+    def hint(self, schema: Schema, _earlier: Sequence[Stage]) -> str:
+        texts = {folded(name) for name, column in schema.columns.items() if column.kind is Kind.TEXT}
+        for term, _ in tree.terms(self.condition):
+            if isinstance(term, tree.Equals) and term.text in texts and not schema.is_open:
+                return (
+                    f'{term.subject} is compared with the text "{term.text}", not with that column. '
+                    "To compare two numbers, write | math a - b as d | where d=0."
+                )
+        return ""
+
+    def apply(self, rows: Rows) -> None:
+        rows.keep_matching(self.condition)

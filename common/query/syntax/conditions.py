@@ -1,0 +1,268 @@
+"""Parses the conditions of docs/search.md by recursive descent.
+
+    any     = all ("OR" all)*
+    all     = operand ("AND"? operand)*
+    operand = ("NOT" | "-") operand | "(" any ")" | name operator value | phrase | word
+
+What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer.
+"""
+
+import json
+import math
+import re
+from typing import Any, NoReturn
+
+from common.errors import QueryError
+from common.query import dialects, levels, masking, membership, numbers, quantities, sources
+from common.query.dimensions import LEVEL, TOPIC
+from common.query.text import composed, folded
+from common.query.tree import (
+    EVERYTHING,
+    NUMBER,
+    RELATIONS,
+    And,
+    Builtin,
+    Compare,
+    CompareQuantity,
+    Condition,
+    Contains,
+    Equals,
+    HasShape,
+    Not,
+    Or,
+    Pattern,
+    Regex,
+    Subject,
+    Wildcard,
+    WildWord,
+)
+
+QUERY_CHARACTERS = 4_000
+PATTERN_CHARACTERS = 1_000
+TERMS = 100
+DEPTH = 20  # of parentheses and negations
+
+# In quotes, these are names of fields like any other.
+_BUILTINS = {"msg": Builtin.TEXT, "level": Builtin.LEVEL, **sources.SUBJECTS}
+_OPERATOR = "!=|!~|<=|>=|[=~<>]"
+LETTER = r"(?:[0-9A-Za-z_@]|[^\s\x00-\x7f])"
+_NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
+KEYWORD_END = r'(?![^\s()"])'
+_WORD_END = r"(?![^\s)])"
+_LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+_ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
+
+
+class ConditionParser:
+    """Parses conditions, and has the methods that consume text. Each raises QueryError for a mistake.
+
+    `@topic` is the topic of a message if the cluster `has_topics`. Otherwise it is a field, as in earlier releases.
+
+    Attributes:
+        position: of the next character.
+    """
+
+    def __init__(self, query: str, *, has_topics: bool) -> None:
+        self.position = 0
+        self._query = query
+        self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
+        self._terms = 0
+        self._pipe = r"\|"  # what ends a filter
+        self._word_end = _WORD_END  # what may follow a value
+
+    def _any(self, depth: int) -> Condition:
+        operands = [self._all(depth)]
+        while self.take(f"OR{KEYWORD_END}"):
+            operands.append(self._all(depth))
+        return Or(tuple(operands)) if len(operands) > 1 else operands[0]
+
+    def _all(self, depth: int) -> Condition:
+        operands = [self._operand(depth)]
+        while not self.take(rf"\s*(?=\Z|\)|OR{KEYWORD_END}|{self._pipe})"):
+            self.take(rf"\s*AND{KEYWORD_END}")
+            operands.append(self._operand(depth))
+        return And(tuple(operands)) if len(operands) > 1 else operands[0]
+
+    def _operand(self, depth: int) -> Condition:
+        self.take(r"\s*")
+        start = self.position
+        if depth > DEPTH:
+            self.fail(f"parentheses and negations nest at most {DEPTH} deep", "(disk OR memory) -cron")
+        if self.take(rf"\Z|\)|(?:AND|OR){KEYWORD_END}|{self._pipe}"):
+            self.fail("expected a word or a condition", "timeout OR status>=500", start)
+        if self.take(rf"NOT{KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
+            return Not(self._operand(depth + 1))
+        if self.take(r"\("):
+            condition = self._any(depth + 1)
+            if self.take(r"(?=\|)"):
+                self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
+            if not self.take(r"\)"):
+                self.fail("this parenthesis is not closed", "(disk OR memory) full", start)
+            return condition
+        self._terms += 1
+        if self._terms > TERMS:
+            self.fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
+        if shaped := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
+            return self._shape(shaped[1], shaped[2])
+        return self._term()
+
+    def _term(self) -> Condition:
+        start = self.position
+        if self.take(_LOOSE_OPERATOR):
+            self.fail("an operator follows a field name without a space", "status>=500", start)
+        subject: Subject
+        if name := self.take(_NAME):
+            subject = self._builtins.get(name[0], composed(name[0]))
+        elif (phrase := self.quoted()) is not None:
+            subject = composed(phrase)
+        else:
+            return self._bare_word()
+        if not (operator := self.take(_OPERATOR)):
+            return numbers.word(folded(str(subject)))
+        if self.take(f"(?=[=~<>])|{_WORD_END}"):
+            self.fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
+        relation = operator[0].removeprefix("!")
+        if name and subject == "@pattern" and relation == "=":
+            condition = self._pattern()
+        elif name and subject == LEVEL:
+            condition = self._stored_or_derived_level(relation)
+        else:
+            condition = self._condition(subject, relation)
+        if not self.take(self._word_end):
+            self.fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
+        return Not(condition) if operator[0].startswith("!") else condition
+
+    def _condition(self, subject: Subject, relation: str) -> Condition:
+        """Consume what follows an operator."""
+        return self._single_condition(subject, relation)
+
+    def _single_condition(self, subject: Subject, relation: str) -> Condition:
+        if relation == "=":
+            return self._equality(subject)
+        return self._regex(subject) if relation == "~" else self._comparison(subject, relation)
+
+    def _stored_or_derived_level(self, relation: str) -> Condition:
+        """`@level` is a stored field of that name, or else the level. Some values make sense for only one of them."""
+        start = self.position
+        try:
+            derived = self._condition(Builtin.LEVEL, relation)
+        except QueryError:
+            self.position = start
+            return self._condition(LEVEL, relation)
+        if relation in RELATIONS:
+            return derived
+        self.position = start
+        return Or((self._condition(LEVEL, relation), And((Not(Contains(LEVEL, "")), derived))))
+
+    def _bare_word(self) -> Condition:
+        """A word matches any part of a text, so a `*` at its start or end changes nothing.
+
+        Several stars alone are literal. A single one matches every message, as in every release with queries.
+        """
+        start, word = self.position, self._word()
+        if word == "*":
+            return EVERYTHING
+        parts = tuple(folded(part) for part in word.split("*") if part)
+        if len(parts) <= 1:
+            return numbers.word(parts[0] if parts else word)
+        try:
+            return WildWord(Builtin.ANY_TEXT, parts)
+        except ValueError:
+            self.fail("this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start)
+
+    def _equality(self, subject: Subject) -> Condition:
+        start = self.position
+        if self.take(r"[(']"):
+            self.fail("expected one value, bare or in double quotes", '(host="web 1" OR host=db)', start)
+        before = [""] if self.take(r'\*(?=")') else []
+        if (text := self.quoted()) is None:
+            parts = re.split(r"\*+", self._word())
+        else:
+            parts = [*before, text, *([""] if self.take(r"\*") else [])]
+        if len(parts) == 1:
+            value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
+            return membership.widened(numbers.equality(subject, value))
+        return membership.widened(Wildcard(subject, tuple(map(folded, parts)))) if any(parts) else Contains(subject, "")
+
+    def _pattern(self) -> Condition:
+        start, text = self.position, self.quoted()
+        if text is None or len(template := masking.parsed(text)) > masking.FORM_CHARACTERS:
+            reason = f"expected a pattern of at most {masking.FORM_CHARACTERS} characters in double quotes"
+            self.fail(reason, '@pattern="took <*> ms"', start)
+        return Pattern(Builtin.TEXT, template)
+
+    def _shape(self, name: str, operator: str) -> Condition:
+        start = self.position
+        shape = self.quoted()
+        shape = (self._word() or None) if shape is None else shape
+        if shape is None or operator not in ("=", "!=") or not self.take(self._word_end):
+            self.fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
+        term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
+        return term if operator == "=" else Not(term)
+
+    def _regex(self, subject: Subject) -> Condition:
+        start, example = self.position, 'msg~"fail(ed|ure)"'
+        pattern = self.quoted(is_raw=True)
+        pattern = self._word() if pattern is None else pattern
+        if len(pattern) > PATTERN_CHARACTERS:
+            self.fail(f"a regular expression has at most {PATTERN_CHARACTERS} characters", example, start)
+        try:
+            return Regex(subject, composed(pattern))
+        except ValueError as error:
+            self.fail(f"RE2 does not accept this regular expression ({error})", example, start)
+
+    def _comparison(self, subject: Subject, relation: Any) -> Condition:
+        start = self.position
+        value = self.quoted() or self._word()
+        if subject is Builtin.LEVEL:
+            bound, holds = levels.LEVELS.index(self._level(value, start)), RELATIONS[relation]
+            return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
+        if re.fullmatch(NUMBER, number := value.strip(quantities.BLANKS)):
+            return Compare(subject, relation, number)
+        for kind in ("duration", "size"):
+            if (amount := quantities.READERS[kind](value)) is not None and math.isfinite(amount):
+                return CompareQuantity(subject, relation, kind, amount)
+        example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
+        return self.fail(f"expected a number, a duration or a size after {relation}", example, start)
+
+    def _level(self, name: str, start: int) -> str:
+        if name.lower() not in levels.NAMES:
+            example = 'level>=warn, or "level"=30 for the field as it is stored'
+            self.fail(f"the levels are {', '.join(levels.LEVELS)}", example, start)
+        return levels.NAMES[name.lower()]
+
+    def quoted(self, *, is_raw: bool = False) -> str | None:
+        """Consume a quoted text, if one starts here. `is_raw` keeps its escapes, which RE2 interprets itself."""
+        start = self.position
+        if not self.take('"'):
+            return None
+        if not (match := self.take(r'(?s)((?:[^"\\]|\\.)*)"')):
+            self.fail("this quote is not closed", '"disk full"', start)
+        text = match[1] if is_raw else _ESCAPES.sub(lambda escapes: json.loads(f'"{escapes[0]}"'), match[1])
+        if re.search("[\ud800-\udfff]", text):
+            self.fail("an escape is half of a surrogate pair", r'"\ud83d\ude00"', start)
+        return text
+
+    def _word(self) -> str:
+        """Consume everything up to a space, or up to a closing parenthesis that the word has not opened."""
+        start, depth = self.position, 0
+        while piece := self.take(r"\\[()]|[^\s()\\]+|[\\(]" + (r"|\)" if depth else "")):
+            depth += {"(": 1, ")": -1}.get(piece[0], 0)
+        return self._query[start : self.position]
+
+    def take(self, pattern: str) -> re.Match[str] | None:
+        """Consume a match of `pattern`, if one starts here."""
+        if match := re.compile(pattern).match(self._query, self.position):
+            self.position = match.end()
+        return match
+
+    def fail(self, reason: str, example: str, position: int | None = None) -> NoReturn:
+        """Report a mistake, by default at the present position."""
+        position = self.position if position is None else position
+        mistake = f"the query is not understood at position {position}: {reason}. Example: {example}"
+        hint = self._hint(position)
+        raise QueryError(f"{mistake}. {hint}" if hint else mistake, position)
+
+    def _hint(self, _position: int, /) -> str:
+        """A further sentence for a mistake; "" if there is none."""
+        return dialects.hint(self._query[:QUERY_CHARACTERS])

@@ -1,0 +1,401 @@
+"""Parses what stands inside stages: names, values, formulas, and conditions on columns.
+
+    value   = name | function "(" arguments ")"
+    formula = product (("+" | "-") product)*
+    product = factor (("*" | "/" | "%") factor)*
+    factor  = "-" factor | number | "(" formula ")" | value
+
+Once the schema is closed, all names are known. So a column such as `sum(size)` needs no quotes, and a wrong name is an
+error.
+"""
+
+import math
+import re
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from common import times
+from common.query import dimensions, expressions, functions, quantities
+from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Value
+from common.query.functions.base import Input, ScalarFunction
+from common.query.schema import NAME_CHARACTERS, TIME, Kind, Schema, Unit
+from common.query.stages.base import Stage
+from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
+from common.query.text import composed
+from common.query.tree import NUMBER, And, Builtin, Compare, Condition, Not, Or, Subject
+
+T = TypeVar("T")
+
+RESERVED: dict[str, Subject] = {"msg": Builtin.TEXT, "level": dimensions.LEVEL}  # in quotes, these are fields
+
+_NAME = rf'@shape\([^"()]+\)|{LETTER}(?:[./-]*{LETTER})*'
+_NAME_IN_FORMULA = rf"{LETTER}(?:\.*{LETTER})*"
+_NAME_END = r"(?![\w@.])"
+# This list never grows: in a condition on messages, the call of any other function is a word to search for.
+_FORMULA_IN_CONDITION = r"(?=(?:seconds|bytes|abs|floor|ceil|round)\([^()|]+\)\s*[!=<>]|[\w.]+[*+%][\w.]+[<>]=?[0-9])"
+_UNIT_READERS = {Unit.SECONDS: quantities.seconds, Unit.BYTES: quantities.size}
+_MATH_EXAMPLE = "| math 100 * errors / n as percent"
+_WHERE_EXAMPLE = "| where n>100 host=web-*"
+
+
+class StageParser(ConditionParser, ABC):
+    """What `Stage.parse` can use, besides `take`, `quoted` and `fail`. Each method raises QueryError for a mistake.
+
+    Attributes:
+        schema: after the stages so far.
+        last_stage: the one that was added last.
+        example: that of the stage being parsed, for errors.
+        has_step: the question has a step of time.
+        repeats_for_steps: the query is computed for each step by itself, because it has a step that it does not name.
+    """
+
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
+        super().__init__(query, has_topics=has_topics)
+        self.schema = Schema()
+        self.last_stage: Stage | None = None
+        self.example = ""
+        self.has_step = has_step
+        self.repeats_for_steps = has_step
+        self._factors = 0
+        self._depth = 0
+
+    @abstractmethod
+    def add(self, stage: Stage) -> None:
+        """Append a stage to the pipeline."""
+
+    @abstractmethod
+    def intermediate(self, formula: Formula, start: int) -> str:
+        """Append a stage that computes the formula typed since `start`. Returns the name of its result."""
+
+    @abstractmethod
+    def condition(self) -> Condition:
+        """Consume a condition, up to the next `|` or to a closing parenthesis."""
+
+    @abstractmethod
+    def optional_filter(self) -> None:
+        """If the stage has not ended, consume a condition, and append it as a stage."""
+
+    def keyword(self, word: str) -> bool:
+        """Consume a word in any case, with the blanks around it, if it is next."""
+        return bool(self.take(rf"\s*(?i:{word})(?![\w@.-])\s*"))
+
+    def close_parenthesis(self) -> None:
+        if not self.take(r"\s*\)"):
+            self.fail("expected a closing parenthesis", self.example)
+
+    def listed(self, item: Callable[[], T]) -> tuple[T, ...]:
+        """Consume one or more items with commas between them."""
+        items = [item()]
+        while self.take(r"\s*,\s*"):
+            items.append(item())
+        return tuple(items)
+
+    def bracketed(self, item: Callable[[], T]) -> tuple[T, ...]:
+        """Consume a list that may stand in parentheses."""
+        is_open = self.take(r"\(\s*")
+        items = self.listed(item)
+        if is_open:
+            self.close_parenthesis()
+        return items
+
+    def typed_since(self, start: int) -> str:
+        """The text from a position to here, as a name."""
+        return composed(" ".join(self._query[start : self.position].split()))[:NAME_CHARACTERS]
+
+    def need_step(self, what: str, start: int) -> None:
+        """Fail unless the question has a step of time."""
+        if not self.has_step:
+            self.fail(f"{what} needs a step", "step=1m, or --step 1m on the command line", start)
+
+    def subject(self) -> Subject:
+        """Consume a name that is read: a column, or on messages a field, `msg`, `level`, `@host` and the like."""
+        return self._subject(_NAME)
+
+    def new_name(self) -> str:
+        """Consume a name that is written."""
+        self.take(r"\s*")
+        start = self.position
+        name = self._name(_NAME)
+        self.check_writable(name, start)
+        return name
+
+    def unused_name(self, wanted: str) -> str:
+        """A name for an intermediate result. Caveats show it, so it is the wanted one unless a column has that."""
+        is_usable = wanted not in self.schema.shown and len(wanted) <= NAME_CHARACTERS
+        return wanted if is_usable else f"{wanted[: NAME_CHARACTERS - 10]} at {self.position}"
+
+    def check_writable(self, name: str, start: int) -> None:
+        """Fail for a name that stands for a part of a message which stages cannot change."""
+        if not self.schema.is_grouped and (name in RESERVED or name.startswith("@")):
+            self.fail(f"before stats, a result cannot be called {name}", self.example, start)
+
+    def alias(self, start: int, default: str = "") -> str:
+        """Consume `as NAME` if that is next. Without it, the name is `default`, or what was typed since `start`."""
+        typed = self.typed_since(start)
+        return self._name(_NAME) if self.keyword("as") else default or typed
+
+    def value(self) -> Value:
+        """Consume a name, or a function of names."""
+        self.take(r"\s*")
+        start = self.position
+        formula = self._operand_of_formula(_NAME)
+        return formula if isinstance(formula, Value) else Value(self.intermediate(formula, start))
+
+    def named_value(self) -> Dimension:
+        """Consume a value and its alias."""
+        start = self.position
+        value = self.value()
+        is_quoted = self._query[start] == '"'
+        return Dimension(self.alias(start, str(value.source) if is_quoted else ""), value)
+
+    def formula(self) -> Formula:
+        """Consume a formula."""
+        self._depth += 1
+        formula = self._product()
+        while operator := self.take(r"\s*([-+])"):
+            formula = Arithmetic(operator[1], (formula, self._product()))
+        self._depth -= 1
+        return formula
+
+    def _product(self) -> Formula:
+        formula = self._factor()
+        while operator := self.take(r"\s*([*/%])"):
+            formula = Arithmetic(operator[1], (formula, self._factor()))
+        return formula
+
+    def _factor(self) -> Formula:
+        self.take(r"\s*")
+        self._count_factor()
+        if number := self.take(NUMBER + _NAME_END):
+            if not math.isfinite(float(number[0])):
+                self.fail("this number is too large", _MATH_EXAMPLE, number.start())
+            return Constant(float(number[0]))
+        if self.take("-"):
+            self._depth += 1
+            negated = self._factor()
+            self._depth -= 1
+            return Arithmetic("-", (Constant(0.0), negated))
+        if self.take(r"\("):
+            formula = self.formula()
+            self.close_parenthesis()
+            return formula
+        if self.schema.is_open and self.take(r"(?=[0-9])"):
+            self.fail("a number in a formula has no unit", "| math seconds(dur) * 1000 as ms")
+        # In a formula, `abs(x)` is computed anew even if a column has that name.
+        function = self._function_name(lambda function: Input.NUMBER in function.inputs)
+        return self._call(function) if function else self._operand_of_formula(_NAME_IN_FORMULA)
+
+    def _count_factor(self) -> None:
+        self._factors += 1
+        if self._depth > DEPTH + 1 or self._factors > TERMS:
+            self.fail(f"formulas have at most {TERMS} operands together, and nest at most {DEPTH} deep", _MATH_EXAMPLE)
+
+    def _operand_of_formula(self, name_pattern: str) -> Formula:
+        """A name or a call. A column such as `seconds(dur)` comes before the function that has made it."""
+        if name := self._computed_column():
+            return Value(name)
+        if function := self._function_name():
+            return self._call(function)
+        start = self.position
+        subject = self._subject(name_pattern)
+        if self.schema.is_open and self.take(r"\("):
+            known = ", ".join(function.name for function in functions.scalars().values() if function.usage)
+            self.fail(f"there is no function {subject} here; the functions of values are {known}", self.example, start)
+        return Value(subject)
+
+    def _function_name(self, is_wanted: Callable[[ScalarFunction], bool] = bool) -> ScalarFunction | None:
+        """Consume the name of a function with its opening parenthesis, if one starts here."""
+        for function in functions.scalars().values():
+            if function.usage and is_wanted(function) and self.take(rf"{re.escape(function.name)}\s*\(\s*"):
+                return function
+        return None
+
+    def _call(self, function: ScalarFunction) -> Formula:
+        """The rest of a call after its opening parenthesis."""
+        if isinstance(function, FunctionWithSyntax):
+            formula = function.parse(self)
+        else:
+            formula = _call_of(function, self._arguments(function))
+        if not self.take(r"\s*\)"):
+            self.fail(f"expected a closing parenthesis, as in {function.usage}", function.example)
+        return formula
+
+    def _arguments(self, function: ScalarFunction) -> tuple[Formula, ...]:
+        arguments: list[Formula] = []
+        for expected in function.inputs:
+            if arguments and not self.take(r"\s*,\s*"):
+                self.fail(f"expected a comma, as in {function.usage}", function.example)
+            if expected is Input.NUMBER:
+                arguments.append(self.formula())
+            elif expected is Input.TEXT:
+                arguments.append(self._text_argument(function))
+            elif (text := self.quoted()) is not None:
+                arguments.append(Literal(text))
+            else:
+                self.fail(f"expected a text in double quotes, as in {function.usage}", function.example)
+        return tuple(arguments)
+
+    def _text_argument(self, function: ScalarFunction) -> Formula:
+        start = self.position
+        self._depth += 1
+        if self._depth > DEPTH + 1:
+            self._count_factor()
+        argument = self._operand_of_formula(_NAME)
+        self._depth -= 1
+        if expressions.type_of(argument, self.schema).kind is not Kind.TEXT:
+            reason = f"{self.typed_since(start)} is a number already, and {function.name} reads a text"
+            self.fail(f"{reason}; times are in milliseconds", "| math ms / 1000 as s", start)
+        return argument
+
+    def _name(self, pattern: str) -> str:
+        self.take(r"\s*")
+        start = self.position
+        bare = self.take(pattern)
+        name = composed(bare[0] if bare else self.quoted() or "")
+        if not name:
+            self.fail("expected a name", self.example, start)
+        if len(name) > NAME_CHARACTERS:
+            self.fail(f"a name has at most {NAME_CHARACTERS} characters", self.example, start)
+        return name
+
+    def _subject(self, pattern: str) -> Subject:
+        self.take(r"\s*")
+        if name := self._computed_column():
+            return name
+        if not self.schema.is_open:
+            return self._column(pattern)
+        start = self.position
+        name = self._name(pattern)
+        if name in self.schema.columns:
+            return name
+        return RESERVED.get(self._query[start : self.position], name)
+
+    def _column(self, pattern: str) -> str:
+        """Consume the name of a column. `count` also stands for the only column that is called `count(…)`."""
+        start = self.position
+        columns = self.schema.shown
+        name = self._name(pattern)
+        if name in columns:
+            return name
+        arguments = self.take(r"\([^|]*?\)")
+        meant = [column for column in columns if column.startswith(f"{name}(") or column == f"@{name}"]
+        if arguments or len(meant) != 1:
+            typed = self._query[start : self.position]
+            self.fail(f"there is no column {typed}; the columns here are {', '.join(columns)}", self.example, start)
+        return meant[0]
+
+    def _computed_column(self) -> str:
+        """Consume a default name, such as `sum(size)`, if one starts here."""
+        names = (name for name in self.schema.shown if name.endswith(")") and name[0] != "(")
+        name = max((name for name in names if self._query.startswith(name, self.position)), key=len, default="")
+        self.position += len(name)
+        return name
+
+    def _check_term_on_messages(self) -> None:
+        """In a pipeline, refuse the terms that look like more than they would mean."""
+        if self.take(f"(?={TIME}[=!<>])"):
+            self.fail("messages are selected by time with from and to", "from=1h, or --from 1h")
+        if self.take(_FORMULA_IN_CONDITION):
+            reason = "a condition compares a name, not a formula; to search for this text, quote it"
+            self.fail(reason, "dur>1s size>10MB, or | math price * items as cost | where cost>100")
+
+    def _term(self) -> Condition:
+        if self.schema.is_open:
+            return super()._term()
+        if self.take(r"(?=(?:and|or|not|&&)\s+[^\s=!<>~])"):
+            self.fail("the operators are AND, OR and NOT, in capitals", "| where n>100 OR errors>0")
+        return self._term_on_column()
+
+    def _term_on_column(self) -> Condition:
+        column = str(self.subject())
+        operator = self.take(r"\s*(!=|!~|<=|>=|==|[=~<>])\s*")
+        if not operator:
+            self.fail(f"expected =, !=, ~, <, <=, > or >= after {column}; use math to compute", _WHERE_EXAMPLE)
+        return self._test(column, operator[1].replace("==", "="))
+
+    def _shape(self, name: str, operator: str) -> Condition:
+        column = f"@shape({name})"
+        if column in self.schema.columns:
+            return self._test(column, operator)
+        return super()._shape(name, operator)
+
+    def _test(self, column: str, operator: str) -> Condition:
+        """The condition on a column, with the value that starts here."""
+        if self.take(r"(?=[=~<>|)\s]|\Z)"):
+            self.fail(f"expected a value after {operator}", _WHERE_EXAMPLE)
+        relation = operator.removeprefix("!")
+        column_type = self.schema.columns[column]
+        if column_type.kind is Kind.TEXT and column_type.unit is Unit.LEVEL:
+            condition = _about(column, self._condition(Builtin.LEVEL, relation))
+        else:
+            condition = self._condition(column, relation)
+        return Not(condition) if operator.startswith("!") else condition
+
+    def _single_condition(self, subject: Subject, relation: str) -> Condition:
+        """A computed number is compared by its value, both on messages and in a table."""
+        column = self.schema.columns.get(subject) if isinstance(subject, str) else None
+        if column is None or column.kind is Kind.TEXT:
+            return super()._single_condition(subject, relation)
+        if relation == "=" and self.take(r"(?=\*(?![^\s)|]))"):
+            return super()._single_condition(subject, relation)
+        return self._numeric_test(str(subject), relation)
+
+    def _numeric_test(self, column: str, relation: Any) -> Condition:
+        start = self.position
+        text = self.quoted() or self._word()
+        if relation == "~":
+            self.fail(f"{column} is no text, so it needs =, !=, <, <=, > or >=", _WHERE_EXAMPLE, start)
+        if text in self.schema.columns and not re.fullmatch(NUMBER, text):
+            self.fail("to compare two columns, compute their difference", "| math a - b as d | where d>0", start)
+        if self.schema.columns[column].kind is Kind.TIME:
+            try:
+                text = str(times.ns_of_text(text) / 1_000_000)
+            except (ValueError, OverflowError):
+                self.fail("expected a time with its offset from UTC", "| where @time>=2026-11-24T08:00:00Z", start)
+        elif not re.fullmatch(NUMBER, text):
+            text = self._in_unit_of(column, text, start)
+        return _comparison(column, relation, text)
+
+    def _in_unit_of(self, column: str, text: str, start: int) -> str:
+        """A quantity such as `250ms` as a number in the unit of a column."""
+        read = _UNIT_READERS.get(self.schema.columns[column].unit)
+        number = read(text) if read else None
+        if number is None or not math.isfinite(number):
+            reason = f"expected a plain number for {column}; a unit needs a column of seconds() or bytes()"
+            self.fail(reason, "| stats count() as n, p99(seconds(dur)) as slow | where n>100 slow>250ms", start)
+        return repr(number)
+
+
+class FunctionWithSyntax(ScalarFunction):
+    """A function of formulas that parses its own arguments, and may stand for another formula."""
+
+    def parse(self, parser: StageParser) -> Formula:
+        """Consume what is between the parentheses."""
+        raise NotImplementedError
+
+
+def _call_of(function: ScalarFunction, arguments: tuple[Formula, ...]) -> Formula:
+    """A function of one name is a Value, which `stats` can take without an intermediate column."""
+    match arguments:
+        case (Value(source, ""),) if function.inputs == (Input.TEXT,):
+            return Value(source, function.name)
+    return Arithmetic(function.name, arguments)
+
+
+def _comparison(column: str, relation: Any, number: str) -> Condition:
+    if relation == "=":
+        return And((Compare(column, ">=", number), Compare(column, "<=", number)))
+    return Compare(column, relation, number)
+
+
+def _about(column: str, condition: Condition) -> Condition:
+    """The same condition with a column as the subject of its terms."""
+    match condition:
+        case And(operands) | Or(operands):
+            return type(condition)(tuple(_about(column, operand) for operand in operands))
+        case Not(operand):
+            return Not(_about(column, operand))
+    return replace(condition, subject=column)

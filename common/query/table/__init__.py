@@ -1,1 +1,0 @@
-"""Table queries: their language, and the plan that a node carries out."""

@@ -1,0 +1,166 @@
+"""A batch as the stages of a query have left it."""
+
+import functools
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from common.query.arrow import columns
+from common.query.labels import Label, label_of
+from common.query.schema import is_internal
+from common.query.text import composed
+from nodes.query import labels
+from nodes.storage.batch import Batch, FieldArrays, columns_named, spellings_of
+
+
+class WrittenField:
+    """The cells that a stage has written for the messages which a mask selects.
+
+    Args:
+        is_number: gives, for all messages of the batch, whether the cell counts as a JSON number and not as a string.
+    """
+
+    def __init__(self, cells: pa.Array, mask: pa.Array, is_number: Callable[[], pa.Array]) -> None:
+        self.cells = cells
+        self.is_number = is_number
+        self._mask = mask
+
+    def selected(self, mask: pa.Array) -> pa.Array:
+        """The cells of some of these messages."""
+        return self.cells if mask is self._mask else self.cells.filter(mask.filter(self._mask))
+
+    @functools.cached_property
+    def of_all(self) -> pa.Array:
+        """A cell for each message of the batch; null for those that were not selected."""
+        return spread(self.cells, self._mask)
+
+    @functools.cached_property
+    def texts(self) -> pa.Array:
+        return columns.as_texts(self.of_all)
+
+
+class StagedBatch(Batch):
+    """A stored batch with the fields that stages have written. It has no index, which knows only what is stored.
+
+    `messages` are the stored ones; a facade runs the stages again on those that it shows.
+
+    Attributes:
+        mask: the messages that have met all conditions so far.
+        unmatched: the messages that have reached a stage which they do not fit.
+        written: the fields that stages have written.
+        extracted: for each field that `write_present` has written, the messages in which it has found a value.
+    """
+
+    def __init__(self, stored: Batch, mask: pa.Array) -> None:
+        self.stored = stored
+        self.mask = mask
+        self.unmatched = columns.constant(len(mask), value=False)
+        self.written: dict[str, WrittenField] = {}
+        self.extracted: dict[str, pa.Array] = {}
+        self._removed: set[str] = set()
+        self._keeps_stored = True  # the fields that are neither written nor removed still exist
+
+    @property
+    def columns(self) -> Collection[str]:  # type: ignore[override]
+        written = [name for name in reversed(self.written) if not is_internal(name)]
+        return dict.fromkeys([*written, *filter(self._is_stored, self.stored.columns)])
+
+    def is_changed(self, name: str) -> bool:
+        """True if a field no longer has its stored values."""
+        return name in self.written or name in self._removed or not self._keeps_stored
+
+    def remove(self, name: str) -> None:
+        self.written.pop(name, None)
+        self._removed.add(name)
+
+    def remove_unwritten(self) -> None:
+        self._keeps_stored = False
+
+    def field(self, name: str) -> pa.Array | None:
+        if written := self.written.get(composed(name)):
+            return written.texts
+        if label := label_of(name):
+            return labels.first_values(len(self), self._label_columns(label))
+        spelled = columns_named(self.stored, name) if self._is_stored(name) else []
+        if len(spelled) > 1:
+            return pc.coalesce(*(column.cast(pa.string()) for column in spelled))
+        return spelled[0] if spelled else None
+
+    def numbers_in(self, name: str) -> Callable[[], pa.Array]:
+        """`WrittenField.is_number` for a field as it is now. Few queries call it."""
+        if name in self.written:
+            return self.written[name].is_number
+        if self._is_stored(name):
+            return functools.partial(_stored_numbers, self.stored, name)
+        return functools.partial(columns.constant, len(self), value=False)
+
+    def names(self) -> list[str]:
+        """The names of all fields, each in one spelling."""
+        stored = filter(self._is_stored, self.stored.overflow().names.dictionary.to_pylist())
+        return list(dict.fromkeys(map(composed, [*self.columns, *stored])))
+
+    def __len__(self) -> int:
+        return len(self.mask)
+
+    def ids(self) -> pa.Array:
+        return self.stored.ids()
+
+    def times(self) -> pa.Array:
+        return self.stored.times()
+
+    def time_bounds(self) -> tuple[int, int]:
+        return self.stored.time_bounds()
+
+    def texts(self) -> pa.Array:
+        return self.stored.texts()
+
+    def texts_where(self, mask: pa.Array) -> pa.Array:
+        return self.stored.texts_where(mask)
+
+    def topics(self) -> pa.Array:
+        return self.stored.topics()
+
+    def levels(self) -> pa.Array:
+        """The levels of the stored messages."""
+        return self.stored.levels()
+
+    def overflow(self) -> FieldArrays:
+        """The stored fields that have no column, without those that a stage has changed."""
+        members = self.stored.overflow()
+        is_kept = pa.array(map(self._is_stored, members.names.dictionary.to_pylist()), pa.bool_())
+        return members.filter(is_kept.take(members.names.indices)) if is_kept.false_count else members
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        """The stored messages at some indices."""
+        return self.stored.messages(rows)
+
+    def _is_stored(self, name: str) -> bool:
+        return not self.is_changed(composed(name))
+
+    def _label_columns(self, label: Label) -> Iterator[pa.Array]:
+        """A label that a stage has not found in a message keeps its stored value there."""
+        if label.name in self.extracted:
+            yield columns.only(self.written[label.name].texts, self.extracted[label.name])
+        yield labels.column(self.stored, label)
+
+
+def spread(cells: pa.Array, mask: pa.Array) -> pa.Array:
+    """The cells of the rows that a mask selects, as a column for all rows with null for the others."""
+    if not mask.false_count:
+        return cells
+    return cells.take(pc.inverse_permutation(pc.indices_nonzero(mask).cast(pa.int32()), max_index=len(mask) - 1))
+
+
+def _stored_numbers(batch: Batch, name: str) -> pa.Array:
+    """Whether the value of a stored field is no JSON string. Where it is absent, the result is arbitrary."""
+    is_number = columns.constant(len(batch), value=False)
+    for spelling in spellings_of(batch, name):
+        if spelling in batch.columns:
+            is_number = pc.or_(is_number, pc.invert(batch.is_text(spelling).fill_null(fill_value=True)))
+        members = batch.overflow()
+        is_named = pc.equal(members.names.dictionary, spelling).take(members.names.indices)
+        rows = members.rows.filter(pc.and_not(is_named, members.is_text))
+        is_number = pc.or_(is_number, pc.is_in(pa.arange(0, len(batch)), rows))
+    return is_number

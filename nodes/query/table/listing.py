@@ -1,0 +1,131 @@
+"""Collects messages as the rows of a table, for a plan that sorts or lists them before any `stats`."""
+
+from collections.abc import Sequence
+from typing import cast
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.errors import TableLimitError
+from common.query import tree
+from common.query.arrow import columns
+from common.query.dimensions import TEXT, shaped_field
+from common.query.schema import ID, NOW, Schema, SortKey, column_name, is_internal
+from common.query.stages.base import Stage, TableStage
+from common.query.tree import Builtin, Condition, Subject
+from nodes.query.limits import ScanLimits
+from nodes.query.rows import BatchRows, results_column
+from nodes.query.spill import release_memory
+from nodes.query.table.result import ResultTable, Setting
+
+WAITING_ROWS = 20_000  # that are collected before those are dropped which a later `limit` would drop
+
+
+class MessageList:
+    """The messages so far, with only the columns that the later stages need. Their order is that of their ids.
+
+    Args:
+        schema: of the messages.
+        later: the stages that follow.
+
+    Attributes:
+        terms: those whose results it keeps for the later stages.
+    """
+
+    def __init__(self, schema: Schema, later: Sequence[Stage], setting: Setting) -> None:
+        self._schema = schema
+        self._setting = setting
+        self._subjects, self.terms = _needed(schema, later)
+        self._selection = _selection(later)
+        types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
+        self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
+        self._rows = 0
+        self._selected_rows = 0  # after the last selection
+        self.nbytes = 0
+
+    @property
+    def subjects(self) -> list[Subject]:
+        """What it reads of each message."""
+        return [*self._subjects, *(subject for term in self.terms for subject in tree.subjects(term))]
+
+    def part_of(self, rows: BatchRows, limits: ScanLimits) -> pa.Table:
+        """The columns of at least one row, in any thread."""
+        cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
+        results = {results_column(term): rows.meeting(term) for term in self.terms}
+        return self._selected(pa.table(cells | results), limits)
+
+    def add(self, part: pa.Table, limits: ScanLimits) -> None:
+        """Raises TableLimitError."""
+        self._parts.append(self._setting.workspace.keep(part))
+        self._rows += len(part)
+        self.nbytes += part.nbytes
+        limit_bytes = self._setting.workspace.memory.answer_bytes
+        if self._selection and (self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2):
+            selected = self._selected(pa.concat_tables(self._parts), limits)
+            self._parts = [selected]
+            self._rows = self._selected_rows = len(selected)
+            self.nbytes = selected.nbytes
+        if self.nbytes > limit_bytes // (2 if self._selection else 1):
+            raise TableLimitError(
+                f"the listed messages have over {limit_bytes // 2 // 10**6} MB; "
+                "add a filter or a stage such as | limit 1000, or raise [memory] budget_mb"
+            )
+
+    def spill(self) -> None:
+        """Move the rows to the disk; raises TableLimitError if that is full."""
+        self._parts = list(map(self._setting.workspace.spilled, self._parts))
+        release_memory()
+
+    def finish(self, limits: ScanLimits) -> ResultTable:
+        parts, self._parts = self._parts, []
+        return self._as_table(pa.concat_tables(parts), limits)
+
+    def _as_table(self, rows: pa.Table, limits: ScanLimits) -> ResultTable:
+        table = ResultTable(rows, self._schema.copy(), self._setting, limits)
+        table.order_by([SortKey(ID)])
+        return table
+
+    def _selected(self, rows: pa.Table, limits: ScanLimits) -> pa.Table:
+        """Those of some rows that can be in the answer, whatever the other rows are."""
+        if not self._selection:
+            return rows
+        trial = self._as_table(rows, limits)
+        if any(trial.run(stage) for stage in self._selection):
+            return rows  # the answer must report the caveats of the dropped rows too
+        return rows.filter(pc.is_in(rows[ID], trial.in_any_order()[ID].combine_chunks()))
+
+
+def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list[Condition]]:
+    """What the later stages need of messages: names, and the results of terms that only a stored message can give."""
+    subjects: list[Subject] = [ID]
+    if not schema.is_open:
+        return [*subjects, *schema.columns], []
+    subjects += [name for name in schema.columns if is_internal(name)]
+    terms: list[Condition] = []
+    schema = schema.copy()
+    for stage in later:
+        tested = [term for condition in stage.conditions() for term, _ in tree.terms(condition)]
+        terms += [cast("Condition", term) for term in tested if isinstance(term.subject, Builtin)]
+        # `extract` keeps the cells that it does not replace, so what a stage writes is needed too.
+        subjects += [subject for subject in stage.reads() if isinstance(subject, str) or subject is Builtin.TEXT]
+        stage.advance(schema)
+        if not schema.is_open:
+            break
+        subjects += stage.writes()
+    return list(dict.fromkeys(_stored_for(subject) for subject in subjects if subject != NOW)), list(
+        dict.fromkeys(terms)
+    )
+
+
+def _stored_for(subject: Subject) -> Subject:
+    """The shape of a field is computed later, because a stage may still change that field."""
+    shaped = shaped_field(subject) if isinstance(subject, str) else ""
+    return shaped if shaped and shaped != TEXT else subject
+
+
+def _selection(later: Sequence[Stage]) -> Sequence[Stage]:
+    """The first stages, up to one that keeps only the first rows; none if a stage before that needs all rows."""
+    for number, stage in enumerate(later, 1):
+        if isinstance(stage, TableStage) and not stage.only_orders:
+            return later[:number] if stage.keeps_first_rows else ()
+    return ()

@@ -1,0 +1,91 @@
+"""What every stage and function promises. A new one is tested here by its `example`, without a change to this file."""
+
+import itertools
+import json
+import math
+
+import pyarrow as pa
+import pytest
+
+from common import ids
+from common.protocol.content import Message, canonical
+from common.protocol.tables import decoded_plan, encoded_plan
+from common.query import functions, reference
+from common.query.arrow import columns
+from common.query.cost import TimeBudget
+from common.query.functions.base import Input
+from common.query.message import DecodedMessage
+from common.query.message_row import MessageRow
+from common.query.parser import parse_table
+from common.query.plan import StagedQuery
+from common.query.schema import NOW
+from common.query.stages.base import RowStage
+from common.query.syntax.stages import FunctionWithSyntax
+from nodes.query.rows import BatchRows
+from nodes.storage.batch import MessageBatch
+from tests.support.samples import SAMPLE_RECORDS
+
+ENTRIES = [*reference.row_stages(), *reference.table_stages(), *reference.aggregates(), *reference.scalars()]
+NUMBERS = [0.0, 1.0, -1.0, 0.5, -2.5, 0.49999999999999994, 7.0, 1e15, -1e308, None]
+TEXTS = ["", " 3 ", "Web-1", "ÉİΣ ß", "1e400", "250ms", "1.5 KiB", "😀\0", None]
+MESSAGES = [
+    Message(
+        ids.id_at(number * 10**9, number), record["_msg"], canonical({k: v for k, v in record.items() if k != "_msg"})
+    )
+    for number, record in enumerate(SAMPLE_RECORDS, 1)
+]
+
+
+def by_name(entry):
+    return entry.name
+
+
+@pytest.mark.parametrize("entry", ENTRIES, ids=by_name)
+def test_it_is_explained_and_its_example_reaches_a_node(entry):
+    plan = parse_table(entry.example, step_ms=1_000).plan
+
+    assert entry.summary
+    assert entry.usage.split("(")[0].split()[0] in entry.example
+    assert plan == decoded_plan(encoded_plan(plan))
+
+
+@pytest.mark.parametrize("name", functions.scalars())
+def test_a_function_gives_the_same_for_columns_and_for_single_cells(name):
+    function = functions.scalars()[name]
+    if isinstance(function, FunctionWithSyntax) and "of_cells" not in vars(type(function)):
+        return  # it stands for another formula
+    samples = [NUMBERS if expected is Input.NUMBER else TEXTS for expected in function.inputs]
+    rows = list(itertools.product(*samples))
+    types = [pa.float64() if expected is Input.NUMBER else pa.string() for expected in function.inputs]
+    arguments = [pa.array(cells, cell_type) for cells, cell_type in zip(zip(*rows, strict=True), types, strict=True)]
+    single = MessageRow(DecodedMessage("", ""))
+    batch = BatchRows(MessageBatch([]), columns.constant(0, value=True), TimeBudget(math.inf))
+
+    of_columns = batch.compute(function, *arguments).to_pylist()
+
+    assert dict(zip(rows, of_columns, strict=True)) == {row: single.compute(function, *row) for row in rows}
+
+
+@pytest.mark.parametrize("entry", ENTRIES, ids=by_name)
+def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messages(entry):
+    table = parse_table(entry.example, step_ms=1_000)
+    searched = table.search.stages if isinstance(table.search, StagedQuery) else ()
+    planned = itertools.takewhile(
+        lambda stage: isinstance(stage, RowStage) and NOW not in stage.reads(), table.plan.stages
+    )
+    stages = [*searched, *planned]
+    batch = BatchRows(MessageBatch(MESSAGES), columns.constant(len(MESSAGES), value=True), TimeBudget(math.inf))
+
+    for stage in stages:
+        stage.apply(batch)
+    singles = [MessageRow(DecodedMessage(sent.msg, sent.fields, "", sent.id)).run(stages) for sent in MESSAGES]
+
+    assert [row.is_kept for row in singles] == batch.batch.mask.to_pylist()
+    kept = [row for row in singles if row.is_kept]
+    names = {*batch.batch.names(), *(name for row in kept for name in row.fields())}
+    for name in names:
+        texts = [
+            value if isinstance(value, str | None) else json.dumps(value)
+            for value in (row.fields().get(name) for row in kept)
+        ]
+        assert texts == batch.field(name).to_pylist(), name
