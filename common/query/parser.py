@@ -13,14 +13,15 @@ from typing import NamedTuple
 from common.query import plan, stages
 from common.query.expressions import Formula
 from common.query.plan import SEARCH_STAGES, STAGES, Plan, StagedQuery
-from common.query.schema import INTERNAL
+from common.query.schema import INTERNAL, TIME, is_internal
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.extract import Extract
+from common.query.stages.fields import SelectFields
 from common.query.stages.math import Intermediate
 from common.query.stages.where import Where
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.query.syntax.stages import StageParser
-from common.query.tree import EVERYTHING, Condition, Subject
+from common.query.tree import EVERYTHING, Builtin, Condition, Subject
 
 EXAMPLE = "level>=error | stats count() as n by host | sort n desc | limit 10"
 _PIPELINE_MARK = r"\s*>\s"  # begins a search that is a pipeline
@@ -260,8 +261,24 @@ class _TableParser(_PipelineParser):
         return TableQuery(search, table, tuple(self._filters), self._search_text())
 
     def _name_columns(self) -> None:
-        if self.schema.is_open:
-            self.fail("a table needs a stage stats", EXAMPLE)
+        """A table of messages without `fields` shows their times, what its stages name, and their texts."""
+        if not self._planned:
+            self.fail("a table needs a stage stats, sort, limit or fields", EXAMPLE)
+        if self.has_step and not self.schema.is_grouped:
+            self.fail("a step groups the rows of stats, which this query lacks", EXAMPLE)
+        if not self.schema.is_open:
+            return
+        named: dict[str, None] = {}
+        for stage in (*self._searched, *self._planned):
+            read = () if stage.conditions() else stage.reads()
+            named |= dict.fromkeys(subject for subject in read if isinstance(subject, str))
+            named = {name: None for name in named if name in stage.writes() or not stage.changes(name)}
+            named |= dict.fromkeys(stage.writes())
+        shown = [name for name in named if self.schema.type_of(name).is_shown and not is_internal(name)]
+        columns: dict[str, Subject] = {name: name for name in (TIME, *shown)}
+        columns.setdefault("msg", Builtin.TEXT)
+        self._stage_start = self.position
+        self.add(SelectFields(tuple(columns.items())))
 
     def _place(self, stage: Stage) -> None:
         if isinstance(stage, Extract):

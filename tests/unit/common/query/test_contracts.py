@@ -36,13 +36,18 @@ MESSAGES = [
 ]
 
 
+def parsed_example(entry):
+    """Only a query that groups by time can have a step, and it needs one."""
+    return parse_table(entry.example, step_ms=1_000 if "by @time" in entry.example else 0)
+
+
 def by_name(entry):
     return entry.name
 
 
 @pytest.mark.parametrize("entry", ENTRIES, ids=by_name)
 def test_it_is_explained_and_its_example_reaches_a_node(entry):
-    plan = parse_table(entry.example, step_ms=1_000).plan
+    plan = parsed_example(entry).plan
 
     assert entry.summary
     assert entry.usage.split("(")[0].split()[0] in entry.example
@@ -68,7 +73,7 @@ def test_a_function_gives_the_same_for_columns_and_for_single_cells(name):
 
 @pytest.mark.parametrize("entry", ENTRIES, ids=by_name)
 def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messages(entry):
-    table = parse_table(entry.example, step_ms=1_000)
+    table = parsed_example(entry)
     searched = table.search.stages if isinstance(table.search, StagedQuery) else ()
     planned = itertools.takewhile(
         lambda stage: isinstance(stage, RowStage) and NOW not in stage.reads(), table.plan.stages

@@ -37,7 +37,7 @@ def test_spellings_of_one_query(typed, meant):
     ("query", "advice"),
     [
         ("error^", "needs a stage stats"),
-        ("error | sort took^", "needs a stage stats"),
+        ("| ^fields a, b as a", "same name"),
         ("error | ^json | stats count()", "expected a stage"),
         ("| stats ^avg(took)", "mean(took)"),
         ("| stats ^p101(took)", "p99"),

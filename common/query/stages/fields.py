@@ -1,0 +1,64 @@
+"""The stage `fields`."""
+
+from collections.abc import Sequence
+from typing import Annotated
+
+from msgspec import Meta
+
+from common.query.rows import Rows
+from common.query.schema import COLUMNS, Name, Schema, is_internal
+from common.query.stages.base import RowStage
+from common.query.syntax.stages import RESERVED, StageParser
+from common.query.tree import Builtin, Subject
+
+
+class SelectFields(RowStage, frozen=True, tag="fields"):
+    """Keeps only some fields or columns, in a given order.
+
+    Attributes:
+        columns: the name of each, with what it shows. They differ after `as`, and for `msg` and `level`.
+    """
+
+    keyword = "fields"
+    foreign_names = ("table", "keep", "select", "project")
+    usage = "fields NAME, …"
+    summary = "keeps only these fields or columns, in this order"
+    example = "took=* | sort took desc | limit 5 | fields @time, path, took"
+    continuations = "as, a comma"
+
+    columns: Annotated[tuple[tuple[Name, Name | Builtin], ...], Meta(min_length=1, max_length=COLUMNS)]
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        def column() -> tuple[str, Subject]:
+            start = parser.position
+            subject = parser.subject()
+            if parser.keyword("as"):
+                return parser.new_name(), subject
+            # On messages, `msg` and `level` stand for subjects with other names.
+            typed = parser.typed_since(start)
+            return typed if parser.schema.is_open and typed in RESERVED else str(subject), subject
+
+        parser.add(cls(parser.bracketed(column)))
+
+    def reads(self) -> Sequence[Subject]:
+        return [subject for _, subject in self.columns]
+
+    def writes(self) -> Sequence[str]:
+        return [name for name, _ in self.columns]
+
+    def changes(self, name: str) -> bool:
+        return not is_internal(name)
+
+    def sources_of(self, name: str) -> Sequence[Subject]:
+        return [dict(self.columns)[name]]
+
+    def update(self, schema: Schema) -> None:
+        columns = {name: schema.type_of(subject) for name, subject in self.columns}
+        if len(columns) < len(self.columns):
+            raise ValueError("two columns have the same name")
+        schema.close(columns | {name: column for name, column in schema.columns.items() if is_internal(name)})
+
+    def apply(self, rows: Rows) -> None:
+        rows.copy(dict(self.columns))
+        rows.remove_others(self.writes())

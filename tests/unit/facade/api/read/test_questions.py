@@ -1,0 +1,80 @@
+"""Ordinary questions, each asked as a user would."""
+
+import pytest
+
+REQUESTS = [
+    {"_msg": "GET", "host": "a", "path": "/x", "took": 20},
+    {"_msg": "GET slow", "host": "a", "path": "/y", "took": 900},
+    {"_msg": "ERROR failed", "host": "b", "path": "/x", "took": "100"},
+    {"_msg": "started", "host": "b"},
+    {"_msg": "GET", "host": "a", "path": "/x", "took": 3.5},
+]
+
+
+@pytest.fixture
+def rows(get):
+    def rows_of(q, **params):
+        answer = get("table", q=q, **params)
+        assert "rows" in answer, answer
+        return answer["rows"]
+
+    return rows_of
+
+
+def test_the_slowest_requests_with_chosen_columns(get, store):
+    store(REQUESTS)
+
+    answer = get("table", q="took=* | sort took desc | limit 2 | fields @time, path, took")
+
+    assert ["@time", "path", "took"] == answer["columns"]
+    assert [["2026-01-01T00:00:00.001Z", "/y", "900"], ["2026-01-01T00:00:00.002Z", "/x", "100"]] == answer["rows"]
+    assert 4 == answer["messages"]
+
+
+def test_without_fields_a_list_shows_what_its_stages_name(get, store):
+    store(REQUESTS)
+
+    answer = get("table", q="| math took * 2 as twice | sort host desc | limit 1")
+
+    assert ["@time", "took", "twice", "host", "msg"] == answer["columns"]
+    assert [["2026-01-01T00:00:00.002Z", "100", 200, "b", "ERROR failed"]] == answer["rows"]
+
+
+@pytest.mark.parametrize(
+    ("q", "expected"),
+    [
+        ("| limit 2 | fields took", [["20"], ["900"]]),
+        ("| fields level, msg as text | where level>=warn", [["error", "ERROR failed"]]),
+        ("| sort took desc | limit 3 | where get -slow | fields took", [["20"]]),
+        ("| sort took desc | limit 3 | where level=error OR took>500 | stats sum(took), first(path)", [[1000, "/y"]]),
+        ("| sort took | fields path | limit 2", [["/x"], ["/x"]]),
+        ("| fields host | stats count() by host", [["a", 3], ["b", 2]]),
+        ("| stats count() as n by host | sort n | fields host", [["b"], ["a"]]),
+        ('| sort took desc | limit 1 | extract "GET <how>" | fields how', [["slow"]]),
+        ("nothing | sort took | math took + 1 as x | fields x", []),
+    ],
+)
+def test_stages_go_on_after_messages_are_sorted_or_cut(rows, store, q, expected):
+    store(REQUESTS)
+
+    assert expected == rows(q)
+
+
+def test_a_scan_keeps_only_the_messages_that_a_limit_may_keep(rows, get, store, monkeypatch):
+    """Unless the dropped ones have caveats."""
+    monkeypatch.setattr("nodes.query.table.listing.WAITING_ROWS", 0)
+    store([{"took": number * 7 % 100} for number in range(100)] + [{"took": "slow"}])
+
+    assert [["0"], ["1"]] == rows("| sort took | limit 2 | fields took")
+    answer = get("table", q="| sort took | math took + 1 as next | limit 1 | fields next")
+    assert [[1]] == answer["rows"]
+    assert {"next": 1} == answer["skipped"]
+
+
+def test_a_search_can_show_only_some_fields(get, store):
+    store(REQUESTS)
+
+    messages = get("messages", q="> slow | fields took, host")["messages"]
+
+    assert [{"took": 900, "host": "a"}] == [message["fields"] for message in messages]
+    assert ["host"] == [field["name"] for field in get("fields", q="> | fields host")["fields"]]
