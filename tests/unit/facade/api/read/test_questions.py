@@ -78,3 +78,27 @@ def test_a_search_can_show_only_some_fields(get, store):
 
     assert [{"took": 900, "host": "a"}] == [message["fields"] for message in messages]
     assert ["host"] == [field["name"] for field in get("fields", q="> | fields host")["fields"]]
+
+
+def test_a_renamed_field_keeps_its_values_and_their_types(http, get, rows):
+    http.simulate_post(
+        "/v1/ingest", body='{"msg":"a","n":19.90,"e":"","m":1}\n{"msg":"b","n":"19.9"}\n{"msg":"c","x":5}'
+    )
+    q = "> | rename n as x, e as empty"
+
+    page = http.simulate_get("/v1/messages", params={"q": f"{q} | where x=19.90"}).text
+
+    assert '"fields":{"m":1,"x":19.90,"empty":""}' in page
+    assert 1 == page.count('"msg"')
+    assert [["19.9", 2], [None, 1]] == rows(f"{q} | stats count() by x")
+    assert [] == get("messages", q=f"{q} | where n=*")["messages"]
+    assert [[1]] == rows("m=1 | rename m as k | where k=1 -m=* | stats count()")
+
+
+def test_a_renamed_column_keeps_its_place_and_the_order_of_the_rows(get, store):
+    store(REQUESTS)
+
+    answer = get("table", q="| stats count(), max(took) by host | sort count | rename count as n, host as machine")
+
+    assert ["machine", "n", "max(took)"] == answer["columns"]
+    assert [["b", 2, 100], ["a", 3, 900]] == answer["rows"]

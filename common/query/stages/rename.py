@@ -1,0 +1,62 @@
+"""The stage `rename`."""
+
+from collections.abc import Sequence
+
+from common.query import dimensions, sources
+from common.query.rows import Rows
+from common.query.schema import TIME, Name, Schema
+from common.query.stages.base import RowStage
+from common.query.syntax.stages import StageParser
+from common.query.tree import Subject
+
+
+class Rename(RowStage, frozen=True):
+    """Gives a field or a column another name. It replaces whatever had that name, also in rows that lack the field."""
+
+    keyword = "rename"
+    usage = "rename NAME as NAME, …"
+    summary = "gives a field or column another name, and replaces one that had this name"
+    example = "| rename took as took_ms | stats max(took_ms)"
+    continuations = "a comma"
+
+    old: Name
+    new: Name
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        def add_one() -> None:
+            start = parser.position
+            old = parser.subject()
+            if not isinstance(old, str) or (parser.schema.is_open and not _is_field(old)):
+                reason = "only a field can be renamed; to show this under another name, use fields"
+                parser.fail(reason, "| fields @time as at, msg as text", start)
+            if not parser.keyword("as"):
+                parser.fail("expected as and the new name", cls.example)
+            parser.add(cls(old, parser.new_name()))
+
+        parser.listed(add_one)
+
+    def reads(self) -> Sequence[Subject]:
+        return (self.old,)
+
+    def writes(self) -> Sequence[str]:
+        return (self.new,)
+
+    def changes(self, name: str) -> bool:
+        return name in (self.old, self.new)
+
+    def update(self, schema: Schema) -> None:
+        """The column keeps its place."""
+        columns = schema.columns | {self.old: schema.type_of(self.old)}
+        if self.new != self.old:
+            columns.pop(self.new, None)
+        schema.columns = {self.new if name == self.old else name: column for name, column in columns.items()}
+
+    def apply(self, rows: Rows) -> None:
+        rows.copy({self.new: self.old})
+        if self.new != self.old:
+            rows.remove(self.old)
+
+
+def _is_field(name: str) -> bool:
+    return dimensions.is_field(name) and name not in (TIME, *sources.SUBJECTS)
