@@ -58,7 +58,7 @@ def test_spellings_of_one_query(typed, meant):
         (f"{BY_HOST} | where n>^1s", "plain number"),
         (f"{BY_HOST} | where n>^n", "difference"),
         (f"{BY_HOST} | math ^x = n / 2", "follows the formula"),
-        (f"{BY_HOST} | ^head 3", "limit 10"),
+        (f"{BY_HOST} | ^head 3", "limit 3"),
         (f"{BY_HOST} | limit ^-1", "number of rows"),
         (f'{BY_HOST} | ^extract "<a>"', "no column msg"),
         (f"{BY_HOST} | math {'(' * 21}^{'(' * 2_000}", "20 deep"),

@@ -102,3 +102,14 @@ def test_a_renamed_column_keeps_its_place_and_the_order_of_the_rows(get, store):
 
     assert ["machine", "n", "max(took)"] == answer["columns"]
     assert [["b", 2, 100], ["a", 3, 900]] == answer["rows"]
+
+
+def test_the_top_paths_of_each_host(rows, store):
+    store(REQUESTS)
+
+    top = rows("| stats count() as n by host, path | sort n desc | limit 1 by host")
+
+    assert [["a", "/x", 2], ["b", "/x", 1]] == top
+    assert [["900"], ["100"]] == rows("| sort took desc | limit 1 by host | fields took")
+    assert [["/x"], ["/y"], [None]] == rows("| limit 1 by @shape(path) | fields path")
+    assert [] == rows("| limit 0 by host") == rows("nothing | limit 1 by host")
