@@ -113,3 +113,15 @@ def test_the_top_paths_of_each_host(rows, store):
     assert [["900"], ["100"]] == rows("| sort took desc | limit 1 by host | fields took")
     assert [["/x"], ["/y"], [None]] == rows("| limit 1 by @shape(path) | fields path")
     assert [] == rows("| limit 0 by host") == rows("nothing | limit 1 by host")
+
+
+def test_the_share_of_each_group(get, rows, store):
+    store(REQUESTS, every_ms=400)
+    q = "| stats count() as n by host | math n / total(n) as share"
+
+    assert ["host", "n", "share"] == get("table", q=q)["columns"]
+    assert [["a", 3, 0.6], ["b", 2, 0.4]] == rows(q)
+    assert [["b", 2, 1]] == rows("| stats count() as n by host | where host=b | math n / total(n) as share")
+    assert [2 / 3, 1 / 3, 0.5, 0.5] == [row[-1] for row in rows(q, step="1s")]
+    assert [[1023.5]] == rows("| math total(took) as all | limit 1 | fields all")
+    assert 400 == get("messages", q="> | math total(took) as all")["status"]

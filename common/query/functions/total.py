@@ -1,0 +1,56 @@
+"""`total(x)`: the sum of a column, in each row. It stands for a stage of its own before the formula."""
+
+from collections.abc import Sequence
+
+from common.query import expressions
+from common.query.arrow.lazy import pa, pc
+from common.query.expressions import Aggregate, Dimension, Formula, Value
+from common.query.rows import WholeTable
+from common.query.schema import ColumnType, Kind, Name, Schema
+from common.query.stages.base import TableStage
+from common.query.syntax.stages import FunctionWithSyntax, StageParser
+from common.query.tree import Subject
+
+
+class TotalFunction(FunctionWithSyntax):
+    """The syntax of AddTotal."""
+
+    name = "total"
+    usage = "total(x)"
+    summary = "the sum of `x` in all rows; with a step that the query does not name, in the rows of the same step"
+    example = "level>=error | stats count() as n by service | math n / total(n) as share"
+
+    def parse(self, parser: StageParser) -> Formula:
+        start = parser.position
+        value = parser.value()
+        name = parser.unused_name(f"total({parser.typed_since(start)})")
+        step = parser.schema.step_column if parser.repeats_for_steps else None
+        parser.add(AddTotal(name, value, step))
+        return Value(name)
+
+
+class AddTotal(TableStage, frozen=True):
+    """Appends a column, which the answer leaves out, with the sum of a value in all rows or in those of each `step`."""
+
+    name: Name
+    value: Value
+    step: Name | None
+
+    def reads(self) -> Sequence[Subject]:
+        return [self.value.source, *filter(None, [self.step])]
+
+    def writes(self) -> Sequence[str]:
+        return (self.name,)
+
+    def update(self, schema: Schema) -> None:
+        unit = expressions.type_of(self.value, schema).unit
+        schema.columns[self.name] = ColumnType(Kind.NUMBER, unit, is_shown=False)
+
+    def apply(self, table: WholeTable) -> None:
+        by = [Dimension(self.step, Value(self.step))] if self.step else []
+        totals = table.grouped([Aggregate(self.name, "sum", self.value)], by, consumes=False).combine_chunks()
+        rows = table.in_any_order()
+        if self.step:
+            table.set_column(self.name, totals[self.name].take(pc.index_in(rows[self.step], totals[self.step])))
+        else:
+            table.set_column(self.name, pa.repeat(totals[self.name][0], len(rows)))
