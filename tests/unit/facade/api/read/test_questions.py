@@ -125,3 +125,11 @@ def test_the_share_of_each_group(get, rows, store):
     assert [2 / 3, 1 / 3, 0.5, 0.5] == [row[-1] for row in rows(q, step="1s")]
     assert [[1023.5]] == rows("| math total(took) as all | limit 1 | fields all")
     assert 400 == get("messages", q="> | math total(took) as all")["status"]
+
+
+def test_the_values_of_each_group(rows, store):
+    store([*REQUESTS, {"host": "c"}])
+
+    assert [["a", '["3.5","20","900"]'], ["b", '["100"]'], ["c", None]] == rows("| stats values(took) by host")
+    assert [["a"]] == rows('| stats values(path) as paths by host | where paths="/y" | fields host')
+    assert [["[1,2,3]"]] == rows("| stats count() as n by host | stats values(n)")
