@@ -133,3 +133,10 @@ def test_the_values_of_each_group(rows, store):
     assert [["a", '["3.5","20","900"]'], ["b", '["100"]'], ["c", None]] == rows("| stats values(took) by host")
     assert [["a"]] == rows('| stats values(path) as paths by host | where paths="/y" | fields host')
     assert [["[1,2,3]"]] == rows("| stats count() as n by host | stats values(n)")
+
+
+@pytest.mark.parametrize("offset", [0, 10**9, 10**15])
+def test_the_spread_of_large_numbers(rows, store, offset):
+    store([{"host": "a", "x": offset + number} for number in (2, 4, 4, 4, 5, 5, 7, 9)] + [{"host": "b", "x": 1}, {}])
+
+    assert [["a", 2], ["b", 0], [None, None]] == rows("| stats stddev(x) by host")
