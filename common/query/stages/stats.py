@@ -1,5 +1,6 @@
 """The stage `stats`. Its functions are in `common.query.functions`, and a node groups the rows for them."""
 
+import itertools
 from collections.abc import Sequence
 from typing import Annotated
 
@@ -10,7 +11,7 @@ from common.query.expressions import Aggregate, Dimension, Value
 from common.query.functions.base import AggregateFunction
 from common.query.rows import WholeTable
 from common.query.schema import COLUMNS, TIME, Schema, SortKey
-from common.query.stages.base import TableStage
+from common.query.stages.base import Stage, TableStage
 from common.query.syntax.stages import StageParser
 from common.query.tree import EVERYTHING, Condition, Subject
 
@@ -68,6 +69,23 @@ class Stats(TableStage, frozen=True):
 
     def uses_range(self) -> bool:
         return any(aggregate.implementation().needs_range for aggregate in self.aggregates)
+
+    def hint(self, schema: Schema, earlier: Sequence[Stage]) -> str:
+        """A mean of counts for each step would be too high without the quiet steps."""
+        combines_steps = schema.step_column and all(
+            dimension.value.source != schema.step_column for dimension in self.by
+        )
+        since_stats = itertools.takewhile(lambda stage: not isinstance(stage, Stats), reversed(earlier))
+        if not combines_steps or not all(stage.writes() for stage in since_stats):  # the query has chosen its steps
+            return ""
+        for aggregate in self.aggregates:
+            function = aggregate.implementation()
+            would_be_zero = aggregate.value and schema.type_of(aggregate.value.source).when_quiet == 0
+            if would_be_zero and function.reads_numbers and not function.ignores_zeros:
+                return (
+                    f"{aggregate.name} leaves out the steps without messages. To count them as 0, add | fill before it."
+                )
+        return ""
 
     def update(self, schema: Schema) -> None:
         columns = {}

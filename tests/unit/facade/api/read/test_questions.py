@@ -140,3 +140,52 @@ def test_the_spread_of_large_numbers(rows, store, offset):
     store([{"host": "a", "x": offset + number} for number in (2, 4, 4, 4, 5, 5, 7, 9)] + [{"host": "b", "x": 1}, {}])
 
     assert [["a", 2], ["b", 0], [None, None]] == rows("| stats stddev(x) by host")
+
+
+def test_quiet_steps_are_filled_for_each_group(rows, store):
+    store(REQUESTS[1:3], every_ms=2_000)
+    q = "| stats count(), sum(took), max(took) by host | fill"
+
+    filled = [[row[0][17:19], *row[1:]] for row in rows(q, step="1s")]
+
+    assert [
+        *(["00", "a", 1, 900, 900], ["00", "b", 0, 0, None], ["01", "a", 0, 0, None]),
+        *(["01", "b", 0, 0, None], ["02", "a", 0, 0, None], ["02", "b", 1, 100, 100]),
+    ] == filled
+
+
+def test_a_mean_per_minute_counts_the_quiet_minutes_or_says_that_it_does_not(get, rows, store):
+    store([{}, {}], every_ms=600_000)
+    span = {"step": "1m", "from": BEGIN_MS // 1_000 - 600, "to": BEGIN_MS // 1_000 + 5_400}
+
+    filled = get("table", q="| stats count() as n by @time | fill | stats mean(n)", **span)
+
+    assert [[0.02]] == filled["rows"]
+    assert "hint" not in filled
+    assert "| fill" in get("table", q="| stats count() as n by @time | stats mean(n)", **span)["hint"]
+    assert "hint" not in get("table", q="| stats count() as n by @time | stats max(n)", **span)
+    assert 100 == len(rows("nothing | stats count() | fill", **span))
+    assert (
+        []
+        == rows("nothing | stats count() by host | fill", **span)
+        == rows("nothing | stats count() | fill", step="1m")
+    )
+
+
+@pytest.mark.parametrize(
+    ("q", "step", "advice"),
+    [
+        ("| stats count() | fill", "all", "needs a step"),
+        ("| stats count() as n | where n>1 | fill", "1m", "directly follow"),
+        ("| stats count() by @time | stats count() | fill", "1m", "groups by @time"),
+        ("| stats count() | fill", "1ms", "longer step"),
+    ],
+)
+def test_fill_says_what_it_needs(get, q, step, advice):
+    assert advice in get("table", q=q, step=step, **{"from": "1h"})["message"]
+
+
+def test_a_column_may_be_called_like_a_later_stage(rows, store):
+    store(REQUESTS)
+
+    assert [[5]] == rows("| stats count() as fill | fill >= 5")

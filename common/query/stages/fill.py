@@ -1,0 +1,98 @@
+"""The stage `fill`."""
+
+from common.errors import TableLimitError
+from common.query.arrow.lazy import ArrowTable, Column, pa, pc
+from common.query.rows import WholeTable
+from common.query.schema import Schema, SortKey, Timeframe
+from common.query.stages.base import TableStage
+from common.query.stages.stats import Stats
+from common.query.syntax.stages import StageParser
+
+MOST_ROWS = 3_000_000
+MOST_STEPS = 1_000_000
+
+
+class Fill(TableStage, frozen=True):
+    """Gives each group a row for each step of time.
+
+    The steps cover the range of the question. Without `from`, they begin with the first row. Without `to`, they end
+    now, or with the last row if neither is given.
+    """
+
+    keyword = "fill"
+    foreign_names = ("fillnull", "makecontinuous")
+    usage = "fill"
+    summary = "after `stats`, adds the steps without messages; counts, sums and rates are 0 there, and others null"
+    example = "level>=error | stats count() as n by @time | fill | stats mean(n)"
+
+    @classmethod
+    def parse(cls, parser: StageParser) -> None:
+        parser.need_step("fill", parser.position)
+        if not isinstance(parser.last_stage, Stats):  # a row that `where` has dropped would come back as a zero
+            parser.fail("fill must directly follow stats", cls.example)
+        parser.add(cls())
+
+    def uses_range(self) -> bool:
+        return True
+
+    def update(self, schema: Schema) -> None:
+        if not schema.step_column:
+            raise ValueError("fill needs a stats that groups by @time")
+
+    def apply(self, table: WholeTable) -> None:
+        rows = table.in_any_order()
+        step = table.schema.step_column or ""
+        others = [name for name in table.schema.dimension_names() if name != step]
+        starts = _step_starts(rows[step], table.timeframe)
+        groups, group_of_row = _groups(rows, others)
+        group_count = len(groups) if others else 1
+        if len(starts) * group_count > MOST_ROWS:
+            raise TableLimitError(f"fill would make over {MOST_ROWS:,} rows; choose a longer step, or fewer groups")
+        if not len(starts):
+            return
+
+        # Each pair of a group and a step has a number, by which the missing ones are found.
+        present = pc.add(pc.multiply(group_of_row, len(starts)), pc.index_in(rows[step].combine_chunks(), starts))
+        pairs = pa.arange(0, len(starts) * group_count)
+        missing = pairs.filter(pc.invert(pc.is_in(pairs, present)))
+        group_of_missing = pc.divide(missing, len(starts))
+        added = {name: groups[name].take(group_of_missing) for name in others}
+        added[step] = starts.take(pc.subtract(missing, pc.multiply(group_of_missing, len(starts))))
+        for field in rows.schema:
+            if field.name not in added:
+                cell = table.schema.columns[field.name].when_quiet
+                added[field.name] = pa.repeat(pa.scalar(cell, field.type), len(missing))
+        table.replace(pa.concat_tables([rows, pa.table(added).select(rows.column_names)]))
+        table.order_by([SortKey(name) for name in table.schema.dimension_names()])
+
+
+def _step_starts(present: Column, timeframe: Timeframe) -> Column:
+    """The start of every step that the table should have."""
+    times_ms = [int(time_ms) for time_ms in pc.min_max(present).as_py().values() if time_ms is not None]
+    if timeframe.from_ms is not None:
+        last_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
+        times_ms += [timeframe.from_ms, last_ms] if timeframe.from_ms <= last_ms else []
+    elif times_ms and timeframe.to_ms is not None:
+        times_ms.append(timeframe.to_ms - 1)
+    starts: list[int] = []
+    next_ms = min(times_ms, default=0)
+    last_ms = max(times_ms, default=-1)
+    start_ms, end_ms = timeframe.step_at(max(last_ms, 0))
+    if last_ms - next_ms > MOST_STEPS * (end_ms - start_ms):
+        raise TableLimitError(f"fill would make over {MOST_STEPS:,} steps; choose a longer step, such as 1h")
+    while next_ms <= last_ms:
+        start_ms, next_ms = timeframe.step_at(next_ms)
+        starts.append(start_ms)
+    return pa.array(starts, pa.float64())
+
+
+def _groups(rows: ArrowTable, dimensions: list[str]) -> tuple[ArrowTable, Column]:
+    """The different cells that rows have in some columns, and for each row the index of its own."""
+    if not dimensions:
+        return None, pa.repeat(pa.scalar(0, pa.int64()), len(rows))
+    keys = [str(number) for number in range(len(dimensions))]
+    numbered = rows.select(dimensions).rename_columns(keys).append_column("row", pa.arange(0, len(rows)))
+    groups = numbered.group_by(keys, use_threads=False).aggregate([("row", "list")])
+    members = groups["row_list"].combine_chunks()
+    group_of_row = pc.list_parent_indices(members).take(pc.sort_indices(members.flatten()))
+    return groups.select(keys).rename_columns(dimensions), group_of_row
