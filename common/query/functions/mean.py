@@ -20,5 +20,6 @@ class Mean(Sum):
     def add(self, values: Column) -> State:
         return {**super().add(values), "count": values.is_valid()}
 
-    def finish(self, state: State, finishing: Finishing) -> Column:
-        return pc.divide(super().finish(state, finishing), state["count"])
+    def finish(self, state: State, _finishing: Finishing) -> Column:
+        """A quotient is rounded anyway, so long numbers do not make it approximate."""
+        return pc.divide(self.totals(state), state["count"])

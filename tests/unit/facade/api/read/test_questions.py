@@ -1,6 +1,10 @@
 """Ordinary questions, each asked as a user would."""
 
+import random
+
 import pytest
+
+from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 REQUESTS = [
     {"_msg": "GET", "host": "a", "path": "/x", "took": 20},
@@ -189,3 +193,38 @@ def test_a_column_may_be_called_like_a_later_stage(rows, store):
     store(REQUESTS)
 
     assert [[5]] == rows("| stats count() as fill | fill >= 5")
+
+
+def test_balanced_accounts_have_no_balance(get, store):
+    chance = random.Random(1)
+    for account, digits in enumerate([4, 9, 14] * 10):
+        first, second = (chance.randrange(10**digits) for _ in range(2))
+        store({"account": account, "amount": cents / 100} for cents in (first, second, -first - second))
+
+    answer = get(
+        "table", q="| stats sum(amount) as balance, mean(amount) as mean by account | where balance!=0 OR mean!=0"
+    )
+
+    assert [] == answer["rows"]
+    assert "approximate" not in answer
+
+
+@pytest.mark.parametrize(
+    ("numbers", "total", "is_exact"),
+    [
+        ([0.1, 0.2], 0.3, True),
+        ([0.000000000001, 0.000000000002], 3e-12, True),
+        ([123456789012.345, -123456789012.344], 0.001, True),
+        ([2**53 - 1, -(2**52)], 2**52 - 1, False),
+        ([1 / 3, 1 / 3], 2 / 3, False),
+        ([1e300, 1.5, -1e300], 1.5, False),
+        ([1e-30, 1e-30], 2e-30, False),
+    ],
+)
+def test_a_sum_is_exact_or_marked(get, store, numbers, total, is_exact):
+    store({"x": number} for number in numbers)
+
+    answer = get("table", q="| stats sum(x) as total")
+
+    assert [[total]] == answer["rows"]
+    assert is_exact != ("approximate" in answer)
