@@ -9,10 +9,11 @@ class Mean(Sum):
     """The sum, divided by the number of values."""
 
     name = "mean"
-    usage = "mean(x)"
+    usage = "mean(x), avg(x)"
     summary = "the mean of the numbers"
     example = "| stats mean(took) by host"
-    foreign_names = ("avg", "average")
+    aliases = ("avg",)
+    foreign_names = ("average",)
     when_quiet = None
     ignores_zeros = False
     merges = {**Sum.merges, "count": "sum"}
