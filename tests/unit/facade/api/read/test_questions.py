@@ -228,3 +228,13 @@ def test_a_sum_is_exact_or_marked(get, store, numbers, total, is_exact):
 
     assert [[total]] == answer["rows"]
     assert is_exact != ("approximate" in answer)
+
+
+def test_a_rate_per_second(get, rows, store):
+    store([{"size": 10}] * 180, every_ms=500)
+    begin_s = BEGIN_MS // 1_000
+
+    assert [[2, 20], [1, 10]] == [row[1:] for row in rows("| stats rate(), rate(size)", step="1m")]
+    assert [2, 2] == [row[1] for row in rows("| stats rate()", step="1m", **{"from": begin_s + 45, "to": begin_s + 70})]
+    assert [[0.5, 0]] == rows("| stats rate(), rate() if (size=0)", **{"from": begin_s, "to": begin_s + 360})
+    assert "give from" in get("table", q="| stats rate()")["message"]

@@ -1,0 +1,48 @@
+"""The aggregate `rate`."""
+
+from common.query.arrow.lazy import Column, pa, pc
+from common.query.functions.base import Finishing, State
+from common.query.functions.sum import Sum
+from common.query.schema import NUMBERS, ColumnType, Timeframe
+
+
+class Rate(Sum):
+    """A count or a sum, divided by the seconds of its step or of the range.
+
+    A step that `from` or `to` cuts counts only with its part in the range, or its rate would be too low.
+    """
+
+    name = "rate"
+    usage = "rate(), rate(x)"
+    summary = "rows per second, or the sum of `x` per second, in the step or else in the range"
+    example = "| stats rate() as per_second, rate(bytes(size)) as bytes_per_second by host"
+    foreign_names = ("rate_sum", "per_second")
+    needs_value = False
+    needs_range = True
+    counts_rows = True
+    without_values = 0
+
+    def result_type(self, _value: ColumnType) -> ColumnType:
+        return NUMBERS
+
+    def add(self, values: Column) -> State:
+        return {"whole": values.is_valid()} if values.type == pa.bool_() else super().add(values)
+
+    def finish(self, state: State, finishing: Finishing) -> Column:
+        timeframe = finishing.timeframe
+        if finishing.step_starts is None:
+            end_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms
+            return pc.divide(self.totals(state), _seconds_in_range(0, end_ms, timeframe))
+        starts = finishing.step_starts.dictionary_encode()
+        steps = (timeframe.step_at(int(start_ms)) for start_ms in starts.dictionary.to_pylist())
+        seconds = pa.array([_seconds_in_range(*step, timeframe) for step in steps], pa.float64())
+        return pc.divide(self.totals(state), seconds.take(starts.indices))
+
+
+def _seconds_in_range(start_ms: int, end_ms: int, timeframe: Timeframe) -> float:
+    """The length of the part of a span that a question is about, and at least a millisecond."""
+    if timeframe.from_ms is not None:
+        start_ms = max(start_ms, timeframe.from_ms)
+    if timeframe.to_ms is not None:
+        end_ms = min(end_ms, timeframe.to_ms)
+    return max(end_ms - start_ms, 1) / 1_000
