@@ -238,3 +238,12 @@ def test_a_rate_per_second(get, rows, store):
     assert [2, 2] == [row[1] for row in rows("| stats rate()", step="1m", **{"from": begin_s + 45, "to": begin_s + 70})]
     assert [[0.5, 0]] == rows("| stats rate(), rate() if (size=0)", **{"from": begin_s, "to": begin_s + 360})
     assert "give from" in get("table", q="| stats rate()")["message"]
+
+
+def test_lower_case_and_length(get, rows, store):
+    store([{"user": "Ann"}, {"user": "ANN"}, {"user": "ÉMIL"}, {"user": ""}, {}])
+
+    assert [["", 1], ["ann", 2], ["émil", 1], [None, 1]] == rows("| stats count() by lower(user)")
+    assert [[4, 0, 3]] == rows("| stats max(len(lower(user))), min(len(user)), distinct(lower(user))")
+    assert [["émil"]] == rows("| math len(user) as n, lower(user) as user | where n>3 | fields user")
+    assert "| math len(user) as x" in get("table", q="len(user)>3 | stats count()")["hint"]
