@@ -2,7 +2,8 @@
 
     any     = all ("OR" all)*
     all     = operand ("AND"? operand)*
-    operand = ("NOT" | "-") operand | "(" any ")" | name operator value | phrase | word
+    operand = ("NOT" | "-") operand | "(" any ")" | name operator values | phrase | word
+    values  = value | "(" value ("," value)* ")"
 
 What ends a word depends on its context, so that pasted URLs and calls stay words; there is no separate lexer.
 """
@@ -50,6 +51,7 @@ _NAME = rf"{LETTER}(?:[./-]*{LETTER})*(?={_OPERATOR})"
 KEYWORD_END = r'(?![^\s()"])'
 _WORD_END = r"(?![^\s)])"
 _LOOSE_OPERATOR = rf"(?:{_OPERATOR}|==)(?:{NUMBER})?{_WORD_END}|[!<>]?=[\w\"]"  # as in `status >= 500`
+_LIST_EXAMPLE = 'host=("web 1", db)'
 _ESCAPES = re.compile(r'(?:\\["\\nrt]|\\u[0-9a-fA-F]{4})+')  # any other backslash stands for itself
 
 
@@ -67,6 +69,7 @@ class ConditionParser:
         self._query = query
         self._builtins = _BUILTINS | ({TOPIC: Builtin.TOPIC} if has_topics else {})
         self._terms = 0
+        self._is_in_list = False  # then a comma ends a word
         self._pipe = r"\|"  # what ends a filter
         self._word_end = _WORD_END  # what may follow a value
 
@@ -99,12 +102,15 @@ class ConditionParser:
             if not self.take(r"\)"):
                 self.fail("this parenthesis is not closed", "(disk OR memory) full", start)
             return condition
-        self._terms += 1
-        if self._terms > TERMS:
-            self.fail(f"a query has at most {TERMS} terms", 'host~"^web-(1|2|3)$"')
+        self._count_term()
         if shaped := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
             return self._shape(shaped[1], shaped[2])
         return self._term()
+
+    def _count_term(self) -> None:
+        self._terms += 1
+        if self._terms > TERMS:
+            self.fail(f"a query has at most {TERMS} terms and values in lists", 'host~"^web-(1|2|3)$"')
 
     def _term(self) -> Condition:
         start = self.position
@@ -133,8 +139,26 @@ class ConditionParser:
         return Not(condition) if operator[0].startswith("!") else condition
 
     def _condition(self, subject: Subject, relation: str) -> Condition:
-        """Consume what follows an operator."""
-        return self._single_condition(subject, relation)
+        """Consume what follows an operator: a value, or after `=` a list of values in parentheses."""
+        start = self.position
+        if relation != "=" or not self.take(r"\(\s*"):
+            return self._single_condition(subject, relation)
+        choices = [self._listed_value(subject)]
+        while self.take(r"\s*,\s*"):
+            self._count_term()
+            choices.append(self._listed_value(subject))
+        if not self.take(r"\s*\)"):
+            self.fail("expected a comma or the end of the list; quote a value with a space", _LIST_EXAMPLE, start)
+        return Or(tuple(choices))
+
+    def _listed_value(self, subject: Subject) -> Condition:
+        if self.take(r"(?=[,)]|\Z)"):
+            self.fail("expected a value", _LIST_EXAMPLE)
+        self._is_in_list = True
+        try:
+            return self._single_condition(subject, "=")
+        finally:  # `@level` tries a second meaning after a mistake
+            self._is_in_list = False
 
     def _single_condition(self, subject: Subject, relation: str) -> Condition:
         if relation == "=":
@@ -173,7 +197,7 @@ class ConditionParser:
     def _equality(self, subject: Subject) -> Condition:
         start = self.position
         if self.take(r"[(']"):
-            self.fail("expected one value, bare or in double quotes", '(host="web 1" OR host=db)', start)
+            self.fail("expected a value, bare or in double quotes", _LIST_EXAMPLE, start)
         before = [""] if self.take(r'\*(?=")') else []
         if (text := self.quoted()) is None:
             parts = re.split(r"\*+", self._word())
@@ -246,7 +270,8 @@ class ConditionParser:
     def _word(self) -> str:
         """Consume everything up to a space, or up to a closing parenthesis that the word has not opened."""
         start, depth = self.position, 0
-        while piece := self.take(r"\\[()]|[^\s()\\]+|[\\(]" + (r"|\)" if depth else "")):
+        ordinary = r"[^\s()\\,]+" if self._is_in_list else r"[^\s()\\]+"
+        while piece := self.take(rf"\\[()]|{ordinary}|[\\(]" + (r"|\)" if depth else "")):
             depth += {"(": 1, ")": -1}.get(piece[0], 0)
         return self._query[start : self.position]
 

@@ -86,14 +86,14 @@ _FOREIGN = (
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
 _EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
 _TWO_VALUES = rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)"
-_USE_OR = r"For any of several values, use OR: (\1=\2 OR \1=\3)."
+_USE_LIST = r"For any of several values, write a list: \1=(\2, \3)."
 _FOREIGN_CONDITIONS = (
     (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', "Put a space before each |, or it is a part of a word."),
     (r'(?<![^\s(-])\*"', 'A phrase matches any part of a text. Write it without *, such as "disk full".'),
     (r"(?<![^\s(])[^\s=~\\]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
-    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", _USE_OR),
-    (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", _USE_OR),
+    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", _USE_LIST),
+    (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", _USE_LIST),
     (
         rf"{_NAME}([<>]=?[\d.]+) ([num]?s|sec|seconds|min|h|(?i:[kmgt]i?b))(?![^\s)])",
         r"Write a unit without a space: \1\2\3.",
@@ -179,7 +179,7 @@ def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bo
     outside = _unquoted(typed)
     hint = _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
     if not (hint or has_matches):  # an array may have both values
-        hint = _expanded([(re.search(_TWO_VALUES, outside), _USE_OR)])
+        hint = _expanded([(re.search(_TWO_VALUES, outside), _USE_LIST)])
     return hint
 
 

@@ -247,3 +247,14 @@ def test_lower_case_and_length(get, rows, store):
     assert [[4, 0, 3]] == rows("| stats max(len(lower(user))), min(len(user)), distinct(lower(user))")
     assert [["émil"]] == rows("| math len(user) as n, lower(user) as user | where n>3 | fields user")
     assert "| math len(user) as x" in get("table", q="len(user)>3 | stats count()")["hint"]
+
+
+def test_a_field_in_a_list(get, rows, store):
+    store(REQUESTS)
+
+    assert [[3]] == rows('took=( 20,"100" , 9*) | stats count()')
+    assert [[2]] == rows("took!=(20, 100, 900) | stats count()")
+    assert [[1]] == rows("level=(error, fatal) | stats count()")
+    assert [["b", 2]] == rows("| stats count() as n by host | where n=(1, 2)")
+    for q in ("host=()", "host=(a,)", "host=(a b)", "host=(a"):
+        assert "web 1" in get("messages", q=q)["message"]
