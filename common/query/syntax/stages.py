@@ -3,7 +3,7 @@
     value   = name | function "(" arguments ")"
     formula = product (("+" | "-") product)*
     product = factor (("*" | "/" | "%") factor)*
-    factor  = "-" factor | number | "(" formula ")" | value
+    factor  = "-" factor | number | duration | "(" formula ")" | value
 
 Once the schema is closed, all names are known. So a column such as `sum(size)` needs no quotes, and a wrong name is an
 error.
@@ -13,15 +13,16 @@ import math
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 from msgspec.structs import replace
 
-from common import times
+from common import durations, times
+from common.errors import QueryError
 from common.query import dimensions, expressions, functions, quantities
 from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Value
 from common.query.functions.base import Input, ScalarFunction
-from common.query.schema import NAME_CHARACTERS, TIME, Kind, Schema, Unit
+from common.query.schema import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
 from common.query.stages.base import Stage
 from common.query.syntax.conditions import DEPTH, LETTER, TERMS, ConditionParser
 from common.query.text import composed
@@ -36,9 +37,17 @@ _NAME_IN_FORMULA = rf"{LETTER}(?:\.*{LETTER})*"
 _NAME_END = r"(?![\w@.])"
 # This list never grows: in a condition on messages, the call of any other function is a word to search for.
 _FORMULA_IN_CONDITION = r"(?=(?:seconds|bytes|abs|floor|ceil|round)\([^()|]+\)\s*[!=<>]|[\w.]+[*+%][\w.]+[<>]=?[0-9])"
-_UNIT_READERS = {Unit.SECONDS: quantities.seconds, Unit.BYTES: quantities.size}
+_DURATION = re.compile(r"(?:[0-9.]+[^\W\d]+)+(?![\w@.])")  # what may be one; it has no blanks
+_PER_SECOND = {Unit.SECONDS: 1, Unit.MILLISECONDS: 1_000}
 _MATH_EXAMPLE = "| math 100 * errors / n as percent"
 _WHERE_EXAMPLE = "| where n>100 host=web-*"
+
+
+class _Duration(NamedTuple):
+    """A duration in a formula, and where it was typed, until the operand beside it tells its unit."""
+
+    seconds: float
+    start: int
 
 
 class StageParser(ConditionParser, ABC):
@@ -152,41 +161,79 @@ class StageParser(ConditionParser, ABC):
         return Dimension(self.alias(start, str(value.source) if is_quoted else ""), value)
 
     def formula(self) -> Formula:
-        """Consume a formula."""
+        """Consume a formula. If it is only a duration, that is in milliseconds."""
+        formula = self._sum()
+        return Constant(formula.seconds * 1_000) if isinstance(formula, _Duration) else formula
+
+    def _sum(self) -> Formula | _Duration:
         self._depth += 1
         formula = self._product()
         while operator := self.take(r"\s*([-+])"):
-            formula = Arithmetic(operator[1], (formula, self._product()))
+            formula = self._operation(operator[1], formula, self._product())
         self._depth -= 1
         return formula
 
-    def _product(self) -> Formula:
+    def _product(self) -> Formula | _Duration:
         formula = self._factor()
         while operator := self.take(r"\s*([*/%])"):
-            formula = Arithmetic(operator[1], (formula, self._factor()))
+            formula = self._operation(operator[1], formula, self._factor())
         return formula
 
-    def _factor(self) -> Formula:
+    def _operation(self, operator: str, left: Formula | _Duration, right: Formula | _Duration) -> Formula | _Duration:
+        """A duration takes the unit of the other operand, so `@time - 1s` and `seconds(dur) - 1s` are both right."""
+        match left, operator, right:
+            case _Duration(first, start), "+" | "-", _Duration(second):
+                return _Duration(first + second if operator == "+" else first - second, start)
+            case (_Duration(seconds, start), "*", Constant(factor)) | (
+                Constant(factor),
+                "*",
+                _Duration(seconds, start),
+            ):
+                return _Duration(seconds * factor, start)
+        return Arithmetic(operator, (self._in_unit_beside(left, right), self._in_unit_beside(right, left)))
+
+    def _in_unit_beside(self, operand: Formula | _Duration, other: Formula | _Duration) -> Formula:
+        if not isinstance(operand, _Duration):
+            return operand
+        unit = Unit.SECONDS if isinstance(other, _Duration) else expressions.type_of(other, self.schema).unit
+        if unit not in _PER_SECOND or not math.isfinite(operand.seconds * 1_000):
+            reason = "a duration needs a time or seconds(…) beside it, because a plain number in a formula has no unit"
+            self.fail(reason, "| math (now() - @time) / 1h as hours, seconds(dur) / 1ms as ms", operand.start)
+        return Constant(round(operand.seconds * _PER_SECOND[unit], 9))
+
+    def _factor(self) -> Formula | _Duration:
         self.take(r"\s*")
         self._count_factor()
         if number := self.take(NUMBER + _NAME_END):
             if not math.isfinite(float(number[0])):
                 self.fail("this number is too large", _MATH_EXAMPLE, number.start())
             return Constant(float(number[0]))
+        if duration := self._duration():
+            return duration
         if self.take("-"):
             self._depth += 1
             negated = self._factor()
             self._depth -= 1
+            if isinstance(negated, _Duration):
+                return negated._replace(seconds=-negated.seconds)
             return Arithmetic("-", (Constant(0.0), negated))
         if self.take(r"\("):
-            formula = self.formula()
+            formula = self._sum()
             self.close_parenthesis()
             return formula
         if self.schema.is_open and self.take(r"(?=[0-9])"):
-            self.fail("a number in a formula has no unit", "| math seconds(dur) * 1000 as ms")
+            self.fail("expected a number, or a duration such as 1h30m", "| math bytes(size) / 1024 as kib")
         # In a formula, `abs(x)` is computed anew even if a column has that name.
         function = self._function_name(lambda function: Input.NUMBER in function.inputs)
         return self._call(function) if function else self._operand_of_formula(_NAME_IN_FORMULA)
+
+    def _duration(self) -> _Duration | None:
+        """Consume a duration, if one starts here and is not the name of a column."""
+        typed = _DURATION.match(self._query, self.position)
+        if not typed or typed[0] in self.schema.columns or (nanoseconds := durations.typed_ns(typed[0])) is None:
+            return None
+        self.position = typed.end()
+        return _Duration(nanoseconds / 1e9, typed.start())
 
     def _count_factor(self) -> None:
         self._factors += 1
@@ -307,7 +354,33 @@ class StageParser(ConditionParser, ABC):
             return super()._term()
         if self.take(r"(?=(?:and|or|not|&&)\s+[^\s=!<>~])"):
             self.fail("the operators are AND, OR and NOT, in capitals", "| where n>100 OR errors>0")
-        return self._term_on_column()
+        start = self.position
+        try:
+            return self._term_on_column()
+        except QueryError as error:
+            self.position = start
+            return self._comparison_of_formulas(error)
+
+    def _comparison_of_formulas(self, mistake: QueryError) -> Condition:
+        """Consume a condition such as `now() - last > 1h`, or raise the mistake that it has as a plain term."""
+        start = self.position
+        left = self.formula()
+        operator = self.take(r"\s*(!=|!~|<=|>=|==|[=~<>])\s*")
+        if not operator:
+            raise mistake
+        relation = operator[1].replace("==", "=")
+        if expressions.gives_text(left):
+            return self._test(self.intermediate(left, start), relation)
+        is_column = isinstance(left, Value) and not left.function and left.source != NOW
+        try:
+            right = self._sum()
+        except QueryError as error:
+            raise (mistake if is_column else error) from None
+        if "~" in relation or (is_column and isinstance(right, Constant | _Duration)):
+            raise mistake
+        difference = cast("Formula", self._operation("-", left, right))
+        condition = _comparison(self.intermediate(difference, start), relation.removeprefix("!"), "0")
+        return Not(condition) if relation == "!=" else condition
 
     def _term_on_column(self) -> Condition:
         column = str(self.subject())
@@ -349,7 +422,7 @@ class StageParser(ConditionParser, ABC):
         if relation == "~":
             self.fail(f"{column} is no text, so it needs =, !=, <, <=, > or >=", _WHERE_EXAMPLE, start)
         if text in self.schema.columns and not re.fullmatch(NUMBER, text):
-            self.fail("to compare two columns, compute their difference", "| math a - b as d | where d>0", start)
+            self.fail("to compare two fields, compute their difference", "| math a - b as d | where d>0", start)
         if self.schema.columns[column].kind is Kind.TIME:
             try:
                 text = str(times.ns_of_text(text) / 1_000_000)
@@ -361,10 +434,12 @@ class StageParser(ConditionParser, ABC):
 
     def _in_unit_of(self, column: str, text: str, start: int) -> str:
         """A quantity such as `250ms` as a number in the unit of a column."""
-        read = _UNIT_READERS.get(self.schema.columns[column].unit)
-        number = read(text) if read else None
+        unit = self.schema.columns[column].unit
+        number = quantities.size(text) if unit is Unit.BYTES else None
+        if unit in _PER_SECOND and (seconds := quantities.seconds(text)) is not None:
+            number = round(seconds * _PER_SECOND[unit], 9)
         if number is None or not math.isfinite(number):
-            reason = f"expected a plain number for {column}; a unit needs a column of seconds() or bytes()"
+            reason = f"expected a plain number for {column}; a unit needs a column of seconds(), bytes() or times"
             self.fail(reason, "| stats count() as n, p99(seconds(dur)) as slow | where n>100 slow>250ms", start)
         return repr(number)
 

@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from common import ids
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 REQUESTS = [
@@ -258,3 +259,29 @@ def test_a_field_in_a_list(get, rows, store):
     assert [["b", 2]] == rows("| stats count() as n by host | where n=(1, 2)")
     for q in ("host=()", "host=(a,)", "host=(a b)", "host=(a"):
         assert "web 1" in get("messages", q=q)["message"]
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        "| where now() - last > 1h",
+        "| where last < now() - 2 * 30m",
+        "| math now() - last as silent | where silent>1h",
+        "| math (now() - last) / 1h as hours | where hours>1",
+        "| math now() - 1h as cutoff | where last<cutoff",
+    ],
+)
+def test_hosts_that_have_been_silent_for_an_hour(rows, store, ending):
+    store([{"host": "dead"}, {"host": "alive"}], begin_ms=ids.now_ms() - 3_700_000, every_ms=200_000)
+
+    assert [["dead"]] == rows(f"| stats max(@time) as last by host {ending} | fields host")
+
+
+def test_a_duration_takes_the_unit_beside_it(get, rows, store):
+    store([{"dur": "2s", "host": "Web"}])
+
+    assert [[1.5, 2_000, -90_000]] == rows(
+        "| math seconds(dur) - 500ms as a, seconds(dur) / 1ms as b, -1m30s as c | fields a, b, c"
+    )
+    assert [["Web", 1]] == rows("| stats count() as n by host | where lower(host)=w* len(host) * n = 3")
+    assert "needs a time" in get("table", q="| math seconds(dur) * 1000 - 1s as x | fields x")["message"]

@@ -1,0 +1,17 @@
+"""The function `now()`."""
+
+from common.query.expressions import Formula, Value
+from common.query.schema import NOW
+from common.query.syntax.stages import FunctionWithSyntax, StageParser
+
+
+class Now(FunctionWithSyntax):
+    """Stands for the name NOW, so that a stored rule gets a new time for each window."""
+
+    name = "now"
+    usage = "now()"
+    summary = "the present time; in an alert rule with `stats`, the end of the window"
+    example = "| stats max(@time) as last by host | where now() - last > 1h"
+
+    def parse(self, _parser: StageParser) -> Formula:
+        return Value(NOW)
