@@ -18,10 +18,7 @@ from facade.api.services import Services
 
 def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]) -> str:
     """The hint for the answer to a plan; "" if nothing looks wrong."""
-    # These conditions are checked like those of the search, but select nothing.
-    if conditions := tuple(_terms_on_stored_messages(plan)):
-        search = Search.of(combined([staged_of(wanted.search), Or((EVERYTHING, *conditions))]))
-        wanted = replace(wanted, search=search) if len(search.tree) <= TREE_CHARACTERS else wanted
+    wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
     check = hints.for_query if answer.is_readable else hints.for_search
     if hint := check(services, wanted, must_end, has_matches=answer.messages > 0):
         return hint
@@ -33,6 +30,15 @@ def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answe
     if caveats.skipped:
         return caveats.about_skipped(next(iter(caveats.skipped)))
     return _for_stages(plan)
+
+
+def with_conditions_of(plan: Plan, search: Search) -> Search:
+    """A search that finds the same, but also has a plan's conditions on messages, so that they are checked too."""
+    conditions = tuple(_terms_on_stored_messages(plan))
+    if not conditions:
+        return search
+    extended = Search.of(combined([staged_of(search), Or((EVERYTHING, *conditions))]))
+    return extended if len(extended.tree) <= TREE_CHARACTERS else search
 
 
 def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:

@@ -40,19 +40,30 @@ class _Suspect(NamedTuple):
     hint_for: Callable[[Unreadable, str], str]
 
 
+class _Finding(NamedTuple):
+    hint: str = ""
+    has_example: bool = False
+
+
 def for_comparisons(client: Client, wanted: Query, must_end: Callable[[], bool], end: str | None = None) -> str:
     """The hint for a value that no comparison can read, in a message that the other conditions allow; else "".
 
     With the cursor at the `end` of a response, only the values up to there are checked.
     """
-    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end)
+    return _search(client, _until(wanted, end), _suspects(staged_of(wanted.search)), must_end).hint
+
+
+def found_in(client: Client, wanted: Query, must_end: Callable[[], bool]) -> str:
+    """Like `for_comparisons`, but also "" if the time has not sufficed to find out."""
+    finding = _search(client, wanted, _suspects(staged_of(wanted.search)), must_end)
+    return finding.hint if finding.has_example else ""
 
 
 def for_statistics(client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None) -> str:
     """Like `for_comparisons`, for a match whose field is no number."""
     staged, term = staged_of(wanted.search), Unreadable(composed(field), "number")
     suspect = _Suspect(staged, len(staged.stages), {term: term}, _for_skipped)
-    return _search(client, _until(wanted, end), [suspect], must_end)
+    return _search(client, _until(wanted, end), [suspect], must_end).hint
 
 
 def _for_formula(term: Unreadable, value: str) -> str:
@@ -79,17 +90,20 @@ def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
     if tests := unreadable_tests(staged.condition):
         yield _Suspect(tolerant, 0, tests, explained)
     for depth, stage in enumerate(staged.stages):
-        if tests := stage.unreadable_tests():
-            yield _Suspect(tolerant, depth, tests, explained if stage.conditions() else _for_formula)
+        tests = stage.unreadable_tests()
+        if tests and stage.conditions():
+            yield _Suspect(tolerant, depth, tests, explained)
+        elif tests:  # the later filters would drop a message for the result that it lacks
+            yield _Suspect(replace(tolerant, stages=tolerant.stages[:depth]), depth, tests, _for_formula)
 
 
-def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> str:
-    """The hint for the newest unreadable value in the range; "" if there is none, or if no node answers."""
+def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_end: Callable[[], bool]) -> _Finding:
+    """The hint for the newest unreadable value in the range. It is "" if there is none, or if no node answers."""
     ends_s = time.monotonic() + SEARCH_S
     for staged, depth, tests, hint_for in suspects:
         search = Search.of(_narrowed(staged, depth, Or(tuple(tests.values()))))
         if len(search.tree) > TREE_CHARACTERS or must_end():
-            return ""
+            break
         request = replace(wanted.request(1), search=search, newest_first=True)
         with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
             for page in scan:
@@ -98,10 +112,12 @@ def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_en
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
                     example = _value_in(after_stages(message, earlier, client.scheduler), tests)
-                    return hint_for(*example) if example else ""
+                    return _Finding(hint_for(*example), has_example=True) if example else _Finding()
                 if page.next and (time.monotonic() >= ends_s or must_end()):
-                    return f"Messages before {ids.time_text(page.next)} were not checked for unreadable values."
-    return ""
+                    return _Finding(
+                        f"Messages before {ids.time_text(page.next)} were not checked for unreadable values."
+                    )
+    return _Finding()
 
 
 def _narrowed(staged: StagedQuery, depth: int, condition: Condition) -> StagedQuery:

@@ -304,6 +304,9 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
     [
         ERROR_RATE,
         "| stats count() as n | where n<2",
+        "| stats count() as n by customer | math n / total(n) as share | where share>0.5",
+        "| rename customer as c | stats rate() as r, values(status) by c | rename c as customer | fields r, customer",
+        "| stats max(@time) as last by customer | where now() - last > 1h",
         "| stats count() as n by customer | sort n desc | limit 1",
         "| stats count() as n by customer | where n>1 | stats count() as busy | where busy=0",
     ],
@@ -319,7 +322,7 @@ def test_the_preview_of_a_computed_rule_agrees_with_a_table_for_each_window(api,
     assert firings
     for end_ms in range(now_ms - 24 * HOUR_MS, now_ms + 1, HOUR_MS):
         end = ids.text_of_ms(end_ms)
-        asked = {"q": query, "from": ids.text_of_ms(end_ms - 150 * MINUTE_MS), "to": end}
+        asked = {"q": query.replace("now()", str(end_ms)), "from": ids.text_of_ms(end_ms - 150 * MINUTE_MS), "to": end}
         table = api.http.simulate_post("/v1/table", json=asked, headers={"Authorization": "Bearer root"}).json
         rows = [dict(zip(table["columns"], row, strict=True)) for row in table["rows"]]
         active = [firing for firing in firings if firing["from"] <= end and (not firing["to"] or end < firing["to"])]
@@ -405,3 +408,29 @@ def test_readers_of_its_topics_learn_who_muted_or_retired_a_group_and_who_remove
     assert authors == [row["muted_by"] for row in kept["muted_groups"]]
     assert authors == [row["retired_by"] for row in kept.get("retired_groups", [])]
     assert bool(authors) == ("root removed it" in removed["detail"])
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"query": "upstream_time>1"},
+        {"query": "upstream_time>1", "above": 3, "window": "1m"},
+        {"query": "| stats count() if (upstream_time>1) as slow | where slow>0", "window": "1m"},
+        {"query": "> | math upstream_time * 1000 as ms | where ms>1000"},
+    ],
+)
+def test_a_rule_warns_of_recent_values_that_it_cannot_compare(api, rule):
+    api("PUT", "/a", rule | {"notify": "ops"})
+    assert "warning" not in api("GET", "/a").json
+
+    api.system.store([Message(ids.first_id(ids.now_ms()), "retried", '{"upstream_time":"3.000, 0.020"}')])
+
+    assert '"3.000, 0.020"' in api("GET", "/a").json["warning"]
+
+
+def test_a_preview_warns_of_values_that_its_table_skips(api):
+    api.system.store([Message(ids.first_id(ids.now_ms() - HOUR_MS), "retried", '{"upstream_time":"3.000, 0.020"}')])
+
+    preview = api("POST", "/a/preview", {"query": "| stats max(upstream_time) as m | where m>1", "window": "1m"}).json
+
+    assert "The column m skips values" in preview["warning"]
