@@ -89,7 +89,8 @@ class Tables:
             if not any(answer.rows()):
                 return WindowTable({}, answer.messages, answer.caveats)
         answer = await self._table(rule, span, traced.plan)
-        rows = dict(map(traced.row, answer.rows()))
+        listed = [await self._table(rule, span, plan) for plan in traced.listing_plans]
+        rows = traced.rows(answer, listed)
         if rows:
             self._had_rows.add(rule.name)
         else:

@@ -4,15 +4,17 @@ A notification tells how many messages a row stands for, and links to one. It al
 text in the row quotes, so that an erasure of that message removes the text.
 """
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from common import ids
 from common.errors import TableLimitError
 from common.protocol.alert_rules import Group
 from common.protocol.notifications import TextSources, Values
+from common.protocol.tables import Answer
 from common.query import dimensions
-from common.query.expressions import Aggregate, Value
+from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.schema import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
 from common.query.sources import SUBJECTS
@@ -21,6 +23,11 @@ from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
 from common.query.tree import And, Builtin, Contains, Subject
 
+QUOTED_MESSAGES = 100  # limit on the messages that one text may quote
+LISTED_VALUES = 100_000  # limit on the values of all groups whose messages are looked up
+TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could not find
+
+_IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"
 _SUBJECTS: dict[str, Subject] = {
     dimensions.LEVEL: Builtin.LEVEL,
@@ -44,30 +51,82 @@ class Row(NamedTuple):
         return ids.time_ms(self.ids[-1]) if self.ids else 0
 
 
+class _Listing(NamedTuple):
+    """A table with the id of one message for each value that an aggregate such as `values` has seen in each group."""
+
+    plan: Plan
+    stats: Stats
+
+
 class TracedPlan:
-    """The plan for the first rows of some stages. The constructor raises TableLimitError for too many columns."""
+    """The plan for the first rows of some stages. The constructor raises TableLimitError for too many columns.
+
+    Attributes:
+        listing_plans: the further tables that `rows` needs. Most rules have none.
+    """
 
     def __init__(self, stages: Sequence[Stage], rows: int) -> None:
         self._schema = Schema()
-        self._quoted: dict[str, list[str]] = {}  # for each computed text, the columns with the ids of its messages
-        extended = [self._extended(stage) for stage in stages]
+        self._stages: list[Stage] = []
+        self._quoted: dict[str, list[str | _Listing]] = {}  # for each computed text, what has the ids of its messages
+        self._last_stats: Stats | None = None
         try:
-            self.plan = Plan((*extended, Limit(rows)))
+            for stage in stages:
+                self._stages.append(self._extended(stage))
+            self.plan = Plan((*self._stages, Limit(rows)))
         except ValueError as error:
             limit = f"the table of a rule has at most {COLUMNS - 2} columns, and first() and last() count twice"
             raise TableLimitError(limit) from error
-        self._columns = list(self.plan.schema().shown)
-        self._dimensions = self._schema.dimension_names()
+        sources = (source for sources in self._quoted.values() for source in sources)
+        self._listings = list(dict.fromkeys(source for source in sources if isinstance(source, _Listing)))
+        self.listing_plans = [listing.plan for listing in self._listings]
 
-    def row(self, cells: Sequence[Cell]) -> tuple[Group, Row]:
-        """The group and the other contents of a row of the answer."""
-        shortened = (cell[: dimensions.COMPUTED_CHARACTERS] if isinstance(cell, str) else cell for cell in cells)
-        named = dict(zip(self._columns, shortened, strict=True))
-        group = tuple(None if named[name] is None else str(named[name]) for name in self._dimensions)
-        values = {name: cell for name, cell in named.items() if name not in self._dimensions and not is_internal(name)}
-        quoted = [(name, str(named[key])) for name in values for key in self._quoted.get(name, ()) if named[key]]
-        newest = (str(named[ID]),) if named[ID] else ()
-        return group, Row(int(named[_MESSAGES] or 0), newest, tuple(values.items()), tuple(quoted))
+    def rows(self, answer: Answer, listed: Sequence[Answer]) -> dict[Group, Row]:
+        """The groups in the answer to `plan`, given the answers to the `listing_plans`."""
+        ids_by_group = {
+            listing: self._ids(listing, table) for listing, table in zip(self._listings, listed, strict=True)
+        }
+        columns = list(self.plan.schema().shown)
+        dimension_names = self._schema.dimension_names()
+        rows = {}
+        for cells in answer.rows():
+            named = dict(zip(columns, map(_shortened, cells), strict=True))
+            group = _group_of(named[name] for name in dimension_names)
+            values = {name: named[name] for name in columns if name not in dimension_names and not is_internal(name)}
+            quoted = []
+            for name in values:
+                message_ids = self._ids_behind(name, named, group, ids_by_group)
+                if message_ids is None:
+                    values[name] = TOO_MANY_VALUES
+                quoted += [(name, message_id) for message_id in message_ids or ()]
+            newest = (str(named[ID]),) if named[ID] else ()
+            rows[group] = Row(int(named[_MESSAGES] or 0), newest, tuple(values.items()), tuple(quoted))
+        return rows
+
+    def _ids(self, listing: _Listing, answer: Answer) -> _IdsByGroup:
+        """Only the groups of the last `stats` are those of the rule. The ids of an earlier one count for all."""
+        ids_by_group = defaultdict[Group, list[str]](list)
+        for number, (*keys, _value, message_id) in enumerate(answer.rows()):
+            if number == LISTED_VALUES:
+                return None
+            if message_id:
+                group = _group_of(map(_shortened, keys)) if listing.stats is self._last_stats else ()
+                ids_by_group[group].append(message_id)
+        return ids_by_group
+
+    def _ids_behind(
+        self, name: str, cells: Mapping[str, Cell], group: Group, ids_by_group: Mapping[_Listing, _IdsByGroup]
+    ) -> list[str] | None:
+        """The messages that a cell quotes; None if there are too many to keep track of."""
+        message_ids = []
+        for source in self._quoted.get(name, ()):
+            if isinstance(source, str):
+                message_ids += [str(cells[source])] if cells[source] else []
+            elif (listed := ids_by_group[source]) is None:
+                return None
+            else:
+                message_ids += listed.get(group) or listed.get((), [])
+        return message_ids if len(message_ids) <= QUOTED_MESSAGES else None
 
     def _extended(self, stage: Stage) -> Stage:
         before = self._schema.copy()
@@ -77,26 +136,40 @@ class TracedPlan:
             inherited = {name: self._sources_of(stage.sources_of(name)) for name in texts}
             self._quoted = {name: keys for name, keys in self._quoted.items() if not stage.changes(name)} | inherited
             return stage
-        sources = {
-            aggregate.name: self._source_of(aggregate, f"{ID}{number}", before)
-            for number, aggregate in enumerate(stage.aggregates)
-            if aggregate.name in texts
-        }
-        self._quoted = {name: [source.name] for name, source in sources.items()}
+
         count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES)) if before.is_grouped else Aggregate(_MESSAGES, "count")
-        newest = Aggregate(ID, "last", Value(ID))
-        return Stats((*stage.aggregates, count, newest, *sources.values()), stage.by)
+        added = [count, Aggregate(ID, "last", Value(ID))]
+        quoted: dict[str, list[str | _Listing]] = {}
+        for number, aggregate in enumerate(stage.aggregates):
+            if aggregate.name not in texts or aggregate.value is None:
+                continue
+            earlier = self._sources_of([aggregate.value.source])
+            quoted[aggregate.name] = [source for source in earlier if isinstance(source, _Listing)]
+            id_column = Value(next((source for source in earlier if isinstance(source, str)), ID))
+            has_value = Contains(_subject_of(aggregate.value, is_column=aggregate.value.source in before.columns), "")
+            condition = And((aggregate.condition, has_value))
+            if aggregate.implementation().picks_row:
+                added.append(Aggregate(f"{ID}{number}", aggregate.function, id_column, condition))
+                quoted[aggregate.name].append(added[-1].name)
+            else:
+                by = (*stage.by, Dimension(aggregate.name, aggregate.value))
+                newest = Stats((Aggregate(ID, "last", id_column, condition),), by)
+                plan = Plan((*self._stages, newest, Limit(LISTED_VALUES + 1)))
+                quoted[aggregate.name].append(_Listing(plan, stage))
+        self._quoted = quoted
+        self._last_stats = stage
+        return Stats((*stage.aggregates, *added), stage.by)
 
-    def _sources_of(self, subjects: Sequence[Subject]) -> list[str]:
-        return [key for subject in subjects for key in self._quoted.get(str(subject), ())]
+    def _sources_of(self, subjects: Sequence[Subject]) -> list[str | _Listing]:
+        return [source for subject in subjects for source in self._quoted.get(str(subject), ())]
 
-    def _source_of(self, text: Aggregate, name: str, before: Schema) -> Aggregate:
-        """The aggregate that gives the id of the message which another one quotes."""
-        value = text.value or Value(ID)
-        has_value = Contains(_subject_of(value, is_column=value.source in before.columns), "")
-        function = text.function if text.implementation().picks_row else "last"
-        id_column = next(iter(self._sources_of([value.source])), ID)
-        return Aggregate(name, function, Value(id_column), And((text.condition, has_value)))
+
+def _shortened(cell: Cell) -> Cell:
+    return cell[: dimensions.COMPUTED_CHARACTERS] if isinstance(cell, str) else cell
+
+
+def _group_of(cells: Iterable[Cell]) -> Group:
+    return tuple(None if cell is None else str(cell) for cell in cells)
 
 
 def _subject_of(value: Value, *, is_column: bool) -> Subject:

@@ -277,3 +277,38 @@ async def test_an_absence_warns_of_groups_that_it_cannot_watch(monkeypatch):
         await world.beat("abcde", 4)
 
         assert "divide them" in world.report("r").error
+
+
+@in_virtual_time
+async def test_a_rule_reports_the_values_that_its_last_window_with_messages_has_skipped():
+    async with AlertWorld() as world:
+        world.define("r", "api | stats max(upstream_time) as slowest | where slowest>1", window="2s")
+        await sleep(3)
+        world.post("api", upstream_time="3.000, 0.020")
+        await sleep(10)
+
+        caveats = world.report("r").caveats
+        assert {"slowest": 1} == caveats.skipped
+        assert "slowest" in caveats.warning
+        assert "3.000" not in caveats.warning
+
+        world.post("api", upstream_time="0.5")
+        await sleep(5)
+        assert world.report("r").caveats is None
+
+
+@in_virtual_time
+async def test_a_group_keeps_its_name_through_later_stages_and_now_is_the_end_of_the_window():
+    query = """| stats max(@time) as last by hostname | math now() - last as quiet | where quiet>3s
+        | rename hostname as machine | fields quiet, machine"""
+    async with AlertWorld() as world:
+        world.define("r", query, window="10s")
+        await sleep(12)
+        world.post("beat", hostname="db")
+        await sleep(7)
+        world.post("beat", hostname="web")
+        await sleep(5)
+
+        (firing,) = world.report("r").groups
+        assert ("db",) == firing.group
+        assert (("quiet", 8_000),) == firing.values

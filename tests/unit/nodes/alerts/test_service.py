@@ -622,6 +622,9 @@ async def test_erased_values_leave_the_history_and_the_topic(kind, is_taken_over
         ),
         ("last(msg) if (user=*) as gone, last(msg) as kept by hostname", True),
         ("first(user) as u, last(msg) as m by hostname | stats last(u) as gone, last(m) as kept", False),
+        ("values(msg) as gone, last(msg) as kept by hostname", False),
+        ("values(msg) as all, last(msg) as m by hostname | stats last(all) as gone, last(m) as kept", False),
+        ("first(user) as u, last(msg) as kept | math lower(u) as low | rename low as gone | fields kept, gone", False),
     ],
 )
 @in_virtual_time
