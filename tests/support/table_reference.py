@@ -6,13 +6,14 @@ import operator
 import re
 from collections import Counter
 from datetime import UTC, datetime
+from decimal import Decimal
 
 LONG = "x" * 1_500
 LEVELS = {"info": "info", "WARNING": "warn", "ERROR": "error"}
 VALUES = {
     "host": ["web-1", "Web-1", "web-2", "é", "", "a'\"\\\0;--", LONG + "a", LONG + "b", "10", "9", True],
     "status": [200, "200", 404, 500, 200.0],
-    "took": [0, 1, 2, 7, 0.25, -2.5, 1000, "12", " 3 ", "1e2", "slow", "", "nan", "inf", "0x10", "1_0", False],
+    "took": [0, 1, 2, 7, 0.1, 0.25, -2.5, 1000, "12", " 3 ", "1e2", "slow", "", "nan", "inf", "0x10", "1_0", False],
     "dur": ["250ms", "2m3s", "1.5s", 4, "soon", "1KiB"],
     "size": ["1.5 KiB", "2MB", 512, "big", "3s"],
     "level": list(LEVELS),
@@ -23,9 +24,9 @@ UNITS = {
 }
 FILTERS = {
     "status>=404": lambda row: float(row.get("status", 0)) >= 404,
-    "host=web-*": lambda row: row.get("host", "").lower().startswith("web-"),
+    "host=web-*": lambda row: (row.get("host") or "").lower().startswith("web-"),
     "level>=warn": lambda row: row.get("level") in ("warn", "error"),
-    "-took=*": lambda row: "took" not in row,
+    "-took=*": lambda row: row.get("took") is None,
     "(disk OR status=500)": lambda row: "disk" in row["msg"] or row.get("status") == "500",
     "@topic=audit": lambda row: row["@topic"] == "audit",
     "nowhere": lambda _: False,
@@ -34,8 +35,8 @@ ARITHMETIC = {"+": operator.add, "-": operator.sub, "*": operator.mul, "/": oper
 RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge, "=": operator.eq}
 OF_VALUES = {"first": lambda values: values[0], "last": lambda values: values[-1]}
 OF_NUMBERS = {
-    "sum": sum,
-    "mean": lambda numbers: sum(numbers) / len(numbers),
+    "sum": lambda numbers: float(sum(Decimal(repr(number)) for number in numbers)),
+    "mean": lambda numbers: OF_NUMBERS["sum"](numbers) / len(numbers),
     "min": min,
     "max": max,
     "p0": min,
@@ -66,8 +67,8 @@ def _sorted(rows, name, *, descending=False):
         number = _number(row[name])
         return number is None, number or 0, row[name]
 
-    present = sorted((row for row in rows if row[name] is not None), key=key, reverse=descending)
-    return present + [row for row in rows if row[name] is None]
+    present = sorted((row for row in rows if row.get(name) is not None), key=key, reverse=descending)
+    return present + [row for row in rows if row.get(name) is None]
 
 
 class RandomTable:
@@ -78,15 +79,21 @@ class RandomTable:
         self.query, self.skipped, self.step_ms = "", Counter(), chance.choice([0, 0, 0, 250, 60_000])
         self.columns = [*VALUES, *UNITS, "msg", "@topic", "missing"]
         self._numeric, self._is_grouped = set(UNITS), False
-        self._rounded = set()  # columns whose sums would depend on the order of the additions
-        for stage in (self._where, self._extract, self._math, self._where):
+        self._rounded = set()  # columns whose sums may have more digits than are added exactly
+        for stage in (self._where, self._extract, self._math, self._rename, self._where):
             if chance.random() < 0.3:
                 stage()
-        self._stats()
-        for stage in chance.choices([self._math, self._where, self._sort, self._limit, self._stats], k=4):
+        on_rows = [self._math, self._where, self._sort, self._limit, self._rename, self._lower]
+        for stage in chance.choices(on_rows, k=chance.choice([0, 0, 4])):
+            stage()
+        if self.step_ms or chance.random() < 0.7:
+            self._stats()
+        else:
+            self._fields()
+        for stage in chance.choices([*on_rows, self._stats], k=4):
             if chance.random() < 0.5:
                 stage()
-        self.rows = [[row[name] for name in self.columns] for row in self._rows]
+        self.rows = [[row.get(name) for name in self.columns] for row in self._rows]
         if self.step_ms:
             self.columns = ["@time", *self.columns]
             for cells, row in zip(self.rows, self._rows, strict=True):
@@ -113,9 +120,9 @@ class RandomTable:
         elif not self._is_grouped:
             text, test = chance.choice(list(FILTERS.items()))
         elif (name := chance.choice(self.columns)) in ("host", "status"):
-            text, test = f"({name}=WEB-1 OR {name}=200)", lambda row: row[name] in ("web-1", "Web-1", "200")
+            text, test = f"({name}=WEB-1 OR {name}=200)", lambda row: row.get(name) in ("web-1", "Web-1", "200")
         else:
-            text, test = f"{name}=*", lambda row: row[name] is not None
+            text, test = f"{name}=*", lambda row: row.get(name) is not None
         return (f"NOT {text}", lambda row: not test(row)) if chance.random() < 0.3 else (text, test)
 
     def _where(self):
@@ -142,8 +149,7 @@ class RandomTable:
         self._rows = [row | {name: result(row)} for row in self._rows]
         self.columns.append(name)
         self._numeric.add(name)
-        if sign in "*/" or self._rounded.intersection(sources):
-            self._rounded.add(name)
+        self._rounded.add(name)
 
     def _stats(self):
         chance, candidates = self._chance, [name for name in self.columns if name not in UNITS]
@@ -187,12 +193,47 @@ class RandomTable:
         return name, f"{function}({source}){f' if ({condition})' * bool(condition)} as {name}", result
 
     def _sort(self):
-        keys = [(name, self._chance.choice(["", " asc", " desc"])) for name in self._chance.choices(self.columns, k=2)]
+        keys = [(name, self._chance.choice(["", " asc", " desc"])) for name in self._chance.choices(self._plain, k=2)]
         self.query += f" | sort {', '.join(map(''.join, keys))}"
         for name, direction in reversed(keys):
             self._rows = _sorted(self._rows, name, descending=direction == " desc")
 
     def _limit(self):
         rows = self._chance.choice([0, 1, 3, 10, 50])
-        self.query += f" | limit {rows}"
-        self._rows = self._rows[:rows]
+        by = self._chance.choice([None, self._chance.choice(self._plain)])
+        self.query += f" | limit {rows} by {by}" if by else f" | limit {rows}"
+        seen = Counter()
+        kept = []
+        for row in self._rows:
+            seen[row.get(by)] += 1
+            if seen[row.get(by)] <= rows:
+                kept.append(row)
+        self._rows = kept
+
+    @property
+    def _plain(self):
+        return [name for name in self.columns if name not in UNITS]
+
+    def _rename(self):
+        """The filters of this class name stored fields, so those are left alone."""
+        candidates = [name for name in self._plain if re.fullmatch(r"c\d+|ms|took|missing", name)]
+        if not candidates:
+            return
+        old, new = self._chance.choice(candidates), next(self._names)
+        self.query += f" | rename {old} as {new}"
+        self._rows = [row | {new: row.get(old), old: None} for row in self._rows]
+        self.columns[self.columns.index(old)] = new
+        for names in (self._numeric, self._rounded):
+            names.update([new] if old in names else [])
+
+    def _lower(self):
+        if "host" in self.columns:
+            name = next(self._names)
+            self.query += f" | math lower(host) as {name}"
+            self._rows = [row | {name: row.get("host") and row["host"].lower()} for row in self._rows]
+            self.columns.append(name)
+
+    def _fields(self):
+        self.columns = self._chance.sample(self._plain, 3)
+        self.query += f" | fields {', '.join(self.columns)}"
+        self._is_grouped = True
