@@ -30,7 +30,7 @@ from common.protocol.summaries import REPLY_FORMS, FormCount, SentHistogram, Sen
 from common.query.dimensions import DIMENSIONS
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import FIELD_NAMES, STATISTIC
-from common.query.steps import HOUR_MS
+from common.query.steps import HOUR_MS, CountedStepLength, even_ms
 from common.telemetry.request_context import RequestContext
 from common.topics import Topic, Topics
 
@@ -330,7 +330,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     """Asks the messages node or a logging node for the number of messages in each step of time. Answered by Counted.
 
     Attributes:
-        step_ms: the length of a step; steps begin at multiples of it since 1970.
+        step_ms: the length of a step; see `common.query.steps.step_at`.
         by: names of fields; the values of the first one that a message has are counted, too.
         by_level: group by the normalised level instead of `by`.
         top: the number of values that the client wants for each step.
@@ -344,7 +344,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief", "group", "sort", "bins", "topics")
     newest_first: ClassVar[bool] = False
 
-    step_ms: Annotated[int, Meta(ge=1_000)]
+    step_ms: CountedStepLength
     by: Annotated[tuple[FieldName, ...], Meta(max_length=4)] = ()
     wire: Wire = UNSET
     by_level: bool = False
@@ -363,7 +363,9 @@ class Count(BaseScan, frozen=True, kw_only=True):
     @property
     def needs_scan(self) -> bool:
         """False for unfiltered counts of whole hours, which are precomputed."""
-        return bool(self.search or self.is_grouped or self.of or self.tz or self.step_ms % HOUR_MS)
+        length_ms = even_ms(self.step_ms)
+        has_whole_hours = length_ms is not None and length_ms % HOUR_MS == 0
+        return bool(self.search or self.is_grouped or self.of or self.tz or not has_whole_hours)
 
 
 class Survey(BaseScan, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from common.query.stages.extract import Extract
 from common.query.stages.fields import SelectFields
 from common.query.stages.math import Intermediate
 from common.query.stages.where import Where
+from common.query.steps import StepLength
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.query.syntax.stages import StageParser
 from common.query.tree import EVERYTHING, Builtin, Condition, Subject
@@ -64,7 +65,7 @@ def parse(query: str, *, has_topics: bool = False) -> Condition | StagedQuery:
     return _SearchParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
 
 
-def parse_table(query: str, *, step_ms: int = 0, tz: str = "", has_topics: bool = False) -> TableQuery:
+def parse_table(query: str, *, step_ms: StepLength = 0, tz: str = "", has_topics: bool = False) -> TableQuery:
     """The search and the plan of a query. With `step_ms`, each `stats` groups by TIME, unless the first one names it.
 
     Raises:
@@ -247,7 +248,7 @@ class _TableParser(_PipelineParser):
         self._selection_texts: list[str] = []  # of the filters before the first `extract`
         self._stage_texts: list[str] = []  # of the other stages of the search
 
-    def parse(self, step_ms: int, tz: str) -> TableQuery:
+    def parse(self, step_ms: StepLength, tz: str) -> TableQuery:
         self._check_length()
         self.take(_PIPELINE_MARK)
         if self.take(r"\s*(?=stats\s+[\w.]+\()"):

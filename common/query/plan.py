@@ -16,6 +16,7 @@ from common.query.labels import extracted_name
 from common.query.schema import NOW, PlanNode, Schema
 from common.query.stages.base import RowStage, Stage
 from common.query.stages.where import Where
+from common.query.steps import StepLength, even_ms
 from common.query.tree import And, Condition, Expression, Subject, subjects
 
 SEARCH_STAGES = 8  # limit on the stages of a search, besides its filters
@@ -60,11 +61,13 @@ class Plan(PlanNode, frozen=True):
     """
 
     stages: Annotated[tuple[AnyStage, ...], Meta(max_length=STAGES)]
-    step_ms: Annotated[int, Meta(ge=1, lt=2**48)] = 1
+    step_ms: StepLength = 1
     tz: Annotated[str, Meta(max_length=64)] = ""
     phases_ms: Annotated[tuple[Annotated[int, Meta(ge=0, lt=2**48)], ...], Meta(max_length=2)] = ()
 
     def __post_init__(self) -> None:
+        if self.phases_ms and not even_ms(self.step_ms):
+            raise ValueError("phases need steps of one length")
         if self.schema().is_open:
             raise ValueError("a table needs a stage that names its columns")
 

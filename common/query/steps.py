@@ -1,13 +1,43 @@
-"""The steps of time in which messages are counted."""
+"""The steps of time in which messages are counted.
+
+Requests, nodes, facades and commands pass a StepLength around, and only this module looks inside one.
+"""
 
 from datetime import datetime, timedelta, tzinfo
+from typing import Annotated
+
+from msgspec import Meta
+
+from common import durations
 
 HOUR_MS = 3_600_000
 ALL_MS = 1_000 * 365 * 24 * HOUR_MS  # one step for the whole log
 TREND_STEPS = 60  # limit on the steps of a trend
+LONGEST_MS = 999_999 * 24 * HOUR_MS  # the protocol has 48 bits for a step
+SHORTEST_COUNTED_MS = 1_000  # nodes refuse a Count with shorter steps
+EXAMPLES = "5m, 1h30m or 1d"  # for help texts and errors
+
+StepLength = Annotated[int, Meta(ge=1, lt=2**48)]  # in milliseconds
+CountedStepLength = Annotated[int, Meta(ge=SHORTEST_COUNTED_MS)]
 
 # Each divides the next, so a trend can be made coarser exactly.
 _TREND_STEPS_S = (1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 10_800, 21_600, 43_200, *(86_400 << n for n in range(20)))
+
+
+def parse_step(text: str, shortest_ms: int = 1) -> StepLength:
+    """The step that a user has typed, other than `all`; raises ValueError."""
+    milliseconds = durations.typed_ms(text)
+    if milliseconds is None or not shortest_ms <= milliseconds <= LONGEST_MS:
+        raise ValueError(
+            f"step must be all, or a duration from {durations.text_of_ms(shortest_ms)} to "
+            f"{durations.text_of_ms(LONGEST_MS)} in whole milliseconds, such as {EXAMPLES}, not {text[:40]!r}"
+        )
+    return milliseconds
+
+
+def even_ms(step: StepLength, zone: tzinfo | None = None) -> int | None:
+    """The length that all steps have in a time zone; None if they may differ."""
+    return step if zone is None or step <= HOUR_MS else None
 
 
 def trend_step_ms(first_ms: int, last_ms: int) -> int:
@@ -16,7 +46,7 @@ def trend_step_ms(first_ms: int, last_ms: int) -> int:
     return next(step_ms for step_ms in steps_ms if last_ms // step_ms - first_ms // step_ms < TREND_STEPS)
 
 
-def step_at(time_ms: int, step_ms: int, zone: tzinfo | None = None) -> tuple[int, int]:
+def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tuple[int, int]:
     """The start and end of the step that contains a time, in milliseconds since 1970.
 
     Steps start at multiples of their length since 1970 on the clocks of `zone`, so a day may have 23 or 25 hours. Steps

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
-from common import durations, ids, times
+from common import ids, times
 from common.errors import CostlyQueryError, OverrunError, RequestError
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES, Read
@@ -22,6 +22,7 @@ from common.protocol.search import (
 from common.query import numbers, parser
 from common.query.cost import TimeBudget
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
+from common.query.steps import StepLength, parse_step
 from common.query.syntax.conditions import TERMS
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
@@ -32,7 +33,6 @@ SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select me
 EXTRAS = ("level", "matches", "text")  # what the parameter `with` can add to each message
 QUERIES = 4  # limit on the repetitions of `q`
 PARSE_S = 0.25  # of processor time after which no further `q` is parsed; compiling the patterns of one may take 0.2 s
-LONGEST_STEP_MS = 999_999 * 86_400_000  # the protocol has 48 bits for a step
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
 
 Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
@@ -219,15 +219,12 @@ def ms_of(text: str, name: str, now_ns: int | None) -> int:
         ) from error
 
 
-def step_ms(text: str, least_ms: int = 1) -> int:
-    """The milliseconds of the parameter `step`, unless that is `all`; raises RequestError."""
-    milliseconds = durations.typed_ms(text)
-    if milliseconds is None or not least_ms <= milliseconds <= LONGEST_STEP_MS:
-        raise RequestError(
-            f"step must be all, or a duration from {durations.text_of_ms(least_ms)} to "
-            f"{durations.text_of_ms(LONGEST_STEP_MS)} in whole milliseconds, such as 5m or 1h30m, not {text[:40]!r}"
-        )
-    return milliseconds
+def step(text: str, shortest_ms: int = 1) -> StepLength:
+    """The parameter `step`, unless that is `all`; raises RequestError."""
+    try:
+        return parse_step(text, shortest_ms)
+    except ValueError as error:
+        raise RequestError(str(error)) from error
 
 
 def limit(given: Mapping[str, str]) -> int:

@@ -15,7 +15,7 @@ from common.protocol.alert_rules import RULE_NAME
 from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
-from common.query import stages
+from common.query import stages, steps
 from common.query.reducers.histograms import MOST_BINS
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
@@ -237,7 +237,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Counts}},
             (400, 414, 503),
             query={
-                "step": (_Step, "A duration of at least 1s, or `all`; by default 1h"),
+                "step": (_Step, f"At least 1s, such as {steps.EXAMPLES}; or `all`; by default 1h"),
                 "by": (str, "Group by the first of up to 4 fields that a message has, or by one dimension"),
                 "group": (str, "Group by up to 4 dimensions: fields, `@level`, `@topic`, `@pattern`, `@shape(NAME)`"),
                 "sort": (Annotated[str, Meta(pattern=f"^({SORT})$")], "Choose the groups by this statistic of `of`"),
@@ -262,7 +262,7 @@ ROUTES: Mapping[str, Route] = {
             query={
                 **_SELECTION,
                 "q": (_SELECTION["q"][0], "A query with stats, such as `level>=warn | stats count() as n by host`"),
-                "step": (_Step, "Also group by time, such as 100ms or 5m"),
+                "step": (_Step, f"Also group by time, such as 100ms, {steps.EXAMPLES}"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
             },
             response_headers=_NODE,

@@ -19,6 +19,7 @@ from common.protocol.messages import PAGE_MESSAGES, BaseScanReply, Count, Counte
 from common.protocol.search import TOO_COSTLY
 from common.protocol.summaries import SentSummary
 from common.protocol.tables import Tabulate, Tabulated
+from common.query.steps import step_at
 from nodes.query import feed, threads, views
 from nodes.query.limits import ScanLimits, ScanQueue
 from nodes.query.memory import QueryMemory
@@ -182,7 +183,7 @@ def _count_whole_hours(snapshot: Snapshot, request: Count) -> Counted:
     first_hour = ids.time_ms(after) // HOUR_MS if after else 0
     last_hour = (ids.time_ms(before) if request.before else ids.HIGHEST_MS) // HOUR_MS
     for hour, messages in snapshot.hourly_counts(first_hour, last_hour):
-        begin_ms = hour * HOUR_MS // request.step_ms * request.step_ms
+        begin_ms, _ = step_at(hour * HOUR_MS, request.step_ms)
         if begin_ms not in by_step and len(by_step) == PAGE_MESSAGES:
             cursor = ids.last_id(begin_ms - 1)
             break

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.errors import InvalidMessageError
-from common.query.steps import HOUR_MS, step_at
+from common.query.steps import StepLength, even_ms, step_at
 from common.times import zone_of
 
 SEARCHED_TIMES = 16  # in a step, from which searching for its end is faster than dividing each time
@@ -15,15 +15,15 @@ SEARCHED_TIMES = 16  # in a step, from which searching for its end is faster tha
 class Steps:
     """The steps of a request; raises InvalidMessageError for an unknown time zone."""
 
-    def __init__(self, step_ms: int, tz: str) -> None:
+    def __init__(self, step: StepLength, tz: str) -> None:
         try:
-            self._step_ms, self._zone = step_ms, zone_of(tz) if tz else None
+            self._step, self._zone = step, zone_of(tz) if tz else None
         except ValueError as error:
             raise InvalidMessageError(str(error)) from error
 
     def at(self, time_ms: int) -> tuple[int, int]:
         """The start and end of the step that contains a time."""
-        return step_at(time_ms, self._step_ms, self._zone)
+        return step_at(time_ms, self._step, self._zone)
 
     def starts(self, times: pa.Array) -> pa.Array:
         """The start of the step of each time. There is at least one, and they ascend."""
@@ -31,12 +31,13 @@ class Steps:
 
     def runs(self, times: pa.Array) -> pa.RunEndEncodedArray:
         """Like `starts`, with one run for each step that has a time."""
-        if self._zone is not None and self._step_ms > HOUR_MS:
+        length_ms = even_ms(self._step, self._zone)
+        if length_ms is None:
             return self._uneven_runs(times)
-        first_ms, last_ms = self.at(times[0].as_py())[1] - self._step_ms, times[-1].as_py()
-        first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(self._step_ms, pa.int64())
-        if (last_ms - first_ms) // self._step_ms < len(times) / SEARCHED_TIMES:
-            bounds = pa.arange(first_ms, last_ms + self._step_ms + 1, self._step_ms)
+        first_ms, last_ms = self.at(times[0].as_py())[1] - length_ms, times[-1].as_py()
+        first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(length_ms, pa.int64())
+        if (last_ms - first_ms) // length_ms < len(times) / SEARCHED_TIMES:
+            bounds = pa.arange(first_ms, last_ms + length_ms + 1, length_ms)
             rows = pc.search_sorted(times, bounds).cast(pa.int32())
             has_times = pc.less(rows[:-1], rows[1:])
             starts, ends = bounds[:-1].filter(has_times), rows[1:].filter(has_times)
@@ -57,7 +58,8 @@ class Steps:
 class PhasedSteps:
     """Like Steps, but a step starts at each of some phases within a period, so their lengths may alternate."""
 
-    def __init__(self, period_ms: int, phases_ms: Sequence[int]) -> None:
+    def __init__(self, period: StepLength, phases_ms: Sequence[int]) -> None:
+        _, period_ms = step_at(0, period)
         self._period_ms, self._periods = period_ms, Steps(period_ms, "")
         self._shifts_ms = [-phase_ms % period_ms for phase_ms in phases_ms]  # each moves a phase to a period's start
 

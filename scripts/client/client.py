@@ -387,7 +387,7 @@ class Client:
             until: the end, which is not included.
             by: a field whose values are counted, such as `service` or `@shape(path)`; `level` is the normalised level.
             top: how many groups are returned.
-            step: the length of a step, such as `5m` or `1d`; by default the whole range is one step.
+            step: as in the HTTP API, such as `5m` or `1d`; by default the whole range is one step.
             tz: the time zone in which days begin, such as `Europe/Berlin`; by default UTC.
             of: a numeric field whose sum, mean, maximum and percentiles are returned.
             percentiles: such as `[50, 99.9]`.

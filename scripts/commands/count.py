@@ -6,7 +6,7 @@ import re
 import shutil
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime, timedelta, tzinfo
+from datetime import datetime, tzinfo
 from functools import cache, partial
 from zoneinfo import ZoneInfo
 
@@ -14,8 +14,9 @@ import click
 from rich.bar import Bar
 from rich.table import Column, Table
 
-from common import durations
+from common import ids
 from common.query.dimensions import is_field
+from common.query.steps import EXAMPLES, parse_step, step_at
 from common.query.value_shapes import shape_of
 from common.times import zone_of
 from scripts.client import Counts, Fields, Step
@@ -28,6 +29,7 @@ from scripts.shared import output
 
 NAMED_SHIFTS = 5  # limit on the notes about changes
 DISPENSABLE = ("min", "sum", "p90", "mean", "max")  # statistics that a narrow terminal leaves out, in this order
+DAY_S = 86_400
 SHORTEST_BAR = 4  # columns
 SHORTER_STEPS = 60  # into which a step is divided to find the start of a change
 
@@ -37,7 +39,7 @@ SHORTER_STEPS = 60  # into which a step is divided to find the start of a change
 @click.option("--group", metavar="LIST", default="", help="Count each combination of values, such as host,status.")
 @click.option("--top", type=click.IntRange(1, 1_000), default=GROUPS, show_default=True, help="Number of groups.")
 @click.option("--sort", metavar="NAME", default="", help="Choose the groups by sum, mean, min, max or p95 of --of.")
-@click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help="Count each step of time, such as 5m, 1h or 1d.")
+@click.option("--step", metavar="LENGTH", default=WHOLE_RANGE, help=f"Count each step of time, such as {EXAMPLES}.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
 @click.option("--of", metavar="FIELD", default="", help="Also the sum, mean, maximum and percentiles of this field.")
 @click.option("--percentiles", metavar="LIST", default="", help="Percentiles for --of, such as 50,99.9.")
@@ -63,7 +65,8 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     elif labels or given["of"] or given["step"] != WHOLE_RANGE:
         _print_steps(counts.steps, labels, document.get("sort", ""), zone_of(tz))
         _print_distributions(counts.steps, given["of"], zone_of(tz))
-        _report_shifts(counts.steps, given["of"], zone_of(tz), partial(_around, terminal, parameters, given["step"]))
+        around = partial(_around, terminal, parameters, given["step"], zone_of(tz))
+        _report_shifts(counts.steps, given["of"], zone_of(tz), around)
     else:
         click.echo(counts.messages)
     notify_about_query(counts.hint, counts.unmatched)
@@ -165,12 +168,13 @@ def _print_table(
     output.PlainConsole().print(table)
 
 
-def _around(terminal: Terminal, parameters: Parameters, step: str, time: datetime) -> Sequence[Step]:
+def _around(terminal: Terminal, parameters: Parameters, step: str, zone: tzinfo, time: datetime) -> Sequence[Step]:
     """The same count in shorter steps, for the step that begins at a time and the one before it."""
-    length = timedelta(milliseconds=durations.typed_ms(step) or 0)  # the server has accepted the step
-    shorter_s = min(max(length // SHORTER_STEPS, timedelta(seconds=1)), timedelta(days=1)) // timedelta(seconds=1)
-    start = max(time - length, datetime.fromtimestamp(0, UTC))
-    changes = {"from": start.isoformat(), "to": (time + length).isoformat(), "step": f"{shorter_s}s"}
+    length = parse_step(step)  # the server has accepted it
+    begin_ms, end_ms = step_at(round(time.timestamp() * 1_000), length, zone)
+    earlier_ms, _ = step_at(max(begin_ms - 1, 0), length, zone)
+    shorter_s = min(max((end_ms - begin_ms) // SHORTER_STEPS // 1_000, 1), DAY_S)
+    changes = {"from": ids.text_of_ms(earlier_ms), "to": ids.text_of_ms(end_ms), "step": f"{shorter_s}s"}
     return Counts.of(terminal.client().find_counts({**parameters, **changes})).steps
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import click
 from rich.cells import cell_len
 
+from common.query.steps import EXAMPLES
 from scripts.client import Table
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
@@ -28,7 +29,7 @@ class _TableCommand(SearchCommand):
 
 
 @click.command("query", cls=_TableCommand)
-@click.option("--step", metavar="LENGTH", help="Also group by time, in steps such as 100ms, 5m or 1d.")
+@click.option("--step", metavar="LENGTH", help=f"Also group by time, in steps such as 100ms, {EXAMPLES}.")
 @click.option("--tz", metavar="ZONE", help="Time zone of the steps, such as Europe/Berlin; by default the local one.")
 @click.option("--from", "--since", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
 @click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 from pydantic import Field
 
 from common import ids, times
-from common.query import reference
+from common.query import reference, steps
 from common.query.parser import parse_table
 from scripts.client import Client
 from scripts.client.client import connection_of
@@ -154,7 +154,7 @@ class Tools:
         since: Since = "",
         until: Until = "",
         topic: Topic = "",
-        step: Annotated[str, Field(description="Such as `5m`: also group by `@time`, in steps this long.")] = "",
+        step: Annotated[str, Field(description=f"Also group by `@time`, in steps such as {steps.EXAMPLES}.")] = "",
         limit: Limit = 200,
     ) -> str:
         """Compute counts, ratios and percentiles over all matching messages, by group and over time.

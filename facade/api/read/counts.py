@@ -20,7 +20,7 @@ from common.query import dimensions
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
 from common.query.reducers.templates import Paced
-from common.query.steps import ALL_MS, step_at
+from common.query.steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
 from facade.api import query
@@ -36,7 +36,6 @@ PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
-SHORTEST_STEP_MS = 1_000  # nodes refuse a Count with shorter steps
 
 
 class _LossyDivisionError(Exception):
@@ -61,7 +60,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     step = given.get("step", "1h")
-    step_ms = ALL_MS if step == "all" else query.step_ms(step, SHORTEST_STEP_MS)
+    step_ms = ALL_MS if step == "all" else query.step(step, SHORTEST_COUNTED_MS)
     by, group = _names(given, "by", "level,severity"), _names(given, "group", "host,@shape(path)")
     if by and group:
         raise RequestError("give either by or group; group=host,status groups by both fields")

@@ -73,7 +73,7 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     step = given.get("step") or "all"
-    step_ms = 0 if step == "all" else query.step_ms(step)
+    step_ms = 0 if step == "all" else query.step(step)
     if tz := given.get("tz", "")[:64]:
         try:
             zone_of(tz)

@@ -16,6 +16,7 @@ from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
 from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN, characters_of, is_field, key_of
 from common.query.reducers.summaries import VALUE_CHARACTERS, Summary
+from common.query.steps import even_ms
 from nodes.query import dimensions, grouping, searching, sources
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers import aggregates
@@ -72,8 +73,9 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         self._totals = dict[int, int]()  # the whole state if there are neither groups nor statistics
         self.cost = len(request.by[1:]) + dimensions.cost_of(request.group)
         self.reads_texts = dimensions.reads_texts(request.group)
-        if request.after and request.step_ms < GRAINS_MS[0]:  # longer steps use cubes, which need whole parts
-            full_ms = ids.time_ms(request.after) + (PAGE_MESSAGES + 1) * request.step_ms
+        length_ms = even_ms(request.step_ms)
+        if request.after and length_ms and length_ms < GRAINS_MS[0]:  # longer steps use cubes, which need whole parts
+            full_ms = ids.time_ms(request.after) + (PAGE_MESSAGES + 1) * length_ms
             self.likely_end = ids.last_id(min(full_ms, ids.HIGHEST_MS))
         names = request.group or ((LEVEL,) if request.by_level else request.by)
         self._cubes = CubeCounter(request.search, self._steps.at, names)
