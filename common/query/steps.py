@@ -3,8 +3,8 @@
 Requests, nodes, facades and commands pass a StepLength around, and only this module looks inside one.
 """
 
-from datetime import datetime, timedelta, tzinfo
-from typing import Annotated
+from datetime import UTC, datetime, timedelta, tzinfo
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -15,10 +15,15 @@ ALL_MS = 1_000 * 365 * 24 * HOUR_MS  # one step for the whole log
 TREND_STEPS = 60  # limit on the steps of a trend
 LONGEST_MS = 999_999 * 24 * HOUR_MS  # the protocol has 48 bits for a step
 SHORTEST_COUNTED_MS = 1_000  # nodes refuse a Count with shorter steps
-EXAMPLES = "5m, 1h30m or 1d"  # for help texts and errors
+EXAMPLES = "5m, 1h30m, 1d, week or month"  # for help texts and errors
 
-StepLength = Annotated[int, Meta(ge=1, lt=2**48)]  # in milliseconds
-CountedStepLength = Annotated[int, Meta(ge=SHORTEST_COUNTED_MS)]
+# A step is a number of milliseconds, or a unit of the calendar. Nodes of 0.4.0 refuse a request with the latter.
+CalendarUnit = Literal["week", "month"]
+StepLength = Annotated[int, Meta(ge=1, lt=2**48)] | CalendarUnit
+CountedStepLength = Annotated[int, Meta(ge=SHORTEST_COUNTED_MS)] | CalendarUnit
+
+_CALENDAR_UNITS: dict[str, CalendarUnit] = {"week": "week", "month": "month"}
+_CYCLE_MS = 146_097 * 24 * HOUR_MS  # dates and weekdays repeat after these 400 years
 
 # Each divides the next, so a trend can be made coarser exactly.
 _TREND_STEPS_S = (1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 10_800, 21_600, 43_200, *(86_400 << n for n in range(20)))
@@ -26,10 +31,12 @@ _TREND_STEPS_S = (1, 5, 10, 30, 60, 300, 600, 1_800, 3_600, 10_800, 21_600, 43_2
 
 def parse_step(text: str, shortest_ms: int = 1) -> StepLength:
     """The step that a user has typed, other than `all`; raises ValueError."""
+    if text in _CALENDAR_UNITS:
+        return _CALENDAR_UNITS[text]
     milliseconds = durations.typed_ms(text)
     if milliseconds is None or not shortest_ms <= milliseconds <= LONGEST_MS:
         raise ValueError(
-            f"step must be all, or a duration from {durations.text_of_ms(shortest_ms)} to "
+            f"step must be all, week, month, or a duration from {durations.text_of_ms(shortest_ms)} to "
             f"{durations.text_of_ms(LONGEST_MS)} in whole milliseconds, such as {EXAMPLES}, not {text[:40]!r}"
         )
     return milliseconds
@@ -37,6 +44,8 @@ def parse_step(text: str, shortest_ms: int = 1) -> StepLength:
 
 def even_ms(step: StepLength, zone: tzinfo | None = None) -> int | None:
     """The length that all steps have in a time zone; None if they may differ."""
+    if isinstance(step, str):
+        return None
     return step if zone is None or step <= HOUR_MS else None
 
 
@@ -50,8 +59,11 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
     """The start and end of the step that contains a time, in milliseconds since 1970.
 
     Steps start at multiples of their length since 1970 on the clocks of `zone`, so a day may have 23 or 25 hours. Steps
-    of up to an hour ignore daylight saving time, so that the repeated hour has steps of its own.
+    of up to an hour ignore daylight saving time, so that the repeated hour has steps of its own. A calendar week
+    starts on Monday.
     """
+    if isinstance(step_ms, str):
+        return _calendar_step_at(time_ms, step_ms, zone or UTC)
     if zone is None or step_ms <= HOUR_MS or step_ms >= ALL_MS:
         offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() if step_ms <= HOUR_MS else None
         begin_ms = time_ms - (time_ms + (offset // timedelta(milliseconds=1) if offset else 0)) % step_ms
@@ -66,3 +78,23 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
     while start_of(number + 1) <= time_ms:
         number += 1
     return max(start_of(number), 0), start_of(number + 1)
+
+
+def _calendar_step_at(time_ms: int, unit: CalendarUnit, zone: tzinfo) -> tuple[int, int]:
+    if time_ms >= 2 * _CYCLE_MS:  # Python's dates end with the year 9999, and ids do not
+        begin_ms, end_ms = _calendar_step_at(time_ms - _CYCLE_MS, unit, zone)
+        return begin_ms + _CYCLE_MS, end_ms + _CYCLE_MS
+    today = datetime.fromtimestamp(time_ms // 1_000, zone)
+
+    def start_of(steps_ahead: int) -> int:
+        if unit == "week":
+            day = today + timedelta(days=7 * steps_ahead - today.weekday())
+            midnight = datetime(day.year, day.month, day.day, tzinfo=zone)
+        else:
+            year, month = divmod(12 * today.year + today.month - 1 + steps_ahead, 12)
+            midnight = datetime(year, month + 1, 1, tzinfo=zone)
+        return round(midnight.timestamp() * 1_000)
+
+    # A clock that is set back across midnight shows the old date again, although the next step has begun.
+    ahead = 1 if start_of(1) <= time_ms else 0
+    return max(start_of(ahead), 0), start_of(ahead + 1)
