@@ -30,7 +30,7 @@ SPELLINGS_MS = {
     "1w": 604_800_000,
     "1y": 31_536_000_000,
 }
-MISTAKES = ["hour", "month", "1 month", "h", "5x", "1h30", "1,5h", "1h-5m", "1..5h", "\u0665m", "nan", "9" * 500 + "s"]
+MISTAKES = ["hour", "months", "1 month", "h", "5x", "1h30", "1,5h", "1h-5m", "1..5h", "\u0665m", "nan", "9" * 500 + "s"]
 
 
 def rule_ms(member, **others):
