@@ -214,6 +214,10 @@ class CostlyQueryError(RequestError):
         )
 
 
+class QuerySizeError(RequestError):
+    """Raised when a LogQL query has too many partial results for a node or for the facade."""
+
+
 class TableLimitError(RequestError):
     """Raised when a table is over a limit; the text names the limit, and how to stay below it."""
 

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager
 from typing import NamedTuple
 
 from common.client.progress import LONGEST_QUESTION_S
-from common.errors import OverloadError, RequestError, TableLimitError
+from common.errors import OverloadError, QuerySizeError, TableLimitError
 from common.memory import MIB, ROOMY
 from facade.scheduler import Event, Scheduler
 
@@ -121,26 +121,32 @@ class LogqlMemory:
         self._held = held
         self._pool, self._limits, self._must_end = pool, limits, must_end
         self._bytes = 0
+        self._has_reserved = False
         self._shrink: Shrink = lambda _bytes: None
 
     def add(self, size_bytes: int) -> None:
         """Count what the query is about to keep.
 
         Raises:
-            RequestError: the query needs more than it may have.
+            QuerySizeError: the query needs more than it may have.
             OverloadError: see `MemoryPool.reserved`.
         """
         limit_bytes, pool_bytes = self._limits.logql_bytes, self._limits.answer_bytes
         small_bytes = pool_bytes // SMALL_QUERIES
         self._bytes += size_bytes
         if self._bytes > limit_bytes:
-            raise RequestError(
+            raise QuerySizeError(
                 f"the query needs over {limit_bytes / 10**6:.0f} MB in the server; ask for fewer lines or labels, "
                 "such as limit=100 or sum by (host) (…), or raise [memory] budget_mb"
             )
-        if self._bytes - size_bytes <= small_bytes < self._bytes:
+        if self._bytes > small_bytes and not self._has_reserved:
+            self._has_reserved = True
             turn_bytes = pool_bytes // ROOMY_TURNS if math.isinf(limit_bytes) else pool_bytes
             self._shrink = self._held.enter_context(self._pool.reserved(turn_bytes, self._must_end))
+
+    def start_over(self) -> None:
+        """Note that the query has dropped all that it kept. Its reservation stays."""
+        self._bytes = 0
 
     def kept_for_sending(self) -> ExitStack:
         """Take over the reservation of a query that grows no more, and release what it does not need."""

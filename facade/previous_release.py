@@ -1,5 +1,6 @@
 """What a facade does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
@@ -9,12 +10,50 @@ from common.config import TopicSettings
 from common.errors import RequestError
 from common.protocol.admin import AbsentHost, TopicReport
 from common.protocol.alerts import InspectAlerts
-from common.protocol.messages import Erased
+from common.protocol.codec import Reply, Request
+from common.protocol.messages import Code, Count, Erased, Failure
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
+from common.protocol.summaries import SentSummary
 from common.query import membership
 from common.query.plan import StagedQuery
+from common.query.reducers.summaries import Summary
 from common.query.sources import SUBJECTS
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Or
+from common.rpc.client import Transport
+
+EXACT_NUMBERS = 1_000  # a node of 0.4.0 merges close numbers in a group that has more
+
+
+def call(transport: Transport, address: str, request: Request, timeout_s: float) -> Reply:
+    """Send a request. A node of 0.4.0 refuses `Count.final`, which only saves work, so it is then asked without."""
+    reply = transport.call(address, request, timeout_s=timeout_s)
+    is_refused = isinstance(reply, Failure) and reply.code is Code.INVALID and not reply.cause
+    if is_refused and isinstance(request, Count) and request.final:
+        return transport.call(address, replace(request, final=None), timeout_s=timeout_s)
+    return reply
+
+
+def add_summary(sent: SentSummary, summary: Summary) -> None:
+    """`sent.add_to` for a reply without `caveats`. A node of 0.4.0 adds floats, and does not say what is inexact."""
+    if not sent.numbers:
+        sent.add_to(summary)
+        return
+    sent._replace(numbers=()).add_to(summary)
+    counts = Counter[str]()
+    for part in sent.numbers:
+        counts[part.value] += sum(part.weights)
+    for part in sent.numbers:
+        numbers = summary.numbers[part.value]
+        if counts[part.value] > EXACT_NUMBERS:
+            numbers.add(part.total, part.lowest, part.points, part.weights)
+            numbers.has_close_points = True
+            if not all(map(float.is_integer, (part.total, *part.points))):
+                numbers.total.doubt += 1
+        else:  # it has sent every number, so they can be added exactly
+            numbers.add(0.0, part.lowest, part.points, part.weights)
+            for point, weight in zip(part.points, part.weights, strict=True):
+                for _ in range(weight):
+                    numbers.total.add(point, 0)
 
 
 def with_whole_history(request: InspectAlerts) -> InspectAlerts:

@@ -26,7 +26,7 @@ from common.protocol.packed import Packed, Runs
 from common.protocol.position import PositionText
 from common.protocol.samples import SAMPLED_NAMES, SampleChunk
 from common.protocol.search import NAME_CHARACTERS, NO_SEARCH, FieldName, Search, Wanted
-from common.protocol.summaries import REPLY_FORMS, FormCount, SentHistogram, SentSummary
+from common.protocol.summaries import REPLY_FORMS, FinalSteps, FormCount, SentCaveats, SentHistogram, SentSummary
 from common.query.dimensions import DIMENSIONS
 from common.query.reducers.histograms import MOST_BINS
 from common.query.reducers.summaries import FIELD_NAMES, STATISTIC
@@ -339,9 +339,24 @@ class Count(BaseScan, frozen=True, kw_only=True):
         group: group by all of these dimensions instead of `by`; the values in the reply are their keys.
         sort: the statistic of `of` that chooses the `top` values; "" for their frequency.
         bins: the reply has histograms of `of` for this many bins; 0 for none.
+        final: lets a node leave out the points that the sender will not need. It changes no result.
     """
 
-    ADDED = ("session", "by_level", "top", "of", "tz", "ticket", "scanners", "brief", "group", "sort", "bins", "topics")
+    ADDED = (
+        "session",
+        "by_level",
+        "top",
+        "of",
+        "tz",
+        "ticket",
+        "scanners",
+        "brief",
+        "group",
+        "sort",
+        "bins",
+        "topics",
+        "final",
+    )
     newest_first: ClassVar[bool] = False
 
     step_ms: CountedStepLength
@@ -354,6 +369,7 @@ class Count(BaseScan, frozen=True, kw_only=True):
     group: Annotated[tuple[FieldName, ...], Meta(max_length=DIMENSIONS)] = ()
     sort: Annotated[str, Meta(pattern=rf"^({STATISTIC})?\Z")] = ""
     bins: Annotated[int, Meta(ge=0, le=MOST_BINS)] = 0
+    final: FinalSteps | None = None
 
     @property
     def is_grouped(self) -> bool:
@@ -590,14 +606,16 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
     Attributes:
         summaries: for each step, all that a scan has found; `steps` has only what version 5 understands.
         histograms: for each step, if the request has `bins`.
+        caveats: for each step, if the request has `of`. Nodes of 0.4.0 send none.
     """
 
-    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable")
+    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
     summaries: Annotated[tuple[SentSummary, ...], Meta(max_length=PAGE_MESSAGES)] = ()
     histograms: Annotated[tuple[SentHistogram, ...], Meta(max_length=PAGE_MESSAGES)] = ()
+    caveats: Annotated[tuple[SentCaveats, ...], Meta(max_length=PAGE_MESSAGES)] = ()
 
     @property
     def results(self) -> int:

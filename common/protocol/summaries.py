@@ -2,6 +2,7 @@
 
 import bisect
 import itertools
+from collections.abc import Sequence
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta
@@ -11,11 +12,13 @@ from common.query.dimensions import KEY_CHARACTERS
 from common.query.levels import LEVELS
 from common.query.masking import FORM_CHARACTERS
 from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LOWEST_EXPONENT, MOST_BINS
-from common.query.reducers.summaries import KEPT_POINTS, Summary
+from common.query.reducers.summaries import Summary
+from common.query.sketch import PERCENT
 from common.query.steps import TREND_STEPS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
+PART_POINTS = 4_000  # limit on the points of one part of a distribution
 REPLY_FORMS = 10_000  # limit on the forms of a reply
 
 _Number = Annotated[int, Meta(ge=0)]
@@ -35,8 +38,8 @@ class SentNumbers(NamedTuple):
     value: _Value
     total: float
     lowest: float
-    points: Annotated[tuple[float, ...], Meta(max_length=KEPT_POINTS)]
-    weights: Annotated[tuple[_Number, ...], Meta(max_length=KEPT_POINTS)]
+    points: Annotated[tuple[float, ...], Meta(max_length=PART_POINTS)]
+    weights: Annotated[tuple[_Number, ...], Meta(max_length=PART_POINTS)]
 
 
 class SentSummary(NamedTuple):
@@ -49,24 +52,26 @@ class SentSummary(NamedTuple):
     numbers: Annotated[tuple[SentNumbers, ...], Meta(max_length=2 * SENT_VALUES)] = ()
 
     @classmethod
-    def of(cls, summary: Summary, limit: int, *, has_keys: bool = False) -> "SentSummary":
-        """Reduce a summary to its `limit` first values, and convert it."""
+    def of(cls, summary: Summary, limit: int, *, has_keys: bool = False, percents: Sequence[str] = ()) -> "SentSummary":
+        """Reduce a summary to its `limit` first values, and convert it. With `percents`, it can answer only these."""
         summary.keep(min(limit, SENT_VALUES))
         tally = summary.values
         if has_keys:
             sizes = list(itertools.accumulate(len(key.encode()) for key in tally.counts))
             if (fitting := bisect.bisect(sizes, SENT_BYTES)) < len(sizes):
                 summary.keep(fitting)
+        for numbers in summary.numbers.values() if percents else ():
+            numbers.thin(percents)
         parts = tuple(
             SentNumbers(
                 value,
-                0.0 if start else numbers.total,
-                numbers.lowest,
-                tuple(numbers.points[start : start + KEPT_POINTS]),
-                tuple(numbers.weights[start : start + KEPT_POINTS]),
+                0.0 if start else numbers.total.number,
+                numbers.lowest.number,
+                tuple(numbers.points.numbers[start : start + PART_POINTS]),
+                tuple(numbers.points.weights[start : start + PART_POINTS]),
             )
             for value, numbers in summary.numbers.items()
-            for start in range(0, len(numbers.points), KEPT_POINTS)
+            for start in range(0, len(numbers.points.numbers), PART_POINTS)
         )
         return cls(summary.messages, tuple(tally.counts.items()), tally.has_more, tally.is_approximate, parts)
 
@@ -76,6 +81,50 @@ class SentSummary(NamedTuple):
         summary.values.add(self.values, has_more=self.has_more, is_approximate=self.is_approximate)
         for part in self.numbers:
             summary.numbers[part.value].add(part.total, part.lowest, part.points, part.weights)
+
+
+class SentCaveats(NamedTuple):
+    """What is not exact about the numbers of a SentSummary.
+
+    Attributes:
+        skipped: as in Summary.
+        sketched, rounded: the values whose points are a sketch, and those whose total may not be exact.
+    """
+
+    skipped: _Number = 0
+    sketched: Annotated[tuple[_Value, ...], Meta(max_length=2 * SENT_VALUES)] = ()
+    rounded: Annotated[tuple[_Value, ...], Meta(max_length=2 * SENT_VALUES)] = ()
+
+    @classmethod
+    def of(cls, summary: Summary) -> "SentCaveats":
+        sketched = tuple(value for value, numbers in summary.numbers.items() if numbers.points.is_sketched)
+        rounded = tuple(value for value, numbers in summary.numbers.items() if numbers.is_rounded)
+        return cls(summary.skipped, sketched, rounded)
+
+    def add_to(self, summary: Summary) -> None:
+        """Note them in a summary, before the numbers are added."""
+        summary.skipped += self.skipped
+        for value in self.sketched:
+            summary.numbers[value].points.is_sketched = True
+        for value in self.rounded:
+            summary.numbers[value].total.doubt += 1
+
+
+class FinalSteps(NamedTuple):
+    """How a facade lists a step. A node reduces a step to that if no other reply has a part of it.
+
+    Attributes:
+        after, before: the range of the whole question, of which a request may be a split.
+        percents: the percentiles.
+        top: limit on the groups.
+        unlisted: the keys of the groups that belong to the rest.
+    """
+
+    after: Cursor
+    before: Cursor
+    percents: Annotated[tuple[Annotated[str, Meta(pattern=rf"^{PERCENT}\Z")], ...], Meta(min_length=1, max_length=11)]
+    top: Annotated[int, Meta(ge=1, le=SENT_VALUES)]
+    unlisted: Annotated[tuple[_Value, ...], Meta(max_length=2)] = ()
 
 
 class FormCount(NamedTuple):

@@ -5,7 +5,9 @@ the numbers in one *bucket* are merged. The highest of them stands for all, so t
 not add up however often sketches are merged.
 """
 
+import bisect
 import struct
+from collections.abc import Iterator, Sequence
 
 from common.query.arrow.lazy import Column, pa, pc
 
@@ -21,6 +23,14 @@ def bucket_of(number: float) -> float:
     (bits,) = struct.unpack("q", struct.pack("d", number))
     (bucket,) = struct.unpack("d", struct.pack("q", bits & _BUCKET_MASK))
     return float(bucket)
+
+
+def bucket_ends(ascending: Sequence[float]) -> Iterator[int]:
+    """The place of the highest number in each bucket."""
+    start = 0
+    while start < len(ascending):
+        start = bisect.bisect_right(ascending, bucket_of(ascending[start]), lo=start, key=bucket_of)
+        yield start - 1
 
 
 def buckets_of(numbers: Column) -> Column:

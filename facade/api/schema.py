@@ -168,13 +168,17 @@ class CountedStep(Struct, frozen=True):
     more_values: Annotated[bool, Meta(description="Groups beyond `top` are left out")] | UnsetType = UNSET
     approximate: Annotated[bool, Meta(description="The groups and `rest` may be inexact")] | UnsetType = UNSET
     approximate_percentiles: (
-        Annotated[bool, Meta(description="Percentiles of over 1,000 numbers may be up to 1 % off")] | UnsetType
+        Annotated[bool, Meta(description="Percentiles may be up to 1 % off: there were too many numbers")] | UnsetType
     ) = UNSET
     stats: Statistics | UnsetType = UNSET
     stats_by: Annotated[dict[str, Statistics], Meta(description="`stats` for each value in `by`")] | UnsetType = UNSET
     groups: Annotated[list[CountedGroup], Meta(description="With `group`: at most `top`")] | UnsetType = UNSET
     rest: CountedRest | UnsetType = UNSET
     distribution: Annotated[list[Bin], Meta(description="With `bins`: bins of equal width")] | UnsetType = UNSET
+    approximate_stats: (
+        Annotated[list[str], Meta(description="Statistics that may not be exact, in the step or in a group")]
+        | UnsetType
+    ) = UNSET
 
 
 class Counts(Struct, frozen=True):
@@ -188,6 +192,7 @@ class Counts(Struct, frozen=True):
     hint: Hint | UnsetType = UNSET
     unmatched: Unmatched | UnsetType = UNSET
     sort: Annotated[str, Meta(description="The statistic by which the groups are sorted")] | UnsetType = UNSET
+    skipped: Annotated[dict[str, int], Meta(description="For `of`: values that were no numbers")] | UnsetType = UNSET
 
 
 class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"}):

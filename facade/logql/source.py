@@ -11,6 +11,7 @@ from common.errors import RequestError, UnavailableError
 from common.protocol.messages import Page, Read
 from common.protocol.search import TOO_LONG, Search
 from common.protocol.tables import PLAN_CHARACTERS, Tabulate, encoded_plan
+from common.query.caveats import Caveats
 from common.query.plan import Plan
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -33,6 +34,7 @@ class LogSource:
     Attributes:
         labels: the configured labels, which identify a stream.
         memory: counts what the query keeps.
+        caveats: of the answer, under the names that its user knows.
     """
 
     def __init__(
@@ -41,14 +43,22 @@ class LogSource:
         self._client, self._timing, self._must_end = client, timing, must_end
         self.labels, self.scheduler = labels, client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
+        self.caveats = Caveats()
         self._slices = TimeSlices(client.scheduler)
 
-    def rows(self, search: Search, after: str, before: str, plan: Plan) -> Iterator[tuple[Any, ...]]:
-        """The rows of a table about the matches between two ids. Its pages are decoded one by one."""
+    def rows(
+        self, search: Search, after: str, before: str, plan: Plan, on_caveats: Callable[[Caveats], None] | None = None
+    ) -> Iterator[tuple[Any, ...]]:
+        """The rows of a table about the matches between two ids. Its pages are decoded one by one.
+
+        `on_caveats` gets those of a table that reads numbers, in order to name them for `caveats`.
+        """
         request = Tabulate(after=after, before=before, search=search, plan=encoded_plan(plan))
         if len(request.plan) > PLAN_CHARACTERS:
             raise RequestError(TOO_LONG)
         answer = fetch_table(self._client, request, self._timing, self._must_end, self.memory.add)
+        if on_caveats:
+            on_caveats(answer.caveats)
         for page in answer.pages:
             yield from self.paced(_decode_rows(page.json_rows()))
 

@@ -1,5 +1,6 @@
 """Counts, field summaries and patterns of the messages that match a search."""
 
+import dataclasses
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -54,7 +55,8 @@ class Step:
         groups: the first groups of `group`, in the order of `sort`.
         rest: the matches in no listed group, if groups were left out or there are statistics; it has no values.
         distribution: the bins of the field `of`.
-        approximate_percentiles: percentiles of over 1,000 numbers may be up to 1 % off.
+        approximate_percentiles: percentiles may be up to 1 % off, because there were too many different numbers.
+        approximate_stats: the names of the statistics that may not be exact, in the step or in a group.
     """
 
     time: datetime | None
@@ -68,6 +70,7 @@ class Step:
     rest: Group | None = None
     distribution: Sequence[Bin] = ()
     approximate_percentiles: bool = False
+    approximate_stats: Sequence[str] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,12 +80,14 @@ class Counts:
     Attributes:
         hint: why the query may not mean what was intended, if the server can tell.
         unmatched: the number of messages that did not fit an `extract` or `regexp` stage.
+        skipped: under the name of the field `of`, the number of its values that are no numbers.
     """
 
     messages: int
     steps: Sequence[Step]
     hint: str
     unmatched: int = 0
+    skipped: Mapping[str, int] = dataclasses.field(default_factory=dict)
 
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
@@ -96,6 +101,7 @@ class Counts:
                 stats_by=step.get("stats_by", {}),
                 approximate=step.get("approximate", False),
                 approximate_percentiles=step.get("approximate_percentiles", False),
+                approximate_stats=tuple(step.get("approximate_stats", ())),
                 more_values=step.get("more_values", False),
                 groups=tuple(map(Group.of, step.get("groups", ()))),
                 rest=Group.of(step["rest"]) if "rest" in step else None,
@@ -103,7 +109,8 @@ class Counts:
             )
             for step in document["counts"]
         ]
-        return cls(sum(step.messages for step in steps), steps, document.get("hint", ""), document.get("unmatched", 0))
+        messages = sum(step.messages for step in steps)
+        return cls(messages, steps, document.get("hint", ""), document.get("unmatched", 0), document.get("skipped", {}))
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,6 +197,8 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
             notes.setdefault("hint", part["hint"])
         if "unmatched" in part:
             notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
+        if "skipped" in part:
+            notes["skipped"] = dict(Counter(notes.get("skipped", {})) + Counter(part["skipped"]))
         remaining = following(remaining, part["next"], headers)
         if remaining and on_progress:
             on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))

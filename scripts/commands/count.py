@@ -75,7 +75,9 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
     _report_groups(counts.steps, labels)
     if any(step.approximate_percentiles for step in counts.steps):
-        notify("note", "percentiles of over 1,000 numbers may be up to 1 % off; `threefold query` computes exact ones")
+        notify("note", "the percentiles may be up to 1 % off, because there are too many different numbers")
+    inexact = dict.fromkeys(name for step in counts.steps for name in step.approximate_stats)
+    notify_about_values(counts.skipped, list(inexact))
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; `threefold query` counts exactly")
     if given["of"] and counts.messages and not any(step.stats for step in counts.steps):
@@ -107,6 +109,14 @@ def fields(terminal: Terminal, /, search: Parameters, top: int, **given: str | N
     notify_about_query(summary.hint, summary.unmatched)
     if summary.approximate:
         notify("note", f"approximate: these are the most frequent fields of the newest {summary.messages:,} matches")
+
+
+def notify_about_values(skipped: Mapping[str, int], approximate: Sequence[str]) -> None:
+    """Print the caveats of a count or a table."""
+    if skipped:
+        notify("note", f"skipped values: {', '.join(f'{values:,} in {name}' for name, values in skipped.items())}")
+    if approximate:
+        notify("note", f"approximate: {', '.join(approximate)}")
 
 
 def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo) -> None:

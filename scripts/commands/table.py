@@ -11,8 +11,8 @@ from common.query.steps import EXAMPLES
 from scripts.client import Table
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
-from scripts.commands.count import cell, local_zone
-from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query
+from scripts.commands.count import cell, local_zone, notify_about_values
+from scripts.commands.search import SearchCommand, SearchProgress, notify_about_query, query
 from scripts.commands.terminal import Terminal, read_topics_option
 from scripts.shared import output, spreadsheets
 
@@ -63,10 +63,7 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
             sys.stdout.writelines("\t".join(map(_exact, row)) + "\n" for row in result.rows)
     sys.stdout.flush()
     notify_about_query(result.hint, result.unmatched)
-    if result.skipped:
-        notify("note", f"skipped values: {', '.join(f'{count:,} in {name}' for name, count in result.skipped.items())}")
-    if result.approximate:
-        notify("note", f"approximate: {', '.join(result.approximate)}")
+    notify_about_values(result.skipped, result.approximate)
 
 
 def _aligned_lines(result: Table) -> Iterator[str]:

@@ -7,15 +7,18 @@
 | an aggregate of all values of a group, such as `values` | ListAggregate | `of_values` |
 
 Each also sets the attributes of Function. Parsing, completion, help and the manual follow from them.
+
+Counts and LogQL also compute in the facade, which has no pyarrow. An aggregate that they use therefore has an
+`accumulator` for single numbers in its file, and a contract test compares both. Other aggregates need none.
 """
 
 import enum
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, Self
 
 from common.query.arrow.lazy import Column, columns, pa, pc
 from common.query.schema import NUMBERS, Cell, ColumnType, Kind, Timeframe
-from common.query.tree import ValueKind
+from common.query.tree import EXACT_FLOATS, ValueKind
 
 State = dict[str, Column]  # the parts of a state by their names, each with a cell for each row or group
 
@@ -135,6 +138,37 @@ class Finishing(NamedTuple):
     mark_approximate: Callable[[], None]
 
 
+class Accumulator:
+    """The state of an aggregate for one group, without Arrow. Several aggregates may share a kind of state.
+
+    Attributes:
+        count: the numbers that it has.
+    """
+
+    count = 0
+
+    def add(self, number: float, count: int = 1) -> None:
+        """Take in one number, or the `partial` result of `count` numbers."""
+        raise NotImplementedError
+
+    def merge(self, other: Self) -> None:
+        """Take in all numbers of another state, which stays as it is."""
+        raise NotImplementedError
+
+
+class SlidingAccumulator(Accumulator):
+    """A state that can also give numbers back, as a sliding window needs it."""
+
+    def remove(self, number: float, count: int = 1) -> None:
+        """Undo an `add`."""
+        raise NotImplementedError
+
+
+def is_huge(number: float) -> bool:
+    """True if floats cannot tell integers of this size apart. Whatever reads such a number is approximate."""
+    return abs(number) >= EXACT_FLOATS
+
+
 class AggregateFunction(Function):
     """A function of `stats`. An instance has the `parameter` in its name, such as the 99 of `p99`.
 
@@ -149,6 +183,9 @@ class AggregateFunction(Function):
         needs_range: its result depends on the length of the step or of the range.
         picks_row: its result is the value of one row, which is chosen by its position.
         counts_rows: with empty parentheses, its state is the number of rows. An index may then supply that.
+        accumulator: its state for single numbers, if it has one; see `result_of`.
+        sliding_accumulator: another one for sliding windows, if merging those of each window would be too slow.
+        partial: the aggregate whose results its accumulator takes in, if that is not itself.
     """
 
     aliases: ClassVar[tuple[str, ...]] = ()
@@ -161,6 +198,9 @@ class AggregateFunction(Function):
     needs_range: ClassVar[bool] = False
     picks_row: ClassVar[bool] = False
     counts_rows: ClassVar[bool] = False
+    accumulator: ClassVar[type[Accumulator]] = Accumulator
+    sliding_accumulator: ClassVar[type[SlidingAccumulator] | None] = None
+    partial: ClassVar[str] = ""
 
     def __init__(self, parameter: str = "") -> None:
         """Raises ValueError for a parameter that it does not take."""
@@ -180,6 +220,14 @@ class AggregateFunction(Function):
     def result_type(self, value: ColumnType) -> ColumnType:
         """The type of its result, given that of its values. By default that is a number in their unit."""
         return ColumnType(Kind.NUMBER, value.unit)
+
+    def result_of(self, state: Any) -> float:
+        """Finish an accumulator that has at least one number."""
+        raise NotImplementedError
+
+    def is_approximate(self, state: Any) -> bool:  # noqa: ARG002
+        """True if `result_of` may not be exact."""
+        return False
 
 
 class StateAggregate(AggregateFunction):

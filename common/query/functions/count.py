@@ -3,8 +3,21 @@
 from typing import ClassVar
 
 from common.query.arrow.lazy import Column
-from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.functions.base import Accumulator, Finishing, SlidingAccumulator, State, StateAggregate
 from common.query.schema import NUMBERS, ColumnType
+
+
+class Counter(SlidingAccumulator):
+    """Only counts its numbers."""
+
+    def add(self, _number: float, count: int = 1) -> None:
+        self.count += count
+
+    def remove(self, _number: float, count: int = 1) -> None:
+        self.count -= count
+
+    def merge(self, other: Accumulator) -> None:
+        self.count += other.count
 
 
 class CountRows(StateAggregate):
@@ -21,6 +34,8 @@ class CountRows(StateAggregate):
     without_values = 0
     when_quiet = 0
     merges = {"count": "sum"}
+    accumulator = Counter
+    sliding_accumulator = Counter
 
     def result_type(self, _value: ColumnType) -> ColumnType:
         return NUMBERS
@@ -30,3 +45,6 @@ class CountRows(StateAggregate):
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
         return state["count"]
+
+    def result_of(self, state: Accumulator) -> float:
+        return state.count

@@ -1,8 +1,25 @@
 """The aggregate `max`."""
 
+import math
+from typing import Self
+
 from common.query.arrow.lazy import Column
-from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
 from common.query.schema import TIMES, ColumnType, Kind
+
+
+class Highest(Accumulator):
+    """The highest of its numbers. NaN, which only LogQL has, loses against any other."""
+
+    number = math.nan
+
+    def add(self, number: float, count: int = 1) -> None:
+        self.count += count
+        if number > self.number or math.isnan(self.number):
+            self.number = number
+
+    def merge(self, other: Self) -> None:
+        self.add(other.number, other.count)
 
 
 class Maximum(StateAggregate):
@@ -14,6 +31,7 @@ class Maximum(StateAggregate):
     example = "| stats max(took), max(@time) by host"
     ignores_zeros = True
     merges = {"highest": "max"}
+    accumulator = Highest
 
     def result_type(self, value: ColumnType) -> ColumnType:
         return TIMES if value.kind is Kind.TIME else super().result_type(value)
@@ -23,3 +41,6 @@ class Maximum(StateAggregate):
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
         return state["highest"]
+
+    def result_of(self, state: Highest) -> float:
+        return state.number

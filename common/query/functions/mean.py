@@ -1,8 +1,8 @@
 """The aggregate `mean`."""
 
 from common.query.arrow.lazy import Column, pc
-from common.query.functions.base import Finishing, State
-from common.query.functions.sum import Sum
+from common.query.functions.base import Finishing, State, is_huge
+from common.query.functions.sum import Sum, Total
 
 
 class Mean(Sum):
@@ -17,6 +17,7 @@ class Mean(Sum):
     when_quiet = None
     ignores_zeros = False
     merges = {**Sum.merges, "count": "sum"}
+    partial = "sum"
 
     def add(self, values: Column) -> State:
         return {**super().add(values), "count": values.is_valid()}
@@ -24,3 +25,9 @@ class Mean(Sum):
     def finish(self, state: State, _finishing: Finishing) -> Column:
         """A quotient is rounded anyway, so long numbers do not make it approximate."""
         return pc.divide(self.totals(state), state["count"])
+
+    def result_of(self, state: Total) -> float:
+        return state.number / state.count
+
+    def is_approximate(self, state: Total) -> bool:
+        return is_huge(state.rest)  # only a huge number leaves such a rest

@@ -1,8 +1,25 @@
 """The aggregate `min`."""
 
+import math
+from typing import Self
+
 from common.query.arrow.lazy import Column
-from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
 from common.query.schema import TIMES, ColumnType, Kind
+
+
+class Lowest(Accumulator):
+    """The lowest of its numbers. NaN, which only LogQL has, loses against any other."""
+
+    number = math.nan
+
+    def add(self, number: float, count: int = 1) -> None:
+        self.count += count
+        if number < self.number or math.isnan(self.number):
+            self.number = number
+
+    def merge(self, other: Self) -> None:
+        self.add(other.number, other.count)
 
 
 class Minimum(StateAggregate):
@@ -13,6 +30,7 @@ class Minimum(StateAggregate):
     summary = "the lowest number or time"
     example = "| stats min(took), min(@time) by host"
     merges = {"lowest": "min"}
+    accumulator = Lowest
 
     def result_type(self, value: ColumnType) -> ColumnType:
         return TIMES if value.kind is Kind.TIME else super().result_type(value)
@@ -22,3 +40,6 @@ class Minimum(StateAggregate):
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
         return state["lowest"]
+
+    def result_of(self, state: Lowest) -> float:
+        return state.number

@@ -3,12 +3,134 @@
 import bisect
 import itertools
 import re
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
+from operator import sub
+from typing import Self
 
+from common.query import sketch
 from common.query.arrow.lazy import Column, pa, pc
-from common.query.functions.base import ListAggregate
+from common.query.functions.base import Accumulator, ListAggregate, SlidingAccumulator
 from common.query.schema import ColumnType
 from common.query.sketch import PERCENT
+
+
+class Points(Accumulator):
+    """Numbers with their weights. Beyond EXACT_POINTS different ones, they become a sketch.
+
+    Attributes:
+        numbers, weights: in any order and with duplicates, until they are settled.
+        is_sketched: a number may stand for lower ones in its bucket.
+    """
+
+    is_sketched = False
+
+    def __init__(self) -> None:
+        self.numbers: list[float] = []
+        self.weights: list[int] = []
+        self._reached: list[int] = []  # the running total of the weights; empty until they are settled
+
+    def add(self, number: float, count: int = 1) -> None:
+        self.add_all((number,), (count,))
+
+    def add_all(self, numbers: Sequence[float], weights: Sequence[int]) -> None:
+        self.numbers += numbers
+        self.weights += weights
+        self.count += sum(weights)
+        self._reached = []
+        if len(self.numbers) > 2 * sketch.EXACT_POINTS:
+            self.settle()
+
+    def merge(self, other: Self) -> None:
+        self.is_sketched |= other.is_sketched
+        self.add_all(other.numbers, other.weights)
+
+    def at_rank(self, rank: int) -> float:
+        self.settle()
+        return self.numbers[bisect.bisect_left(self._reached, rank)]
+
+    def settle(self) -> None:
+        """Sort the numbers, and reduce them to at most EXACT_POINTS."""
+        if self._reached:
+            return
+        ascending = sorted(self.numbers)
+        has_runs = ascending != self.numbers  # those of one reply are sorted, and have few duplicates
+        if has_runs:
+            order = sorted(range(len(ascending)), key=self.numbers.__getitem__)
+            self.weights = list(map(self.weights.__getitem__, order))
+            self.numbers = ascending
+        self._reached = list(itertools.accumulate(self.weights))
+        if has_runs or len(self.numbers) > sketch.EXACT_POINTS:
+            last_places = dict(zip(self.numbers, itertools.count()))
+            self._keep(last_places.values())
+        if len(self.numbers) > sketch.EXACT_POINTS or self.is_sketched:
+            self.to_sketch()
+
+    def to_sketch(self) -> None:
+        """Keep only the highest number of each bucket."""
+        self.settle()
+        self.is_sketched = True
+        self._keep(sketch.bucket_ends(self.numbers))
+
+    def thin(self, percentiles: "Iterable[Percentile]") -> None:
+        """Keep only what some percentiles and the maximum need. No numbers may be added afterwards."""
+        self.settle()
+        ranks = [self.count, *(percentile.rank_among(self.count) for percentile in percentiles)]
+        self._keep(sorted({bisect.bisect_left(self._reached, rank) for rank in ranks}))
+
+    def _keep(self, places: Iterable[int]) -> None:
+        """Keep the settled numbers at some ascending places. Each takes over the weights of those before it."""
+        kept = list(places)
+        self.numbers = list(map(self.numbers.__getitem__, kept))
+        self._reached = list(map(self._reached.__getitem__, kept))
+        self.weights = list(map(sub, self._reached, [0, *self._reached]))
+
+
+class SlidingPoints(SlidingAccumulator):
+    """Like Points, for numbers that come and go. They are filed by bucket, so that a rank sorts only one of those."""
+
+    def __init__(self) -> None:
+        self._buckets: dict[float, dict[float, int]] = {}  # the weight of each number
+        self._totals: dict[float, int] = {}  # the weight of each bucket
+        self._different = 0
+
+    @property
+    def is_sketched(self) -> bool:
+        return self._different > sketch.EXACT_POINTS
+
+    def add(self, number: float, count: int = 1) -> None:
+        bucket = sketch.bucket_of(number)
+        weights = self._buckets.setdefault(bucket, {})
+        if number not in weights:
+            self._different += 1
+        weights[number] = weights.get(number, 0) + count
+        self._totals[bucket] = self._totals.get(bucket, 0) + count
+        self.count += count
+
+    def remove(self, number: float, count: int = 1) -> None:
+        bucket = sketch.bucket_of(number)
+        weights = self._buckets[bucket]
+        weights[number] -= count
+        self._totals[bucket] -= count
+        self.count -= count
+        if not weights[number]:
+            del weights[number]
+            self._different -= 1
+        if not weights:
+            del self._buckets[bucket], self._totals[bucket]
+
+    def at_rank(self, rank: int) -> float:
+        bucket, rank_within = _at_rank(self._totals, rank)
+        weights = self._buckets[bucket]
+        return max(weights) if self.is_sketched else _at_rank(weights, rank_within)[0]
+
+
+def _at_rank(weights: dict[float, int], rank: int) -> tuple[float, int]:
+    """The key that has a rank, and what is left of the rank after all lower keys."""
+    keys = sorted(weights)
+    reached = list(itertools.accumulate(map(weights.__getitem__, keys)))
+    place = bisect.bisect_left(reached, rank)
+    return keys[place], rank - (reached[place] - weights[keys[place]])
 
 
 class Percentile(ListAggregate):
@@ -20,12 +142,21 @@ class Percentile(ListAggregate):
     example = "| stats p50(took), p99.9(took)"
     foreign_names = ("median", "quantile", "percentile", "p999")
     may_sketch = True
+    accumulator = Points
+    sliding_accumulator = SlidingPoints
 
     def __init__(self, parameter: str = "") -> None:
         if not re.fullmatch(PERCENT, parameter):
             raise ValueError("a percentile needs a percentage")
         # The share is a fraction of integers, because floats would round a rank.
         self._numerator, self._denominator = (Decimal(parameter) / 100).as_integer_ratio()
+
+    @classmethod
+    def of_share(cls, share: Decimal) -> Self:
+        """The percentile for a share from 0 to 1, which may have more decimals than a query can spell."""
+        percentile = cls("0")
+        percentile._numerator, percentile._denominator = share.as_integer_ratio()
+        return percentile
 
     @classmethod
     def spellings(cls) -> tuple[str, ...]:
@@ -37,8 +168,18 @@ class Percentile(ListAggregate):
 
     def of_values(self, values: list[float], weights: list[int]) -> float:
         reached = list(itertools.accumulate(weights))
-        rank = (reached[-1] * self._numerator + self._denominator - 1) // self._denominator
-        return values[bisect.bisect_left(reached, rank)]
+        return values[bisect.bisect_left(reached, self.rank_among(reached[-1]))]
+
+    def rank_among(self, count: int) -> int:
+        """Its place among so many ascending numbers, from 1 on."""
+        return max((count * self._numerator + self._denominator - 1) // self._denominator, 1)
+
+    def result_of(self, state: Points | SlidingPoints) -> float:
+        return state.at_rank(self.rank_among(state.count))
+
+    def is_approximate(self, state: Points | SlidingPoints) -> bool:
+        """Only `result_of` settles whether the state is a sketch."""
+        return state.is_sketched
 
     def finish(self, values: Column, weights: Column, _result: ColumnType) -> Column:
         # The weights of all groups are counted through, so that one search finds the rank of each group.

@@ -1,7 +1,7 @@
 """The aggregate `rate`."""
 
 from common.query.arrow.lazy import Column, pa, pc
-from common.query.functions.base import Finishing, State
+from common.query.functions.base import Accumulator, Finishing, State
 from common.query.functions.sum import Sum
 from common.query.schema import NUMBERS, ColumnType, Timeframe
 
@@ -21,6 +21,7 @@ class Rate(Sum):
     needs_range = True
     counts_rows = True
     without_values = 0
+    accumulator = Accumulator  # that of Sum does not know the seconds
 
     def result_type(self, _value: ColumnType) -> ColumnType:
         return NUMBERS

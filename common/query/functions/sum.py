@@ -5,16 +5,58 @@ fraction in units of 10**-18, and both are added as integers. What is left of a 
 float, and makes the sum approximate.
 """
 
-from typing import ClassVar
+import math
+from collections.abc import Mapping
+from typing import Any, ClassVar, Self
 
 from common.query.arrow.lazy import Column, columns, pa, pc
-from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
 from common.query.tree import EXACT_FLOATS
 
 DIGITS = 15  # significant ones that every float keeps
 DECIMALS = 18  # that are added exactly
 SMALL = 2**32  # millions of whole numbers below this add up to less than EXACT_FLOATS
 USUAL_DECIMALS = 9  # are tried first, which saves finding the decimals of each number
+
+
+_ONE: int = 10**DECIMALS
+
+
+class Total(Accumulator):
+    """The state of Sum for single numbers.
+
+    Attributes:
+        units: the whole parts and the fractions together, in units of 10**-DECIMALS.
+        rest, doubt: as in Sum.
+    """
+
+    units = 0
+    rest = 0.0
+    doubt = 0.0
+
+    def add(self, number: float, count: int = 1) -> None:
+        self.count += count
+        units, rest = _split_number(number)
+        self.units += units
+        self.rest += rest
+        self.doubt += 1 if rest else abs(number) / EXACT_FLOATS
+
+    def add_state(self, state: Mapping[str, Any]) -> None:
+        """Take in the state that Sum has for one group, with its cells as Python's numbers. It has no count."""
+        self.units += int(state.get("whole") or 0) * _ONE + int(state.get("fraction") or 0)
+        self.rest += state.get("rest") or 0.0
+        self.doubt += state.get("doubt") or 0.0
+
+    def merge(self, other: Self) -> None:
+        self.count += other.count
+        self.units += other.units
+        self.rest += other.rest
+        self.doubt += other.doubt
+
+    @property
+    def number(self) -> float:
+        """The float that is nearest to the sum."""
+        return self.units / _ONE + self.rest  # Python rounds a quotient of integers only once
 
 
 class Sum(StateAggregate):
@@ -31,6 +73,7 @@ class Sum(StateAggregate):
     when_quiet: ClassVar[float | None] = 0
     ignores_zeros = True
     merges = dict.fromkeys(("whole", "fraction", "rest", "doubt"), "sum")
+    accumulator: ClassVar[type[Accumulator]] = Total
 
     def add(self, values: Column) -> State:
         largest = columns.largest_magnitude(values)
@@ -52,6 +95,13 @@ class Sum(StateAggregate):
             finishing.mark_approximate()
         return totals
 
+    def result_of(self, state: Total) -> float:
+        return state.number
+
+    def is_approximate(self, state: Total) -> bool:
+        _, rest = _split_number(state.number)
+        return state.doubt >= 1 or rest != 0
+
     @staticmethod
     def totals(state: State) -> Column:
         """The float that is nearest to each sum."""
@@ -61,6 +111,18 @@ class Sum(StateAggregate):
             exact = pc.add(totals.cast(pa.decimal256(30, 0)), fractions.cast(pa.decimal256(38, DECIMALS)))
             totals = exact.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
         return pc.add(totals, state["rest"].fill_null(0.0))
+
+
+def _split_number(number: float) -> tuple[int, float]:
+    """`_split` for one number: its units of 10**-DECIMALS, and its rest."""
+    if not abs(number) < EXACT_FLOATS:  # also for NaN
+        return 0, number
+    if number == int(number):
+        return int(number) * _ONE, 0.0
+    whole_digits = math.floor(math.log10(abs(number))) + 1
+    scale: int = 10 ** min(max(DIGITS - whole_digits, 0), DECIMALS)
+    scaled = round(number * scale)
+    return scaled * (_ONE // scale), number - scaled / scale
 
 
 def _decimals_of(values: Column) -> Column:

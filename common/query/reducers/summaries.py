@@ -1,23 +1,22 @@
 """Summaries of bounded size that can be merged: a node adds up batches, and a facade adds up the nodes' replies."""
 
-import bisect
-import itertools
 import math
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
 
 from common.query.reducers.histograms import Histogram
+from common.query.sketch import PERCENT
+
+if TYPE_CHECKING:
+    from common.query.reducers.distributions import Distribution
 
 VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
 KEPT_VALUES = 10_000  # distinct values that are counted exactly
-EXACT_NUMBERS = 1_000  # percentiles of up to this many numbers are exact
-BUCKET_RATIO = 1.01  # beyond that, a number may stand for others that differ by less than this factor
-KEPT_POINTS = 4_000  # of one distribution, before neighbours are merged
 FIELD_NAMES = 200  # limit on the fields in a survey
 REST = "." * (VALUE_CHARACTERS + 1)  # stands for the messages in no listed group; no value or key looks like it
-PERCENT = r"(100|[0-9]{1,2}(\.[0-9]{1,4})?)"
 STATISTIC = f"sum|mean|min|max|p{PERCENT}"  # by which groups can be sorted
 
 
@@ -53,46 +52,11 @@ class Tally:
             self.counts = Counter({value: self.counts[value] for value in ordered[:limit]})
 
 
-@dataclass
-class Distribution:
-    """The numbers of a field. `points[i]` is one of them, and stands for `weights[i]` numbers in its bucket."""
+def _new_distribution() -> "Distribution":
+    # Every command imports this module, and the aggregates would delay its start. They also import it.
+    from common.query.reducers.distributions import Distribution  # noqa: PLC0415
 
-    total: float = 0.0
-    lowest: float = math.inf
-    points: list[float] = field(default_factory=list)
-    weights: list[int] = field(default_factory=list)
-
-    def add(self, total: float, lowest: float, points: Sequence[float], weights: Sequence[int]) -> None:
-        self.total += total
-        self.lowest = min(self.lowest, lowest)
-        self.points += points
-        self.weights += weights
-        if len(self.points) > KEPT_POINTS:
-            self._merge_buckets()
-
-    def statistics(self, percents: Sequence[str]) -> dict[str, float]:
-        """The count, sum, mean, minimum and maximum, and some percentiles."""
-        size = sum(self.weights)
-        ranked = zip(percents, self.percentiles(percents), strict=True) if percents else ()
-        usual = {"count": size, "sum": self.total, "mean": self.total / size, "min": self.lowest}
-        return usual | {"max": max(self.points)} | {f"p{percent}": value for percent, value in ranked}
-
-    def percentiles(self, percents: Sequence[str]) -> list[float]:
-        """For each percentage, the lowest number that this share of all numbers does not exceed (nearest rank)."""
-        if len(self.points) == 1:  # as in most of very many groups
-            return self.points * len(percents)
-        order = sorted(range(len(self.points)), key=self.points.__getitem__)
-        ranks = list(itertools.accumulate(map(self.weights.__getitem__, order)))
-        return [self.points[order[bisect.bisect_left(ranks, _rank(percent, ranks[-1]))]] for percent in percents]
-
-    def _merge_buckets(self) -> None:
-        """Keep the highest point of each bucket, so that the maximum stays exact and errors do not add up."""
-        highest, weights = {}, Counter[object]()
-        for point, weight in sorted(zip(self.points, self.weights, strict=True)):
-            bucket = point and (point > 0, math.floor(math.log(abs(point), BUCKET_RATIO)))
-            highest[bucket] = point
-            weights[bucket] += weight
-        self.points, self.weights = list(highest.values()), list(weights.values())
+    return Distribution()
 
 
 @dataclass
@@ -106,13 +70,15 @@ class Summary:
             none of them, and under "" for all messages.
         sort: the STATISTIC by which values are kept; "" for their frequency.
         histogram: of all numbers, if one is wanted.
+        skipped: the values of the numeric field that are no numbers.
     """
 
     messages: int = 0
     values: Tally = field(default_factory=Tally)
-    numbers: defaultdict[str, Distribution] = field(default_factory=lambda: defaultdict(Distribution))
+    numbers: "defaultdict[str, Distribution]" = field(default_factory=lambda: defaultdict(_new_distribution))
     sort: str = ""
     histogram: Histogram | None = None
+    skipped: int = 0
 
     @classmethod
     def for_count(cls, sort: str, bins: int) -> "Summary":
@@ -135,39 +101,26 @@ class Summary:
 
     def drop(self, values: Iterable[str]) -> None:
         """Move some values to the rest."""
-        dropped = Distribution()
         for value in sorted(values):  # the order of a sum must not depend on hashes
             del self.values.counts[value]
             if numbers := self.numbers.pop(value, None):
-                dropped.total += numbers.total
-                dropped.lowest = min(dropped.lowest, numbers.lowest)
-                dropped.points += numbers.points
-                dropped.weights += numbers.weights
-        if dropped.points:
-            self.numbers[REST].add(dropped.total, dropped.lowest, dropped.points, dropped.weights)
+                self.numbers[REST].merge(numbers)
 
     def rename(self, names: Mapping[str, str]) -> None:
         """Give each value a new name, and add up those that get the same."""
         counts, self.values.counts = self.values.counts, Counter()
         for value, count in counts.items():
             self.values.counts[names[value]] += count
-        numbers, self.numbers = self.numbers, defaultdict(Distribution)
+        numbers, self.numbers = self.numbers, defaultdict(_new_distribution)
         for value, part in numbers.items():
-            self.numbers[names.get(value, value)].add(part.total, part.lowest, part.points, part.weights)
+            self.numbers[names.get(value, value)].merge(part)
 
     def _statistic(self, value: str) -> float:
         if value not in self.numbers:
             return -math.inf
-        return self.numbers[value].statistics([self.sort[1:]] if self.sort.startswith("p") else [])[self.sort]
+        return self.numbers[value].statistic(self.sort)
 
 
 def most_common(fields: dict[str, Summary], limit: int = FIELD_NAMES) -> dict[str, Summary]:
     """The fields that most messages have, in descending order."""
     return dict(sorted(fields.items(), key=lambda item: (-item[1].messages, item[0]))[:limit])
-
-
-def _rank(percent: str, size: int) -> int:
-    """A PERCENT of `size`, rounded up. It uses integers, because floats would round, and fractions are slow."""
-    whole, _, decimals = percent.partition(".")
-    rank, remainder = divmod(int(whole + decimals) * size, 100 * 10 ** len(decimals))
-    return int(rank + bool(remainder))

@@ -40,7 +40,7 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
         else:
             grid = Grid.covering(span.start_ns // NS_PER_MS, -(-span.end_ns // NS_PER_MS), given.step_ms(span))
             data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(evaluate(tree, grid, source))
-        _send(source, request, response, LokiResult("success", data), pieces)
+        _send(source, request, response, _envelope(source, data), pieces)
 
 
 def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -50,7 +50,7 @@ def query(services: Services, request: falcon.Request, response: falcon.Response
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
     with reading(for_tenants(services, request, given), request) as source:
         result = evaluate(tree, Grid.instant(given.time_ns("time") // NS_PER_MS), source)
-        envelope = LokiResult("success", LokiData(result_type="vector", result=[]))
+        envelope = _envelope(source, LokiData(result_type="vector", result=[]))
         _send(source, request, response, envelope, encoding.vector(result))
 
 
@@ -84,6 +84,10 @@ def series(services: Services, request: falcon.Request, response: falcon.Respons
 def index_stats(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
     """Answer with zeros. Grafana asks while a query is being typed, and only shows the estimate."""
     response.data = encode(LokiStats())
+
+
+def _envelope(source: LogSource, data: LokiData) -> LokiResult:
+    return LokiResult(status="success", warnings=source.caveats.sentences() or UNSET, data=data)
 
 
 def _streams(

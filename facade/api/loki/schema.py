@@ -15,10 +15,12 @@ class LokiData(Struct, frozen=True, kw_only=True, rename="camel"):
     result: Annotated[list[Any], Meta(description="Each has labels in `stream` or `metric`, and `values` or `value`")]
 
 
-class LokiResult(Struct, frozen=True):
+class LokiResult(Struct, frozen=True, kw_only=True):
     """The response to a LogQL query."""
 
     status: _Success
+    # Before `data`, whose array is filled in last.
+    warnings: Annotated[list[str] | UnsetType, Meta(description="Skipped values and approximate results")] = UNSET
     data: Annotated[LokiData, Meta(description="Lines or samples")]
 
 

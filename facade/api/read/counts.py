@@ -2,7 +2,7 @@
 
 import re
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial
 from typing import NamedTuple
@@ -16,13 +16,16 @@ from common.client.progress import LONGEST_QUESTION_S
 from common.errors import RequestError, UnavailableError
 from common.protocol.messages import COUNTED_VALUES, PAGE_MESSAGES, Count, Counted
 from common.protocol.search import NAME_CHARACTERS
+from common.protocol.summaries import FinalSteps
 from common.query import dimensions
 from common.query.reducers.histograms import MOST_BINS
-from common.query.reducers.summaries import KEPT_VALUES, PERCENT, STATISTIC, Summary
+from common.query.reducers.summaries import KEPT_VALUES, STATISTIC, Summary
 from common.query.reducers.templates import Paced
+from common.query.sketch import PERCENT
 from common.query.steps import ALL_MS, SHORTEST_COUNTED_MS, step_at
 from common.telemetry.metrics import Timing
 from common.times import zone_of
+from facade import previous_release
 from facade.api import query
 from facade.api.read.groups import Listing, merge_similar, plain_step_of, step_of
 from facade.api.read.patterns import PatternSearch
@@ -35,6 +38,7 @@ OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
+STEP_POINTS = 2_000_000  # limit on the points of all groups of a step; beyond it, they become sketches
 UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
 
 
@@ -92,7 +96,9 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     wanted = query.parse(others, has_topics=has_topics)
     percents = [*percentiles.split(","), *([sort[1:]] if sort.startswith("p") else [])] if given.get("of") else []
     listing = Listing(form, group, query.number(given, "top", COUNTED_VALUES), percents)
-    unlisted = 2 if form == "by" and group else 0  # the keys of the absent and the empty value
+    final = None
+    if percents and not listing.merges:
+        final = FinalSteps(wanted.after, wanted.before, tuple(percents), listing.top, listing.unlisted)
     request = Count(
         step_ms=step_ms,
         after=wanted.after,
@@ -100,12 +106,13 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
         search=wanted.search,
         by=() if by == (dimensions.LEVEL,) else by,
         by_level=by == (dimensions.LEVEL,),
-        top=PAGE_MESSAGES if listing.merges else min(listing.top + unlisted, PAGE_MESSAGES),
+        top=PAGE_MESSAGES if listing.merges else min(listing.top + len(listing.unlisted), PAGE_MESSAGES),
         of=query.field_name(given, "of"),
         tz=tz,
         group=group,
         sort="" if sort == "messages" else sort,
         bins=bins,
+        final=final,
     )
     return Question(wanted, request, step, listing)
 
@@ -174,6 +181,7 @@ class _StepMerger(Merger[Counted]):
         self._complete: dict[int, CountedStep | Summary] = {}  # groups that are merged wait for all steps
         empty = partial(Summary.for_count, question.request.sort, question.request.bins)
         self._unfinished: dict[int, Summary] = defaultdict(empty)  # at most one step between two replies
+        self._skipped: Counter[int] = Counter()  # of each step
 
     def add(self, reply: Counted) -> None:
         question, unfinished = self._question, self._unfinished
@@ -190,17 +198,28 @@ class _StepMerger(Merger[Counted]):
                 plain[begin_ms] = listed
                 continue
             step = unfinished[begin_ms]
-            if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:
-                step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
-            sent.add_to(step)
-            if step.histogram:
-                step.histogram.add(*reply.histograms[index])
+            _add_step(reply, index, step)
+            self._skipped[begin_ms] = step.skipped
+            if is_shared:
+                self._limit_points(step)
         for begin_ms in self._paced(sorted([*plain, *unfinished.keys() - {split_ms}])):
             if begin_ms in plain:
                 self._complete[begin_ms] = plain[begin_ms]
                 continue
             summary = unfinished.pop(begin_ms)
+            for numbers in self._paced(list(summary.numbers.values())):  # sorting all at once would stall the server
+                numbers.points.settle()
             self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
+
+    def _limit_points(self, step: Summary) -> None:
+        all_points = [numbers.points for numbers in step.numbers.values()]
+        if sum(len(points.numbers) for points in all_points) <= STEP_POINTS:
+            return
+        for points in self._paced(all_points):
+            points.settle()
+        if sum(len(points.numbers) for points in all_points) > STEP_POINTS * 3 // 4:  # or this would soon be repeated
+            for points in self._paced(all_points):
+                points.to_sketch()
 
     def _add_totals(self, reply: Counted, split_ms: int | None) -> None:
         """Like `add`, for steps that are only a number. Summaries would take ten times as long."""
@@ -236,7 +255,23 @@ class _StepMerger(Merger[Counted]):
             _step(question, begin_ms, step, is_partial=not complete) if isinstance(step, Summary) else step
             for begin_ms, step in (self._paced(chosen) if question.listing.merges else chosen)
         ]
-        return Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
+        answer = Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
+        skipped = sum(self._skipped[begin_ms] for begin_ms, _ in chosen)
+        return replace(answer, skipped={question.request.of: skipped}) if skipped else answer
+
+
+def _add_step(reply: Counted, index: int, step: Summary) -> None:
+    """Merge one step of a reply into what earlier replies had of it."""
+    sent = reply.summaries[index]
+    if len(step.values.counts) + len(sent.values) > 2 * KEPT_VALUES:
+        step.keep(KEPT_VALUES)  # a Tally would drop values, but not their numbers
+    if reply.caveats:
+        reply.caveats[index].add_to(step)
+        sent.add_to(step)
+    else:
+        previous_release.add_summary(sent, step)
+    if step.histogram:
+        step.histogram.add(*reply.histograms[index])
 
 
 def _step_split_by(cursor: str | None, request: Count) -> int | None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from common import ids
 from common.protocol.summaries import SentSummary
 from common.query.dimensions import PATTERN, characters_of, key_of, values_of
-from common.query.reducers.summaries import EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary
+from common.query.reducers.summaries import REST, VALUE_CHARACTERS, Summary
 from common.query.reducers.templates import Paced
 from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
 
@@ -34,6 +34,11 @@ class Listing(NamedTuple):
         """True if the steps must pass `merge_similar`."""
         return PATTERN in self.dimensions
 
+    @property
+    def unlisted(self) -> tuple[str, ...]:
+        """The keys that form no group. With `by`, those are an absent and an empty value, as for a field."""
+        return (key_of([None]), key_of([""])) if self.form == "by" and self.dimensions else ()
+
 
 def merge_similar(
     summaries: Collection[Summary],
@@ -56,11 +61,11 @@ def merge_similar(
 
 def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
     """A step as clients get it; `is_partial` means that other responses have more of it. Consumes the summary."""
-    if listing.form == "by" and listing.dimensions:  # as for a field, an absent or empty value forms no group
-        summary.drop([key_of([None]), key_of([""])])
+    summary.drop(listing.unlisted)
     summary.keep(listing.top)
     tally = summary.values
     statistics = {key: numbers.statistics(listing.percentiles) for key, numbers in summary.numbers.items()}
+    inexact = {name for numbers in summary.numbers.values() for name in numbers.approximate(listing.percentiles)}
     values: dict[str, list[str | None]] = {key: values_of(key) if listing.dimensions else [key] for key in tally.counts}
     lengths = [characters_of(name) for name in listing.dimensions] or [VALUE_CHARACTERS]
     is_truncated = any(
@@ -71,7 +76,8 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bo
         summary.messages,
         more_values=tally.has_more or UNSET,
         approximate=tally.is_approximate or is_truncated or (is_partial and tally.has_more) or UNSET,
-        approximate_percentiles=statistics.get("", {}).get("count", 0) > EXACT_NUMBERS or UNSET,
+        approximate_percentiles=any(numbers.is_sketched for numbers in summary.numbers.values()) or UNSET,
+        approximate_stats=[name for name in statistics.get("", ()) if name in inexact] or UNSET,
         stats=statistics.get("", UNSET),
         rest=_rest(summary, statistics) if listing.form else UNSET,
         distribution=[Bin(*members) for members in summary.histogram.to_bins()] if summary.histogram else UNSET,

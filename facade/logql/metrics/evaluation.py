@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from common.errors import RequestError
+from common.errors import QuerySizeError, RequestError
+from common.query.caveats import Caveats
 from facade.logql import syntax
 from facade.logql.metrics import vectors
 from facade.logql.metrics.grid import Grid
@@ -29,13 +30,26 @@ class Series(NamedTuple):
 
 
 def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[Series]:
-    """The series of a query, in the order of their labels unless the query ranks them.
+    """The series of a query, in the order of their labels unless the query ranks them. `source` gets the caveats.
 
     Raises:
         RequestError: the query exceeds a limit.
         UnavailableError: no node has answered, or the request must end.
     """
-    evaluation, points = _Evaluation(grid, source), defaultdict[Labels, list[tuple[int, float]]](list)
+    try:
+        return _series(query, _Evaluation(grid, source, sketches=False))
+    except QuerySizeError:
+        if not _has_quantile(query):
+            raise
+    # As in a table, percentiles become approximate before a query is refused.
+    source.memory.start_over()
+    source.caveats = Caveats()
+    return _series(query, _Evaluation(grid, source, sketches=True))
+
+
+def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series]:
+    grid, source, _ = evaluation
+    points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, vector in source.paced(zip(grid.times_ms, evaluation.vectors(query, set()), strict=True)):
         source.memory.add(POINT_BYTES * min(len(vector), SERIES))
         for labels, value in itertools.islice(vector.items(), SERIES + 1):
@@ -60,6 +74,7 @@ def sample_text(value: float) -> str:
 class _Evaluation(NamedTuple):
     grid: Grid
     source: LogSource
+    sketches: bool
 
     def vectors(self, query: syntax.MetricQuery, named: set[str]) -> Iterator[Vector]:
         """The vector of each point. An enclosing `by` has `named` fields, which series then have as labels."""
@@ -73,7 +88,7 @@ class _Evaluation(NamedTuple):
             case syntax.Vector(value):
                 return self._constant(value)
             case syntax.RangeAggregation():
-                function = RangeFunction(query, self.grid, self.source)
+                function = RangeFunction(query, self.grid, self.source, sketches=self.sketches)
                 return function.vectors(_grouped(function.stream_labels() | named, query.grouping))
             case syntax.VectorAggregation():
                 return self._aggregated(query, named)
@@ -86,11 +101,12 @@ class _Evaluation(NamedTuple):
     def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
         grouping, operand = query.grouping or syntax.LabelGrouping(()), query.operand
         if isinstance(operand, syntax.RangeAggregation) and not operand.grouping:
-            function = RangeFunction(operand, self.grid, self.source)
+            function = RangeFunction(operand, self.grid, self.source, sketches=self.sketches)
             if function.absorbs(query.function):
                 return function.vectors(_grouped(function.stream_labels() | named, grouping))
         named = _grouped(named, grouping) | (named if query.function in _RANKINGS else set())
-        return map(vectors.Aggregator(query, self.source.paced).apply, self.vectors(operand, named))
+        aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
+        return map(aggregator.apply, self.vectors(operand, named))
 
     def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector] | float:
         left, right, paced = self._operand(query.left, named), self._operand(query.right, named), self.source.paced
@@ -110,6 +126,14 @@ def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str
     if grouping.without:
         return labels.difference(grouping.labels)
     return set(grouping.labels) - ({"level"} if "detected_level" in grouping.labels else set())
+
+
+def _has_quantile(query: syntax.MetricQuery) -> bool:
+    if isinstance(query, syntax.BinaryOperation):
+        return _has_quantile(query.left) or _has_quantile(query.right)
+    if isinstance(query, syntax.VectorAggregation):
+        return _has_quantile(query.operand)
+    return isinstance(query, syntax.RangeAggregation) and query.quantile is not None
 
 
 def _is_ranked(query: syntax.MetricQuery) -> bool:

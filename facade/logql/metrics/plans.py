@@ -7,6 +7,7 @@ row has the start of its bucket in milliseconds, the values of the labels, and a
 from collections.abc import Sequence
 
 from common.query.expressions import Aggregate, Arithmetic, Dimension, Value
+from common.query.functions.base import AggregateFunction, ListAggregate
 from common.query.plan import Plan
 from common.query.schema import TIME
 from common.query.stages.base import Stage
@@ -19,6 +20,7 @@ from facade.logql.metrics.grid import RangeWindows
 LINE_COUNT = Plan((Stats((Aggregate("lines", "count"),)),))
 
 _NUMBER, _BIN = "\0number", "\0bin"  # computed fields, which must not replace stored ones
+_HIGHEST = Aggregate("number", "max", Value(_NUMBER))
 
 
 def results(
@@ -30,12 +32,19 @@ def results(
     )
 
 
-def partials(windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: str) -> Plan:
-    """A table whose buckets can be merged. It has sums for a mean, and the bins of a histogram for a percentile."""
-    if function != "percentile":
-        return results(windows, labels, measured, "sum" if function == "mean" else function, "")
+def partials(
+    windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: AggregateFunction
+) -> Plan:
+    """A table whose rows the accumulator of a function can take in. For a percentile, each number has a row."""
+    if isinstance(function, ListAggregate):
+        return _plan(windows, [*labels, Value(_NUMBER)], measured, _HIGHEST)
+    return results(windows, labels, measured, function.partial or function.name, "")
+
+
+def sketches(windows: RangeWindows, labels: Sequence[Value], measured: Value | None) -> Plan:
+    """Like `partials` for a percentile, with a row for each bucket of `common.query.sketch`."""
     binning = Math(_BIN, Arithmetic("coarse", (Value(_NUMBER),)))
-    return _plan(windows, [*labels, Value(_BIN)], measured, Aggregate("number", "max", Value(_NUMBER)), binning)
+    return _plan(windows, [*labels, Value(_BIN)], measured, _HIGHEST, binning)
 
 
 def _plan(

@@ -4,7 +4,6 @@ If its windows do not overlap, each is one bucket of a table (see `plans`). Othe
 Only a value that the pipeline formats makes the facade read the lines themselves.
 """
 
-import functools
 import math
 import re
 import sys
@@ -12,11 +11,14 @@ from collections.abc import Collection, Iterator, Sequence
 from decimal import Decimal
 
 from common import ids
-from common.errors import RequestError, TableLimitError
-from common.query import quantities
+from common.errors import QuerySizeError, RequestError, TableLimitError
+from common.query import functions, quantities
+from common.query.caveats import Caveats
 from common.query.expressions import Value
+from common.query.functions.base import AggregateFunction, StateAggregate, is_huge
+from common.query.functions.percentile import Percentile
 from common.query.plan import Plan
-from common.query.reducers.summaries import PERCENT
+from common.query.sketch import PERCENT
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid
@@ -31,6 +33,7 @@ from facade.memory import LogqlMemory
 SERIES_LABELS = 60  # limit on the labels of a series; a table needs four more columns
 SERIES_BYTES = 600  # the objects of a series in all vectors and windows, without its labels
 
+# The aggregate that each range function computes.
 _FUNCTIONS: dict[str, str] = {
     "count_over_time": "count",
     "bytes_over_time": "sum",
@@ -45,16 +48,25 @@ _READERS = {"": quantities.number, "seconds": quantities.seconds, "bytes": quant
 
 
 class RangeFunction:
-    """One range function of a query."""
+    """One range function of a query. If it `sketches`, the nodes merge the close numbers of a sliding quantile."""
 
-    def __init__(self, query: RangeAggregation, grid: Grid, source: LogSource) -> None:
+    def __init__(self, query: RangeAggregation, grid: Grid, source: LogSource, *, sketches: bool = False) -> None:
+        self._sketches = sketches
         self._query, self._source = query, source
         self._windows = grid.windows(query.range_ms, query.offset_ms)
         self._pipeline = LogPipeline(query.log, source.labels)
         self._translation = self._pipeline.translation
         of_rate = "sum" if query.unwrap else "count"
         self._function = of_rate if query.function == "rate" else _FUNCTIONS[query.function]
-        self._percent = 100 * Decimal(repr(query.quantile or 0))
+        self._percent = ""
+        self._aggregate: AggregateFunction
+        if query.quantile is None:
+            self._aggregate = functions.aggregates()[self._function]()
+        else:
+            share = Decimal(repr(query.quantile))
+            self._percent = f"{(100 * share).normalize():f}"
+            self._aggregate = Percentile.of_share(share)
+        self._label = query.unwrap.label if query.unwrap else ""
 
     def stream_labels(self) -> set[str]:
         """The labels that tell its series apart if the query names no others."""
@@ -63,7 +75,9 @@ class RangeFunction:
 
     def absorbs(self, aggregation: str) -> bool:
         """True if aggregating its series gives the same as joining their lines, as for a sum of counts."""
-        return (aggregation, self._function) in {("sum", "count"), ("sum", "sum"), ("min", "min"), ("max", "max")}
+        if not isinstance(self._aggregate, StateAggregate) or self._aggregate.partial:
+            return False
+        return set(self._aggregate.merges.values()) == {aggregation}
 
     def vectors(self, labels: Collection[str]) -> Iterator[Vector]:
         """The vector of each point, with a series for each combination of some labels."""
@@ -85,11 +99,14 @@ class RangeFunction:
         if isinstance(measured, Derived) or len(keys) < len(names) or not self._translation.is_exact:
             return self._slide(self._samples_of_lines(series))
 
-        percent = f"{self._percent.normalize():f}" if self._function == "percentile" else ""
-        if not self._windows.overlap and re.fullmatch(f"{PERCENT}?", percent):
-            plan = plans.results(self._windows, keys, measured, self._function, percent)
+        if not self._windows.overlap and re.fullmatch(f"{PERCENT}?", self._percent):
+            plan = plans.results(self._windows, keys, measured, self._function, self._percent)
             return self._by_window(self._samples_of_table(series, plan))
-        plan = plans.partials(self._windows, keys, measured, self._function)
+        if self._sketches and self._percent:
+            self._mark_approximate()
+            plan = plans.sketches(self._windows, keys, measured)
+        else:
+            plan = plans.partials(self._windows, keys, measured, self._aggregate)
         return self._slide(self._samples_of_table(series, plan))
 
     def _measured(self) -> Value | Derived | None:
@@ -111,20 +128,40 @@ class RangeFunction:
             yield vector
 
     def _slide(self, samples: Iterator[Sample]) -> Iterator[Vector]:
-        state = functools.partial(sliding.new_state, self._function, self._percent)
-        return sliding.slide(samples, self._windows, state, self._source.paced, self._source.memory.add)
+        source = self._source
+        return sliding.slide(
+            samples,
+            self._windows,
+            self._aggregate,
+            source.paced,
+            add_memory=source.memory.add,
+            mark_approximate=self._mark_approximate,
+        )
+
+    def _mark_approximate(self) -> None:
+        name = self._query.function
+        self._source.caveats.approximate.add(f"{name}({self._label})" if self._label else name)
+
+    def _pass_on(self, caveats: Caveats) -> None:
+        """Give the caveats of a table the names that the query has."""
+        for column, values in caveats.skipped.items():
+            self._source.caveats.skip(self._label, values, caveats.examples[column])
+        # What makes the partial sums of a mean approximate need not make the mean so. Its accumulator decides.
+        is_partial = self._windows.overlap and self._aggregate.partial
+        if "number" in caveats.approximate and not is_partial:
+            self._mark_approximate()
 
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
         (starts_ms, length_ms), labels = self._windows, slice(1, 1 + len(series.names))
         try:
-            for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan):
+            for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
                 if (row[0] - starts_ms.start) % starts_ms.step < length_ms:
                     number = math.nan if row[-2] is None else row[-2]  # a sum has overflowed
                     yield row[0], series[row[labels]], number, row[-1]
         except TableLimitError as error:  # its advice is in the language of tables
             advice = "choose a longer step, a shorter range, or fewer labels, such as sum by (host) (…)"
-            raise RequestError(f"the series of {self._query.function} have too many points; {advice}") from error
+            raise QuerySizeError(f"the series of {self._query.function} have too many points; {advice}") from error
 
     def _samples_of_lines(self, series: "_SeriesLabels") -> Iterator[Sample]:
         """A sample for each line. The lines are counted first, so that too many are refused at once."""
@@ -132,13 +169,22 @@ class RangeFunction:
         [[matches]] = self._source.rows(self._translation.search, after, before, plans.LINE_COUNT)
         check_formatted(matches)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
-            if (number := self._number_of(line)) is not None and math.isfinite(number):
+            if (number := self._number_of(line)) is not None:
                 yield ids.time_ms(message_id), series[tuple(map(line.value, series.names))], number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
-        if unwrap := self._query.unwrap:
-            return _READERS[unwrap.unit](line.value(unwrap.label))
-        return 1 if self._function == "count" else len(line.text.encode())
+        """What a line contributes, with the caveats that a table would have; None if it has no number."""
+        if not self._query.unwrap:
+            return 1 if self._function == "count" else len(line.text.encode())
+        text = line.value(self._label)
+        number = _READERS[self._query.unwrap.unit](text)
+        if number is None or not math.isfinite(number):
+            if text:  # in LogQL, an empty label is absent
+                self._source.caveats.skip(self._label, 1, text)
+            return None
+        if is_huge(number):
+            self._mark_approximate()
+        return number
 
 
 class _SeriesLabels(dict[tuple[str | None, ...], Labels]):

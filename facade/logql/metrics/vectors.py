@@ -8,6 +8,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import Protocol, TypeVar
 
+from common.query import functions
+from common.query.caveats import Caveats
+from common.query.functions.base import AggregateFunction
 from facade.logql.syntax import BinaryOperation, LabelGrouping, VectorAggregation
 
 INNER_SERIES = 100_000  # limit on the series of a range function
@@ -28,15 +31,25 @@ class PacedLoop(Protocol):
 class Aggregator:
     """Applies an aggregation, such as `sum by (host)`, to one vector after another."""
 
-    def __init__(self, query: VectorAggregation, paced: PacedLoop) -> None:
+    def __init__(self, query: VectorAggregation, paced: PacedLoop, caveats: Caveats) -> None:
+        self._caveats = caveats
         self._function, self._k, self._grouping, self._paced = query.function, query.k, query.grouping, paced
         self._group_of = functools.cache(functools.partial(_group_of, query.grouping or LabelGrouping(())))
 
     def apply(self, vector: Vector) -> Vector:
         groups = self._groups(vector)
-        if reduce := _REDUCERS.get(self._function):
-            return {group: reduce([*members.values()]) for group, members in self._paced(groups.items())}
+        if self._function in _AGGREGATES:
+            aggregate = functions.aggregates()[_AGGREGATES[self._function]]()
+            return {group: self._result(aggregate, members) for group, members in self._paced(groups.items())}
         return {labels: vector[labels] for members in self._paced(groups.values()) for labels in self._ranked(members)}
+
+    def _result(self, aggregate: AggregateFunction, members: Vector) -> float:
+        state = aggregate.accumulator()
+        for value in self._paced(members.values()):
+            state.add(value)
+        if aggregate.is_approximate(state):
+            self._caveats.approximate.add(self._function)
+        return float(aggregate.result_of(state))
 
     def _groups(self, vector: Vector) -> dict[Labels, Vector]:
         if vector and not self._grouping:
@@ -100,13 +113,8 @@ def _power(base: float, exponent: float) -> float:
         return math.copysign(math.inf, base) if exponent % 2 == 1 else math.inf
 
 
-_REDUCERS: dict[str, Callable[[list[float]], float]] = {
-    "sum": sum,
-    "count": len,
-    "avg": lambda values: sum(values) / len(values),
-    "min": lambda values: min(itertools.filterfalse(math.isnan, values), default=math.nan),
-    "max": lambda values: max(itertools.filterfalse(math.isnan, values), default=math.nan),
-}
+# The aggregate that each of LogQL's aggregations computes. The others rank series.
+_AGGREGATES = {"sum": "sum", "count": "count", "avg": "mean", "min": "min", "max": "max"}
 _COMPARISONS = {
     "==": operator.eq,
     "!=": operator.ne,

@@ -1,22 +1,28 @@
 """Adds Arrow columns to the summaries of `common.query.reducers.summaries`."""
 
 import math
-from collections.abc import Collection
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.query.arrow import quantities
+from common.query import sketch
+from common.query.arrow import columns, quantities
+from common.query.functions.min import Minimum
+from common.query.functions.sum import Sum
+from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
-from common.query.reducers.summaries import BUCKET_RATIO, EXACT_NUMBERS, REST, VALUE_CHARACTERS, Summary, Tally
+from common.query.reducers.summaries import REST, VALUE_CHARACTERS, Summary, Tally
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged
-BUCKETS = 80_000.0  # the logarithm of every positive float is within so many buckets of zero
+FEW_POINTS = 5_000  # keep their duplicates, because merging them would take longer than it saves
 CELL_DIGITS = 13  # significant digits that the cells of a histogram tell apart
 ROUNDING = 1e-15  # relative error of a division, by which 0.3 / 0.1 would fall into cell 2
 
-_POINTS = ["group", "sum", "min", "max", "count"]  # the columns for some close numbers
+_MERGES = {**Sum.merges, **Minimum.merges}  # the parts of the state of a group, besides its points
+_POINTS = ["group", "point", "weight"]  # the columns for some equal or close numbers
 _GROUPS = pa.dictionary(pa.int32(), pa.string())  # the type of the first; it is null for numbers without a group
 
 
@@ -72,61 +78,95 @@ def compact(column: pa.Array) -> pa.Array:
     return column.dictionary_decode().dictionary_encode() if len(column.dictionary) > len(column) else column
 
 
+def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:
+    """What a NumberTable takes for each message: its `number`, maybe its `group`, and the parts of its _MERGES."""
+    numbers = numbers_of(compact(texts.dictionary_encode()))
+    different = columns.finite(numbers.dictionary)
+    state = Sum().add(different) | Minimum().add(different)
+    rows = {part: cells.take(numbers.indices) for part, cells in state.items()}
+    rows["number"] = numbers
+    if groups is not None:
+        rows["group"] = groups.dictionary_encode()
+    return pa.record_batch(rows)
+
+
 class NumberTable:
     """The numbers of one step with their groups, in Arrow: Python would need long for each of their many points."""
 
     def __init__(self) -> None:
-        self._numbers: list[pa.Array] = []  # dictionary arrays that are not yet among the points
-        self._groups: list[pa.Array] = []  # of those numbers
+        self._skipped = 0
+        self._rows: list[pa.Table] = []  # that are not yet among the points and the states
         self._waiting = 0  # their total length
         self._tables: list[pa.Table] = []  # of _POINTS
+        self._states: list[pa.Table] = []  # with `group` and some of _MERGES
+        self._sketched: set[str | None] = set()  # the groups whose points are buckets
         self._limit = WAITING_POINTS
 
     def exceeds(self, points: int) -> bool:
         """True if it has more than so many points."""
         if self._waiting and self._points() + self._waiting > points:
             self._count_waiting()
+        if self._points() > points:
+            self._merge()
         return self._points() > points
 
-    def add(self, numbers: pa.Array, groups: pa.Array | None) -> None:
-        """Add the finite ones of some numbers. Both are dictionary arrays, without null in their dictionaries."""
-        if numbers.null_count == len(numbers):
+    def add(self, rows: pa.RecordBatch) -> None:
+        """Add a slice of `rows_of`."""
+        lowest = rows["lowest"]
+        self._skipped += lowest.null_count - rows["number"].null_count
+        if lowest.null_count == len(rows):
             return
-        if numbers.null_count:
-            rows = pc.indices_nonzero(numbers.indices.is_valid())
-            numbers, groups = numbers.take(rows), None if groups is None else groups.take(rows)
-        self._numbers.append(compact(numbers))
-        self._groups.append(pa.nulls(len(numbers), _GROUPS) if groups is None else compact(groups))
-        self._waiting += len(numbers)
+        if lowest.null_count:
+            rows = rows.take(pc.indices_nonzero(lowest.is_valid()))
+        cells = dict(zip(rows.column_names, rows.columns, strict=True))
+        cells["number"] = compact(cells["number"])
+        cells["group"] = compact(cells["group"]) if "group" in cells else pa.nulls(len(rows), _GROUPS)
+        self._rows.append(pa.table(cells))
+        self._waiting += len(rows)
         if self._waiting > WAITING_NUMBERS:
             self._count_waiting()
 
     def add_to(self, summary: Summary, *, is_grouped: bool = False) -> None:
         """Add the distribution of all numbers to a summary, and those of its values and of the rest."""
+        summary.skipped += self._skipped
         if self._waiting:
             self._count_waiting()
         if not self._points():
             return
-        table = pa.concat_tables(self._tables)
-        grouped = together = _merged(_with_rest(table, summary.values.counts) if is_grouped else table)
+        points = pa.concat_tables(self._tables)
+        states = _concatenated(self._states)
+        everything = summary.numbers[""]
         if is_grouped:
-            together = _merged(grouped.set_column(0, "group", pa.nulls(len(grouped), _GROUPS)))
-            members = [("sum", "sum"), ("min", "min"), ("max", "list"), ("count", "list")]
-            table = grouped.sort_by("max")  # a facade sorts these faster
-            distributions = table.group_by("group", use_threads=False).aggregate(members)
-            columns = distributions["group"].cast(pa.string()), *distributions.columns[1:]  # strings convert faster
-            for value, *distribution in zip(*(column.to_pylist() for column in columns), strict=True):
-                summary.numbers[value].add(*distribution)
-        points, weights = together.select(["max", "count"]).sort_by("max").to_pydict().values()
-        summary.numbers[""].add(pc.sum(together["sum"]).as_py(), pc.min(together["min"]).as_py(), points, weights)
+            listed = summary.values.counts
+            sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
+            points = _reduced(_with_rest(points, listed), sketched).sort_by("point")
+            lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
+            names = lists["group"].cast(pa.string())  # strings convert faster
+            for name, *members in zip(*(cells.to_pylist() for cells in (names, *lists.columns[1:])), strict=True):
+                _add_points(summary.numbers[name], *members, is_sketched=name in sketched)
+            for state in _merged_states(_with_rest(states, listed)).to_pylist():
+                _add_state(summary.numbers[state["group"]], state)
+                _add_state(everything, state)
+            points = points.set_column(0, "group", pa.nulls(len(points), _GROUPS))
+            self._sketched |= sketched
+        else:
+            _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
+        together: set[str | None] = {None} if self._sketched else set()
+        numbers, weights = _reduced(points, together).select(["point", "weight"]).sort_by("point").to_pydict().values()
+        _add_points(everything, numbers, weights, is_sketched=bool(together))
 
     def _points(self) -> int:
         return sum(map(len, self._tables))
 
     def _count_waiting(self) -> None:
         """Make one point of the equal numbers of each group. The more batches it covers, the fewer points remain."""
-        numbers, groups = pa.concat_arrays(self._numbers), pa.concat_arrays(self._groups)
-        self._numbers, self._groups, self._waiting = [], [], 0
+        rows = _concatenated(self._rows)
+        self._rows, self._waiting = [], 0
+        self._states.append(rows.drop_columns("number"))
+        if sum(map(len, self._states)) > WAITING_NUMBERS:
+            self._states = [_merged_states(_concatenated(self._states))]
+
+        numbers, groups = rows["number"].combine_chunks(), rows["group"].combine_chunks()
         size = pa.scalar(len(numbers.dictionary), pa.int64())
         codes = groups.indices.fill_null(len(groups.dictionary)) if groups.null_count else groups.indices
         pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).value_counts().flatten()
@@ -135,41 +175,76 @@ class NumberTable:
         if groups.null_count:
             codes = pc.if_else(pc.less(codes, len(groups.dictionary)), codes, None)
         groups = pa.DictionaryArray.from_arrays(codes.cast(pa.int32()), groups.dictionary, safe=False)
-        table = pa.table([groups, pc.multiply(values, counts), values, values, counts], names=_POINTS)
-        is_finite = pc.is_finite(values)
-        self._tables.append(table.filter(is_finite) if is_finite.false_count else table)
+        self._tables.append(pa.table([groups, values, counts], names=_POINTS))
         if self._points() > self._limit:
-            self._tables = [_merged(pa.concat_tables(self._tables))]
+            self._merge()
+
+    def _merge(self) -> None:
+        if len(self._tables) > 1 or self._points() > self._limit:
+            self._tables = [_reduced(pa.concat_tables(self._tables), self._sketched)]
             self._limit = self._points() + WAITING_POINTS
 
 
-def _with_rest(points: pa.Table, listed: Collection[str]) -> pa.Table:
-    """The same points, with REST as the group of those that are in no listed one."""
-    names = points["group"].combine_chunks()
+def _add_points(distribution: Distribution, numbers: list[float], weights: list[int], *, is_sketched: bool) -> None:
+    distribution.points.is_sketched |= is_sketched
+    distribution.points.add_all(numbers, weights)
+    distribution.total.count = distribution.points.count
+
+
+def _add_state(distribution: Distribution, state: Mapping[str, Any]) -> None:
+    distribution.total.add_state(state)
+    distribution.lowest.add(state["lowest"])
+
+
+def _parts(states: pa.Table) -> list[str]:
+    return [part for part in states.column_names if part in _MERGES]
+
+
+def _concatenated(tables: Sequence[pa.Table]) -> pa.Table:
+    """Batches may lack different parts of a state."""
+    return tables[0] if len(tables) == 1 else pa.concat_tables(tables, promote_options="default")
+
+
+def _merged_states(states: pa.Table) -> pa.Table:
+    """One state for each group."""
+    parts = _parts(states)
+    names = states["group"].combine_chunks()
+    coded = states.select(parts).append_column("group", names.indices)
+    merged = coded.group_by("group", use_threads=False).aggregate([(part, _MERGES[part]) for part in parts])
+    groups = pa.DictionaryArray.from_arrays(merged["group"].combine_chunks(), names.dictionary, safe=False)
+    return pa.table([groups, *merged.columns[1:]], names=["group", *parts])
+
+
+def _with_rest(table: pa.Table, listed: Collection[str]) -> pa.Table:
+    """The same rows, with REST as the group of those that are in no listed one."""
+    names = table["group"].combine_chunks()
     known = pa.array([*listed, REST], pa.string())
     indices = pc.index_in(names.dictionary, known).take(names.indices).fill_null(len(listed))
-    return points.set_column(0, "group", pa.DictionaryArray.from_arrays(indices, known, safe=False))
+    groups = pa.DictionaryArray.from_arrays(indices, known, safe=False)
+    return table.set_column(table.column_names.index("group"), "group", groups)
 
 
-def _merged(points: pa.Table) -> pa.Table:
-    """Merge the equal points of each group, and in a group of over EXACT_NUMBERS numbers those of each bucket.
-
-    The points of a single `_count_waiting` in small groups are returned as they are, because few of them are equal.
-    """
-    names, numbers = points["group"].combine_chunks(), points["max"]
-    table, keys = points.set_column(0, "group", names.indices), numbers
-    has_large = are_all_large = pc.sum(points["count"], min_count=0).as_py() > EXACT_NUMBERS
-    if has_large and names.null_count < len(names):
-        sizes = table.group_by("group", use_threads=False).aggregate([("count", "sum")])
-        large = sizes["group"].filter(pc.greater(sizes["count_sum"], EXACT_NUMBERS))
-        has_large, are_all_large = len(large) > 0, len(large) == len(sizes)
-    if has_large:
-        logarithms = pc.max_element_wise(pc.floor(pc.logb(pc.abs(numbers), BUCKET_RATIO)), -BUCKETS)  # also of 0
-        buckets = pc.multiply(pc.add(logarithms, 2 * BUCKETS), pc.sign(numbers))
-        keys = buckets if are_all_large else pc.if_else(pc.is_in(names.indices, large), buckets, numbers)
-    elif numbers.num_chunks == 1:
+def _reduced(points: pa.Table, sketched: set[str | None]) -> pa.Table:
+    """Merge the equal points of each group. A group with over EXACT_POINTS different ones is added to `sketched`."""
+    if len(points) <= min(FEW_POINTS, sketch.EXACT_POINTS) and not sketched:
         return points
-    totals = [("sum", "sum"), ("min", "min"), ("max", "max"), ("count", "sum")]
-    merged = table.append_column("key", keys).group_by(["group", "key"], use_threads=False).aggregate(totals)
+    points = _merged_points(points, sketched)
+    if len(points) <= sketch.EXACT_POINTS:
+        return points
+    names, sizes = points["group"].combine_chunks().value_counts().flatten()
+    large = names.filter(pc.greater(sizes, sketch.EXACT_POINTS)).to_pylist()
+    sketched.update(large)
+    return _merged_points(points, sketched) if large else points
+
+
+def _merged_points(points: pa.Table, sketched: Collection[str | None]) -> pa.Table:
+    """Merge the equal points of each group, and in `sketched` groups those of each bucket."""
+    names = points["group"].combine_chunks()
+    keys = pc.add(points["point"].combine_chunks(), 0.0)  # -0 is no number of its own
+    if sketched:
+        is_sketched = pc.is_in(names.cast(pa.string()), pa.array(sketched, pa.string()))
+        keys = pc.if_else(is_sketched, sketch.buckets_of(keys), keys)
+    table = points.set_column(0, "group", names.indices).append_column("key", keys)
+    merged = table.group_by(["group", "key"], use_threads=False).aggregate([("point", "max"), ("weight", "sum")])
     groups = pa.DictionaryArray.from_arrays(merged["group"].combine_chunks(), names.dictionary, safe=False)
     return pa.table([groups, *merged.columns[2:]], names=_POINTS)

@@ -11,11 +11,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, Count, Counted, StepCount
-from common.protocol.summaries import SENT_VALUES, SentHistogram, SentSummary
+from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES, Count, Counted, StepCount
+from common.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
 from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN, characters_of, is_field, key_of
 from common.query.reducers.summaries import VALUE_CHARACTERS, Summary
+from common.query.sketch import EXACT_POINTS
 from common.query.steps import even_ms
 from nodes.query import dimensions, grouping, searching, sources
 from nodes.query.limits import ScanLimits
@@ -28,6 +29,7 @@ from nodes.storage.batch import Batch, columns_named
 from nodes.storage.index import GRAINS_MS, PartIndex
 
 POINT_BYTES = 12  # of one point of a distribution in a reply
+PART_BYTES = 24  # of a distribution in a reply, besides its points and its value
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
 FEW_VALUES = 200  # of a batch in one step are added up in Python, because a call to Arrow would take longer
 FEW_KEYS = 24  # of any length stay below SENT_BYTES
@@ -41,7 +43,7 @@ class _StepSlice(NamedTuple):
 
     Attributes:
         groups: the messages by value, or if there are many, as a partial with the columns `group` and `messages`.
-        rows: the columns `number` and maybe `group`, if statistics are wanted and the batch has their field.
+        rows: see `aggregates.rows_of`; only if statistics are wanted and the batch has their field.
     """
 
     messages: int
@@ -83,6 +85,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         self._key_of = functools.lru_cache(SENT_VALUES)(functools.partial(_key_of, request.group))
         self._finished: dict[int, SentSummary] = {}
         self._histograms: list[SentHistogram] = []
+        self._caveats: list[SentCaveats] = []
         self._bytes = 0
         self._begin_ms: int | None = None  # of the current step
         self._current = Summary()
@@ -103,10 +106,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         prepared = prepared or self._count(batch, mask, groups)
         if not (request.of and (named := columns_named(batch, request.of))):
             return prepared
-        columns = {"number": aggregates.numbers_of(dimensions.first_of(named, mask).dictionary_encode())}
-        if groups is not None:
-            columns["group"] = groups.dictionary_encode()
-        return prepared._replace(rows=pa.record_batch(columns))
+        return prepared._replace(rows=aggregates.rows_of(dimensions.first_of(named, mask), groups))
 
     def merge(self, prepared: Sequence[_BatchSteps]) -> str | None:
         if not (self.request.is_grouped or self.request.of):
@@ -127,16 +127,25 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             return Counted(steps=totals, summaries=tuple(self._finished.values()), next=cursor, node="")
         request = self.request
         may_be_merged = cursor or request.after or request.before or PATTERN in request.group
-        self._finish_step(SENT_VALUES if may_be_merged or not self._values.rows else max(request.top, COUNTED_VALUES))
+        limit = SENT_VALUES if may_be_merged or not self._values.rows else max(request.top, COUNTED_VALUES)
+        self._finish_step(limit, self._final_form(cursor))
         listed = 0 if self.request.group else COUNTED_VALUES
         steps = (StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in self._finished.items())
         summaries, histograms = tuple(self._finished.values()), tuple(self._histograms)
-        return Counted(steps=tuple(steps), summaries=summaries, histograms=histograms, next=cursor, node="")
+        return Counted(
+            steps=tuple(steps),
+            summaries=summaries,
+            histograms=histograms,
+            caveats=tuple(self._caveats),
+            next=cursor,
+            node="",
+        )
 
     def is_full(self) -> bool:
-        room = (PAGE_BYTES - self._bytes) // POINT_BYTES
         is_crowded = len(self._current.values.counts) > SORTED_VALUES or self._values.groups > grouping.GROUPS
         is_crowded |= self._values.nbytes > self.limits.memory.answer_bytes
+        is_crowded |= self._bytes > PAGE_BYTES
+        room = EXACT_POINTS - self._bytes // POINT_BYTES  # so a single step without groups becomes a sketch first
         return len(self._finished) + 1 == PAGE_MESSAGES or is_crowded or self._numbers.exceeds(room)
 
     def is_large(self) -> bool:
@@ -222,7 +231,8 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             current.messages = 0
             current.values.counts.clear()
         else:
-            self._finish_step(request.top if self._finished else SENT_VALUES)
+            final = self._final_form(ids.last_id(max(begin_ms - 1, 0)))
+            self._finish_step(request.top if self._finished else SENT_VALUES, final)
             self._current, self._numbers = Summary.for_count(request.sort, request.bins), aggregates.NumberTable()
         self._begin_ms = begin_ms
 
@@ -235,7 +245,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         else:
             self._values.add(matches.groups)
         if rows := matches.rows:
-            self._numbers.add(rows["number"], rows["group"] if "group" in rows.column_names else None)
+            self._numbers.add(rows)
             if self._current.histogram:
                 aggregates.add_cells(self._current.histogram, rows["number"])
 
@@ -244,7 +254,18 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             self._values.add(pa.table({"group": list(counts), "messages": list(counts.values())}))
             counts.clear()
 
-    def _finish_step(self, limit: int) -> None:
+    def _final_form(self, cursor: str | None) -> FinalSteps | None:
+        """`Count.final`, if the current step is scanned up to a cursor, and no other reply has a part of it."""
+        request, final = self.request, self.request.final
+        if not final or self._begin_ms is None:
+            return None
+        begin_ms, end_ms = self._steps.at(self._begin_ms)
+        has_start = request.after == final.after or request.after < ids.first_id(begin_ms)
+        last_id = ids.last_id(min(end_ms - 1, ids.HIGHEST_MS))
+        has_end = cursor >= last_id if cursor else request.before == final.before or request.before > last_id
+        return final if has_start and has_end else None
+
+    def _finish_step(self, limit: int, final: FinalSteps | None) -> None:
         if self._begin_ms is not None:
             if self._values.rows:
                 self._move_values_to_arrow()
@@ -252,20 +273,36 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
                 counts = list(zip(first["group"], first["messages"], strict=True))
                 self._current.values.add(counts, has_more=self._values.groups > limit)
                 self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
+            if final:
+                self._current.drop(final.unlisted)
+                limit = final.top
             if self.request.of and not self.request.sort:  # Arrow then adds up the rest
                 self._current.values.keep(limit)
             self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
-            self._keep(self._begin_ms, SentSummary.of(self._current, limit, has_keys=bool(self.request.group)))
+            if not final:
+                self._fit_points()
+            percents = final.percents if final else ()
+            sent = SentSummary.of(self._current, limit, has_keys=bool(self.request.group), percents=percents)
+            self._keep(self._begin_ms, sent)
+            if self.request.of:
+                self._caveats.append(SentCaveats.of(self._current))
             if histogram := self._current.histogram:
                 self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
                 self._bytes += POINT_BYTES * len(histogram.cells)
 
+    def _fit_points(self) -> None:
+        """The last resort if one window of the scan has added more points than a frame can have."""
+        all_points = [numbers.points for numbers in self._current.numbers.values()]
+        if self._bytes + POINT_BYTES * sum(len(points.numbers) for points in all_points) > REPLY_BYTES:
+            for points in all_points:
+                points.to_sketch()
+
     def _keep(self, begin_ms: int, sent: SentSummary) -> None:
         self._finished[begin_ms] = sent
-        for value, _ in sent.values:  # a reply has it up to three times: in `steps`, in the summary, with its numbers
+        for value, _ in sent.values:  # a reply has it in `steps`, in the summary, and with its numbers
             self._bytes += 3 * (len(value.encode()) + 12)
         for numbers in sent.numbers:
-            self._bytes += POINT_BYTES * len(numbers.points)
+            self._bytes += PART_BYTES + POINT_BYTES * len(numbers.points)
 
 
 def _key_of(names: Sequence[str], group: Group) -> str:

@@ -3,6 +3,7 @@
 import itertools
 import json
 import math
+import random
 
 import pyarrow as pa
 import pytest
@@ -13,14 +14,16 @@ from common.protocol.tables import decoded_plan, encoded_plan
 from common.query import functions, reference
 from common.query.arrow import columns
 from common.query.cost import TimeBudget
-from common.query.functions.base import Input
+from common.query.functions.base import Accumulator, Finishing, Input, ListAggregate
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
 from common.query.parser import parse_table
 from common.query.plan import StagedQuery
 from common.query.schema import NOW
+from common.query.schema import NUMBERS as NUMBER_TYPE
 from common.query.stages.base import RowStage
 from common.query.syntax.stages import FunctionWithSyntax
+from nodes.query.grouping import partial_of
 from nodes.query.rows import BatchRows
 from nodes.storage.batch import MessageBatch
 from tests.support.samples import SAMPLE_RECORDS
@@ -94,3 +97,49 @@ def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messa
             for value in (row.fields().get(name) for row in kept)
         ]
         assert texts == batch.field(name).to_pylist(), name
+
+
+ACCUMULATING = [name for name, function in functions.aggregates().items() if function.accumulator is not Accumulator]
+RNG = random.Random(0)
+GROUPS_OF_NUMBERS = [
+    [0.1, 0.2, -0.3],
+    [7.0],
+    [1e15, 0.001],
+    [1 / 3, 2.0, 2.0],
+    [1e-20, 5e-324],
+    [4e15, 4e15, 4e15, -4e15],
+    [round(RNG.gauss(0, 1_000), RNG.randrange(9)) for _ in range(500)],
+]
+
+
+def with_arrow(function, numbers):
+    """The result of an aggregate for one group, and whether it is marked as approximate."""
+    if isinstance(function, ListAggregate):
+        different = sorted(set(numbers))
+        weights = [numbers.count(number) for number in different]
+        return function.finish(pa.array([different]), pa.array([weights]), NUMBER_TYPE)[0].as_py(), False
+    merged = partial_of({"key": pa.repeat(0, len(numbers))}, function.add(pa.array(numbers)), function.merges)
+    absent = pa.nulls(1, pa.float64())
+    state = {part: merged[part].combine_chunks() if part in merged.column_names else absent for part in function.merges}
+    marks = []
+    return function.finish(state, Finishing(1, None, None, lambda: marks.append(True)))[0].as_py(), bool(marks)
+
+
+@pytest.mark.parametrize("numbers", GROUPS_OF_NUMBERS, ids=lambda numbers: str(numbers[0]))
+@pytest.mark.parametrize("name", ACCUMULATING)
+def test_an_aggregate_gives_the_same_for_columns_and_for_single_numbers(name, numbers):
+    kind = functions.aggregates()[name]
+    function = kind(kind.parameter_in(kind.spellings()[0]))
+    merged, other = kind.accumulator(), kind.accumulator()
+    for place, number in enumerate(numbers):
+        (merged if place % 2 else other).add(number)
+    merged.merge(other)
+    states = [merged]
+    if kind.sliding_accumulator:
+        states.append(kind.sliding_accumulator())
+        for number in [12.5, *numbers]:
+            states[-1].add(number)
+        states[-1].remove(12.5)
+
+    for state in states:
+        assert with_arrow(function, numbers) == (function.result_of(state), function.is_approximate(state))

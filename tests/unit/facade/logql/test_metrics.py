@@ -55,7 +55,7 @@ def ask():
         ("sum_over_time(", math.fsum, 1e-9),
         ("avg_over_time(", statistics.mean, 1e-9),
         ("min_over_time(", min, 0),
-        ("quantile_over_time(0.5,", statistics.median_low, 0.01),
+        ("quantile_over_time(0.5,", statistics.median_low, 0),
     ],
 )
 def test_a_window_has_the_lines_from_its_start_to_before_its_end(
@@ -124,3 +124,15 @@ def test_the_work_of_the_facade_ends_with_the_request(ask, monkeypatch):
     monkeypatch.setattr("facade.scheduler.PACE_S", 0)
     with pytest.raises(UnavailableError):
         ask("vector(1)", MINUTES, must_end=lambda: True)
+
+
+def test_a_quantile_becomes_approximate_before_it_is_refused(ask, monkeypatch):
+    query, grid = (
+        'quantile_over_time(0.5, {app=~".+"} | unwrap took [100m]) by ()',
+        Grid.covering(END_MS, END_MS + 1, 600_000),
+    )
+    [exact] = ask(query, grid)
+    monkeypatch.setattr(sliding, "WINDOW_SAMPLES", len(RECORDS) - 1)
+    [sketched] = ask(query, grid)
+
+    assert dict(exact.points) == pytest.approx(dict(sketched.points), rel=0.01)

@@ -246,7 +246,9 @@ async def searched(journal, search, after="", before="", *, newest_first=False):
 
 def numbers_of(step):
     """All numbers of each group of a step that has few."""
-    pairs = {value: zip(group.points, group.weights, strict=True) for value, group in step.numbers.items()}
+    pairs = {
+        value: zip(group.points.numbers, group.points.weights, strict=True) for value, group in step.numbers.items()
+    }
     return {value: sorted(point for point, weight in pairs[value] for _ in range(weight)) for value in pairs}
 
 

@@ -1,0 +1,107 @@
+"""The statistics of a count. They are the aggregates of tables, computed with their accumulators."""
+
+import functools
+from collections.abc import Sequence
+from typing import Self
+
+from common.query import functions
+from common.query.functions.base import Accumulator, AggregateFunction, is_huge
+from common.query.functions.min import Lowest
+from common.query.functions.percentile import Percentile, Points
+from common.query.functions.sum import Total
+
+USUAL = ("count", "sum", "mean", "min", "max")  # the statistics that every response has
+
+
+class Distribution:
+    """The numbers of a field in one group.
+
+    Attributes:
+        total, lowest, points: their accumulators. The points always include the highest number.
+        has_close_points: a node of 0.4.0 has merged close numbers, in buckets of its own.
+    """
+
+    has_close_points = False
+
+    def __init__(self) -> None:
+        self.total = Total()
+        self.lowest = Lowest()
+        self.points = Points()
+
+    def add(self, total: float, lowest: float, points: Sequence[float], weights: Sequence[int]) -> None:
+        """Take in further numbers. A total of up to 15 digits stands for exactly one decimal, so no error arises."""
+        earlier = self.points.count
+        self.points.add_all(points, weights)
+        self.total.add(total, self.points.count - earlier)
+        self.lowest.add(lowest, self.points.count - earlier)
+
+    def merge(self, other: Self) -> None:
+        self.total.merge(other.total)
+        self.lowest.merge(other.lowest)
+        self.points.merge(other.points)
+        self.has_close_points |= other.has_close_points
+
+    def thin(self, percents: Sequence[str]) -> None:
+        """Keep only the points that some percentiles need. No numbers may be added afterwards."""
+        if len(self.points.numbers) > len(percents):
+            self.points.thin(map(_percentile, percents))
+
+    def statistic(self, name: str) -> float:
+        """One of USUAL, or a percentile such as `p99`."""
+        function = _function_named(name)
+        return function.result_of(self._state_for(function))
+
+    def statistics(self, percents: Sequence[str]) -> dict[str, float]:
+        """The USUAL statistics, and some percentiles."""
+        return {name: self.statistic(name) for name in names_of(tuple(percents))}
+
+    def approximate(self, percents: Sequence[str]) -> list[str]:
+        """The names of the `statistics` that a table would mark as approximate."""
+        names = names_of(tuple(percents))
+        if is_huge(self.lowest.number) or is_huge(self.points.at_rank(self.points.count)):
+            return [name for name in names if _function_named(name).reads_numbers]
+        return [name for name in names if self._is_approximate(_function_named(name))]
+
+    @property
+    def is_sketched(self) -> bool:
+        return self.points.is_sketched or self.has_close_points
+
+    @property
+    def is_rounded(self) -> bool:
+        """True if the sum may not be exact."""
+        return _function_named("sum").is_approximate(self.total)
+
+    def _is_approximate(self, function: AggregateFunction) -> bool:
+        if isinstance(function, Percentile):
+            return self.is_sketched
+        return function.is_approximate(self._state_for(function))
+
+    def _state_for(self, function: AggregateFunction) -> Accumulator:
+        kind = function.accumulator
+        if kind is Points:
+            return self.points
+        if kind is Total:
+            return self.total
+        if kind is Lowest:
+            return self.lowest
+        state = kind()  # the highest point is all that a count or a maximum needs
+        state.add(self.points.at_rank(self.points.count), self.points.count)
+        return state
+
+
+@functools.lru_cache(maxsize=256)
+def names_of(percents: tuple[str, ...]) -> tuple[str, ...]:
+    """The names of the statistics of a response, without duplicates."""
+    return tuple(dict.fromkeys([*USUAL, *(f"p{percent}" for percent in percents)]))
+
+
+@functools.lru_cache(maxsize=256)
+def _function_named(name: str) -> AggregateFunction:
+    for function in functions.aggregates().values():
+        parameter = function.parameter_in(name)
+        if parameter is not None:
+            return function(parameter)
+    raise ValueError(f"there is no aggregate {name}")
+
+
+_percentile = functools.lru_cache(maxsize=256)(Percentile)
