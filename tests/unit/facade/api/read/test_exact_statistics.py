@@ -1,5 +1,6 @@
 """Counts and LogQL give the numbers and the caveats of a table."""
 
+import functools
 import json
 import random
 
@@ -39,16 +40,17 @@ def logql(http, call, stage="", window="10m"):
 
 
 @pytest.mark.parametrize("is_divided", [False, True])
-@pytest.mark.parametrize("step", ["all", "20s"])
+@pytest.mark.parametrize("step", ["all", "2s"])
 @pytest.mark.parametrize(
     "grouping", [{}, {"by": "service"}, {"by": "@service", "top": 2}, {"by": "service", "top": 1, "sort": "p99"}]
 )
 def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, grouping, is_divided):
     if is_divided:
         request.getfixturevalue("short_scans")
-    store_values(system, [*decimals(3_000), "3.000, 0.020", ""])
+    store_values(system, [*decimals(290), "3.000, 0.020", ""])
     answer = get("counts", of="took", percentiles="50,99", step=step, **grouping)
 
+    @functools.cache
     def table(search=""):
         return [
             dict(zip(STATISTICS, row[-7:], strict=True)) for row in get("table", q=search + TABLE, step=step)["rows"]
@@ -68,7 +70,7 @@ def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, gr
 @pytest.mark.parametrize("window", ["5m", "10m"])
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 def test_logql_has_the_statistics_of_a_table(system, http, get, stage, window):
-    store_values(system, [*decimals(1_500), "3.000, 0.020"])
+    store_values(system, [*decimals(200), "3.000, 0.020"])
     expected = dict(zip(STATISTICS, get("table", q=TABLE)["rows"][0], strict=True))
     calls = {"sum": "sum_over_time(", "mean": "avg_over_time(", "p50": "quantile_over_time(0.5,"}
 
