@@ -54,14 +54,14 @@ def finite(numbers: pa.Array) -> pa.Array:
     return pc.add(only(numbers, pc.is_finite(numbers)), _ZERO)
 
 
-def largest_magnitude(numbers: pa.Array) -> float:
-    """The highest absolute value; 0 if there is none."""
-    return float(pc.max(pc.abs(numbers)).as_py() or 0)
+def reaches(numbers: pa.Array, bound: float) -> bool:
+    """True if any number is at least so far from zero. Comparing is several times as fast as Arrow's `max`."""
+    return bool(pc.any(pc.greater_equal(pc.abs(numbers), pa.scalar(float(bound), pa.float64()))).as_py())
 
 
 def has_huge(cells: pa.Array) -> bool:
     """True if a column has a number at which floats cannot tell integers apart."""
-    return bool(cells.type == pa.float64()) and largest_magnitude(cells) >= EXACT_FLOATS
+    return bool(cells.type == pa.float64()) and reaches(cells, EXACT_FLOATS)
 
 
 def python_numbers(numbers: pa.Array) -> list[float | None]:

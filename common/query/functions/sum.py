@@ -6,6 +6,7 @@ float, and makes the sum approximate.
 """
 
 import math
+import sys
 from collections.abc import Mapping
 from typing import Any, ClassVar, Self
 
@@ -16,8 +17,7 @@ from common.query.tree import EXACT_FLOATS
 DIGITS = 15  # significant ones that every float keeps
 DECIMALS = 18  # that are added exactly
 SMALL = 2**32  # millions of whole numbers below this add up to less than EXACT_FLOATS
-USUAL_DECIMALS = 9  # are tried first, which saves finding the decimals of each number
-
+THOUSAND = 1_000.0
 
 _ONE: int = 10**DECIMALS
 
@@ -44,8 +44,9 @@ class Total(Accumulator):
     def add_state(self, state: Mapping[str, Any]) -> None:
         """Take in the state that Sum has for one group, with its cells as Python's numbers. It has no count."""
         self.units += int(state.get("whole") or 0) * _ONE + int(state.get("fraction") or 0)
+        self.units += int(state.get("thousandths") or 0) * _ONE // int(THOUSAND)
         self.rest += state.get("rest") or 0.0
-        self.doubt += state.get("doubt") or 0.0
+        self.doubt += (state.get("doubt") or 0.0) + abs(state.get("thousandths") or 0.0) / EXACT_FLOATS
 
     def merge(self, other: Self) -> None:
         self.count += other.count
@@ -63,7 +64,8 @@ class Sum(StateAggregate):
     """Adds up numbers.
 
     The parts of its state are the `whole` parts, the `fraction`s, the `rest` of long numbers, and the `doubt`. That
-    reaches 1 with any rest, or if the whole parts are so large that their sum may have been rounded.
+    reaches 1 with any rest, or if the whole parts are so large that their sum may have been rounded. Prices and
+    most durations have up to three decimals. A batch of such numbers is added as `thousandths` alone, which is faster.
     """
 
     name = "sum"
@@ -72,26 +74,27 @@ class Sum(StateAggregate):
     example = "| stats sum(took) by host"
     when_quiet: ClassVar[float | None] = 0
     ignores_zeros = True
-    merges = dict.fromkeys(("whole", "fraction", "rest", "doubt"), "sum")
+    merges = dict.fromkeys(("whole", "fraction", "thousandths", "rest", "doubt"), "sum")
     accumulator: ClassVar[type[Accumulator]] = Total
 
     def add(self, values: Column) -> State:
-        largest = columns.largest_magnitude(values)
-        if largest < SMALL and not pc.not_equal(pc.trunc(values), values).true_count:
+        is_large = columns.reaches(values, SMALL)
+        if not is_large and not pc.not_equal(pc.trunc(values), values).true_count:
             return {"whole": values}
-        if largest < 10 ** (DIGITS - USUAL_DECIMALS):
-            state = _split(values, pa.scalar(USUAL_DECIMALS, pa.int64()))
-            if "rest" not in state:
-                return state
-        state = _split(values, _decimals_of(values))
-        if largest >= SMALL or "rest" in state:
+        thousandths = pc.floor(pc.add(pc.multiply(values, THOUSAND), 0.5))
+        has_further_decimals = pc.not_equal(pc.divide(thousandths, THOUSAND), values).true_count > 0
+        if not (has_further_decimals or columns.reaches(thousandths, SMALL)):
+            return {"thousandths": thousandths}
+        state = _split(values)
+        if is_large or "rest" in state:
             has_rest = pc.not_equal(state.get("rest", 0.0), 0.0).cast(pa.float64())
             state["doubt"] = pc.add(pc.divide(pc.abs(state["whole"]), float(EXACT_FLOATS)), has_rest)
         return state
 
     def finish(self, state: State, finishing: Finishing) -> Column:
         totals = self.totals(state)
-        if (pc.max(state["doubt"]).as_py() or 0) >= 1 or "rest" in self.add(columns.finite(totals)):
+        has_doubt = columns.reaches(state["doubt"], 1) or columns.has_huge(state["thousandths"])
+        if has_doubt or "rest" in self.add(columns.finite(totals)):
             finishing.mark_approximate()
         return totals
 
@@ -105,12 +108,18 @@ class Sum(StateAggregate):
     @staticmethod
     def totals(state: State) -> Column:
         """The float that is nearest to each sum."""
-        totals = state["whole"].cast(pa.float64())
-        if state["fraction"].null_count < len(totals):
-            fractions = state["fraction"].fill_null(0).view(pa.decimal128(38, DECIMALS))
-            exact = pc.add(totals.cast(pa.decimal256(30, 0)), fractions.cast(pa.decimal256(38, DECIMALS)))
+        has_values = pc.or_(state["whole"].is_valid(), state["thousandths"].is_valid())
+        whole = state["whole"].cast(pa.float64()).fill_null(0.0)
+        thousandths = state["thousandths"].fill_null(0.0)
+        has_fractions = state["fraction"].null_count < len(whole)
+        if has_fractions or columns.reaches(whole, EXACT_FLOATS / 2 / THOUSAND):
+            exact = pc.add(_as_decimals(whole, 0), _as_decimals(thousandths, 3))
+            if has_fractions:
+                exact = pc.add(exact, _as_decimals(state["fraction"].fill_null(0), DECIMALS))
             totals = exact.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
-        return pc.add(totals, state["rest"].fill_null(0.0))
+        else:  # only the division is rounded
+            totals = pc.divide(pc.add(pc.multiply(whole, THOUSAND), thousandths), THOUSAND)
+        return columns.only(pc.add(totals, state["rest"].fill_null(0.0)), has_values)
 
 
 def _split_number(number: float) -> tuple[int, float]:
@@ -125,24 +134,27 @@ def _split_number(number: float) -> tuple[int, float]:
     return scaled * (_ONE // scale), number - scaled / scale
 
 
-def _decimals_of(values: Column) -> Column:
-    """How many decimals each number can have within DIGITS."""
-    magnitudes = pc.max_element_wise(pc.abs(values), 10.0**-DECIMALS)
-    whole_digits = pc.add(pc.floor(pc.log10(magnitudes)), 1.0).cast(pa.int64())
-    return pc.min_element_wise(pc.max_element_wise(pc.subtract(DIGITS, whole_digits), 0), DECIMALS)
+def _split(values: Column) -> State:
+    """The parts of some numbers, each rounded to DIGITS. `rest` is left out if that changes none of them."""
+    magnitudes = pc.abs(values)
+    fitting = pc.if_else(pc.less(magnitudes, float(EXACT_FLOATS)), values, 0.0)
+    exponents = pc.floor(pc.log10(pc.add(magnitudes, sys.float_info.min)))  # 0 has no logarithm
+    wanted = pc.subtract(DIGITS - 1.0, exponents).cast(pa.int64(), safe=False)
+    decimals = pc.if_else(pc.less(wanted, 0), 0, pc.if_else(pc.greater(wanted, DECIMALS), DECIMALS, wanted))
+    scale = pa.array([10.0**power for power in range(DECIMALS + 1)]).take(decimals)
+    to_units = pa.array([10 ** (DECIMALS - power) for power in range(DECIMALS + 1)]).take(decimals)
 
-
-def _split(values: Column, decimals: Column) -> State:
-    """The parts of some numbers, each rounded to so many decimals. `rest` is left out if that changes none of them."""
-    scale = pc.power(10, decimals)
-    float_scale = scale.cast(pa.float64(), safe=False)  # powers of ten are exact up to 10**22
-    fitting = pc.if_else(pc.less(pc.abs(values), float(EXACT_FLOATS)), values, 0.0)
-    scaled = pc.round(pc.multiply(fitting, float_scale))
-    units = scaled.cast(pa.int64())
-    whole = pc.divide(units, scale)
-    fraction = pc.multiply(pc.subtract(units, pc.multiply(whole, scale)), pc.power(10, pc.subtract(DECIMALS, decimals)))
-    state = {"whole": whole.cast(pa.float64()), "fraction": fraction.cast(pa.decimal128(38, 0))}
-    rest = pc.subtract(values, pc.divide(scaled, float_scale))
+    # After the rounding every step is exact, because its result is an integer that its type can hold.
+    scaled = pc.round(pc.multiply(fitting, scale))
+    whole = pc.trunc(fitting)
+    fraction = pc.multiply(pc.subtract(scaled, pc.multiply(whole, scale)).cast(pa.int64(), safe=False), to_units)
+    state = {"whole": whole, "fraction": fraction.cast(pa.decimal128(38, 0))}
+    rest = pc.subtract(values, pc.divide(scaled, scale))
     if pc.not_equal(rest, 0.0).true_count:
         state["rest"] = rest
     return state
+
+
+def _as_decimals(integers: Column, decimals: int) -> Column:
+    """Some whole numbers, divided by a power of ten, in a type that adds them exactly."""
+    return integers.cast(pa.decimal256(38, 0)).view(pa.decimal256(38, decimals))
