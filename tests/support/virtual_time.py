@@ -31,6 +31,6 @@ def in_virtual_time(test):
     @functools.wraps(test)
     def run(*arguments, **fixtures):
         with asyncio.Runner(loop_factory=VirtualLoop) as runner:
-            runner.run(test(*arguments, **fixtures))
+            return runner.run(test(*arguments, **fixtures))
 
     return run
