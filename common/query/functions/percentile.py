@@ -46,7 +46,8 @@ class Points(Accumulator):
         self.add_all(other.numbers, other.weights)
 
     def at_rank(self, rank: int) -> float:
-        self.settle()
+        if not self._reached:
+            self.settle()
         return self.numbers[bisect.bisect_left(self._reached, rank)]
 
     def settle(self) -> None:

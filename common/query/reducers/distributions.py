@@ -60,6 +60,8 @@ class Distribution:
         names = names_of(tuple(percents))
         if is_huge(self.lowest.number) or is_huge(self.points.at_rank(self.points.count)):
             return [name for name in names if _function_named(name).reads_numbers]
+        if not (self.is_sketched or self.is_rounded):  # as in most of very many groups
+            return []
         return [name for name in names if self._is_approximate(_function_named(name))]
 
     @property

@@ -139,7 +139,10 @@ class NumberTable:
         if is_grouped:
             listed = summary.values.counts
             sketched: set[str | None] = {name if name in listed else REST for name in self._sketched}
-            points = _reduced(_with_rest(points, listed), sketched).sort_by("point")
+            points = _with_rest(points, listed)
+            if len(self._tables) > 1 or sketched or len(points) > sketch.EXACT_POINTS:  # else only REST has duplicates
+                points = _reduced(points, sketched)
+            points = points.sort_by("point")
             lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
             names = lists["group"].cast(pa.string())  # strings convert faster
             for name, *members in zip(*(cells.to_pylist() for cells in (names, *lists.columns[1:])), strict=True):
