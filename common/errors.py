@@ -24,6 +24,7 @@ ThreefoldError
 ├── RequestError                the client's request is wrong; it must be changed before it is sent again
 │   ├── QueryError              a search query is not understood
 │   ├── CostlyQueryError        a search takes too much processor time
+│   ├── QuerySizeError          a LogQL query has too many partial results
 │   ├── TableLimitError         a table has too many groups, or takes too much memory
 │   ├── MediaTypeError          the type, charset or coding of the body is not supported
 │   ├── UnauthenticatedError    the bearer token is missing or unknown

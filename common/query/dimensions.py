@@ -10,14 +10,13 @@ To add a dimension, name it in COMPUTED, and give its column in `nodes.query.dim
 import re
 from collections.abc import Iterable
 
-from common.query.reducers.summaries import VALUE_CHARACTERS
-
 DIMENSIONS = 4  # limit on the dimensions of one count
 LEVEL = "@level"  # the normalised level; plain `level` is the field as it is stored
 PATTERN = "@pattern"  # nodes count by the forms of `common.query.masking`, and the facade merges similar ones
 TOPIC = "@topic"  # the name by which users know the topic
 COMPUTED = (LEVEL, PATTERN, TOPIC)
 TEXT = "msg"  # in `@shape(msg)`, the text of a message
+VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
 COMPUTED_CHARACTERS = 1_000  # values that are not those of a field are counted by this many of their first characters
 KEY_CHARACTERS = DIMENSIONS * (2 * COMPUTED_CHARACTERS + 2)
 

@@ -11,7 +11,7 @@ import click
 from common import files
 from common.errors import suggestion
 from common.process import printable
-from common.query.reducers.summaries import VALUE_CHARACTERS
+from common.query.dimensions import VALUE_CHARACTERS
 from scripts.api import ApiError
 from scripts.client import Client, Error, RefusedError
 from scripts.commands.search import QueryCommand, notify

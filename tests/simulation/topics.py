@@ -16,8 +16,8 @@ from common.errors import UnavailableError
 from common.protocol.alerts import Match, Matched, Watch
 from common.protocol.messages import WIRE, Arrived, Page, Read, ReadSince
 from common.protocol.search import Search
+from common.query.dimensions import VALUE_CHARACTERS
 from common.query.parser import parse
-from common.query.reducers.summaries import VALUE_CHARACTERS
 from common.topics import is_internal
 from nodes.storage.segments.catalog import topic_of
 from nodes.storage.values import ABOVE_ALL

@@ -7,13 +7,13 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from common.query.dimensions import VALUE_CHARACTERS
 from common.query.reducers.histograms import Histogram
 from common.query.sketch import PERCENT
 
 if TYPE_CHECKING:
     from common.query.reducers.distributions import Distribution
 
-VALUE_CHARACTERS = 100  # values are counted by this many of their first characters
 KEPT_VALUES = 10_000  # distinct values that are counted exactly
 FIELD_NAMES = 200  # limit on the fields in a survey
 REST = "." * (VALUE_CHARACTERS + 1)  # stands for the messages in no listed group; no value or key looks like it
@@ -53,7 +53,7 @@ class Tally:
 
 
 def _new_distribution() -> "Distribution":
-    # Every command imports this module, and the aggregates would delay its start. They also import it.
+    # Every command imports this module, and the aggregates would delay its start.
     from common.query.reducers.distributions import Distribution  # noqa: PLC0415
 
     return Distribution()

@@ -6,7 +6,8 @@ from collections.abc import Callable
 from msgspec import UNSET
 
 from common.protocol.messages import Survey, Surveyed
-from common.query.reducers.summaries import FIELD_NAMES, VALUE_CHARACTERS, Summary, most_common
+from common.query.dimensions import VALUE_CHARACTERS
+from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
 from common.query.text import SPELLINGS
 from common.telemetry.metrics import Timing
 from facade.api import query

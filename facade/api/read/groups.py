@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.summaries import SentSummary
-from common.query.dimensions import PATTERN, characters_of, key_of, values_of
-from common.query.reducers.summaries import REST, VALUE_CHARACTERS, Summary
+from common.query.dimensions import PATTERN, VALUE_CHARACTERS, characters_of, key_of, values_of
+from common.query.reducers.summaries import REST, Summary
 from common.query.reducers.templates import Paced
 from facade.api.schema import Bin, CountedGroup, CountedRest, CountedStep
 

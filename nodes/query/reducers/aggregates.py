@@ -9,11 +9,12 @@ import pyarrow.compute as pc
 
 from common.query import sketch
 from common.query.arrow import columns, quantities
+from common.query.dimensions import VALUE_CHARACTERS
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
 from common.query.reducers.distributions import Distribution
 from common.query.reducers.histograms import Histogram
-from common.query.reducers.summaries import REST, VALUE_CHARACTERS, Summary, Tally
+from common.query.reducers.summaries import REST, Summary, Tally
 
 WAITING_NUMBERS = 100_000  # that are collected before the equal ones of each group are counted as points
 WAITING_POINTS = 40_000  # that are collected before they are merged

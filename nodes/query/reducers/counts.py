@@ -14,8 +14,8 @@ from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES, Count, Counted, StepCount
 from common.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
 from common.query.arrow.columns import constant
-from common.query.dimensions import LEVEL, PATTERN, characters_of, is_field, key_of
-from common.query.reducers.summaries import VALUE_CHARACTERS, Summary
+from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters_of, is_field, key_of
+from common.query.reducers.summaries import Summary
 from common.query.sketch import EXACT_POINTS
 from common.query.steps import even_ms
 from nodes.query import dimensions, grouping, searching, sources

@@ -47,6 +47,9 @@ class StrictClient(HttpClient):
         reply = self.get(path, headers, **parameters)
         assert 200 == reply.status, (reply.document, parameters)
         assert reply.headers["content-type"].startswith("application/json")
+        warnings = reply.document.pop("warnings", ["none"])
+        assert warnings
+        assert all(isinstance(warning, str) for warning in warnings)
         status, data = _members(reply.document, "status", "data")
         assert "success" == status
         return data

@@ -29,7 +29,7 @@ def check_metric(loki, lines, seed):
     generator = Generator(lines, f"metric {seed}")
     rng = generator.rng
     step = rng.choice(STEPS_MS)
-    metric, tolerance = (generator.metric(step), 1e-9) if seed % 8 else (generator.quantile(step), 0.01)
+    metric, tolerance = (generator.metric(step), 1e-9) if seed % 8 else (generator.quantile(step), 0)
     start = rng.randrange(START_MS - step, END_MS, rng.choice((1, 60_000)))
     end = start + rng.randrange(1, 40 * step)
 

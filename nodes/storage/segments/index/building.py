@@ -9,8 +9,8 @@ import pyarrow.compute as pc
 from common.batches import batched
 from common.protocol.summaries import SENT_VALUES
 from common.query.arrow import strings
+from common.query.dimensions import VALUE_CHARACTERS
 from common.query.level_versions import RULES
-from common.query.reducers.summaries import VALUE_CHARACTERS
 from nodes.storage.segments.index import address_filter, cubes, excerpts, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.parquet.columns import FIELD
