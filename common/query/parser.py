@@ -25,7 +25,7 @@ from common.query.syntax.stages import StageParser
 from common.query.tree import EVERYTHING, Builtin, Condition, Subject
 
 EXAMPLE = "level>=error | stats count() as n by host | sort n desc | limit 10"
-_PIPELINE_MARK = r"\s*>\s"  # begins a search that is a pipeline
+PIPELINE_MARK = r"\s*>\s"  # begins a search that is a pipeline
 
 # These lists never grow, because a query that is valid keeps its meaning.
 _FIRST_STAGE_OF_SEARCH = r'\|\s+(?:extract|regexp)\s*"'
@@ -62,7 +62,7 @@ def parse(query: str, *, has_topics: bool = False) -> Condition | StagedQuery:
     Raises:
         QueryError: the query is not understood, or exceeds a limit.
     """
-    return _SearchParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
+    return SearchParser(query, has_topics=has_topics).parse() if query.strip() else EVERYTHING
 
 
 def parse_table(query: str, *, step_ms: StepLength = 0, tz: str = "", has_topics: bool = False) -> TableQuery:
@@ -76,10 +76,10 @@ def parse_table(query: str, *, step_ms: StepLength = 0, tz: str = "", has_topics
 
 def is_pipeline(search: str) -> bool:
     """True if a search begins with the mark that makes each `|` the start of a stage."""
-    return bool(re.match(_PIPELINE_MARK, search))
+    return bool(re.match(PIPELINE_MARK, search))
 
 
-class _PipelineParser(StageParser):
+class PipelineParser(StageParser):
     """Parses a pipeline, and hands each stage to the `_place` of a subclass."""
 
     def __init__(self, query: str, *, has_topics: bool, has_step: bool = False) -> None:
@@ -126,6 +126,15 @@ class _PipelineParser(StageParser):
         self._is_pipeline = True
         self._pipe = r"\|"
         self._word_end = r"(?![^\s)|])"
+
+    def _whole_pipeline(self) -> None:
+        self._check_length()
+        self.take(PIPELINE_MARK)
+        if self.take(r"\s*(?=stats\s+[\w.]+\()"):
+            self._stage()
+        else:
+            self.optional_filter()
+        self._stages()
 
     def _stages(self) -> None:
         """Consume the rest of a pipeline."""
@@ -186,15 +195,18 @@ class _PipelineParser(StageParser):
         return self._query[start : self.position]
 
 
-class _SearchParser(_PipelineParser):
+class SearchParser(PipelineParser):
+    """Parses a search; see `parse` of this module."""
+
     def __init__(self, query: str, *, has_topics: bool) -> None:
         super().__init__(query, has_topics=has_topics)
         self.example = "disk full"
         self._found: list[RowStage] = []
 
-    def parse(self) -> Condition | StagedQuery:
+    def parse(self, *, is_marked: bool = False) -> Condition | StagedQuery:
+        """With `is_marked`, the query is read as if it began with the mark of a pipeline."""
         self._check_length()
-        if self.take(_PIPELINE_MARK):
+        if self.take(PIPELINE_MARK) or is_marked:
             self._begin_pipeline()
         else:
             self._pipe = _FIRST_STAGE_OF_SEARCH
@@ -208,7 +220,9 @@ class _SearchParser(_PipelineParser):
     def _stage_of_plain_search(self) -> None:
         self._stage_start = self.position
         if keyword := self.take(r"(extract|regexp)(?![^\s\"'])\s*"):
-            stages.by_keyword()[keyword[1]].parse(self)
+            stage_class = stages.by_keyword()[keyword[1]]
+            self._plain_keyword(stage_class)
+            stage_class.parse(self)
         elif self.take(rf"(?=\Z|{_RESERVED_IN_SEARCH})"):
             if not self._keyword_of_stage():
                 reason = "expected a stage such as extract, or a filter; quote a word to search for it"
@@ -217,8 +231,12 @@ class _SearchParser(_PipelineParser):
             self._begin_pipeline()
             self._stage()
         else:
-            self.take(r"(?:filter|where)\s+(?=[^\s|])")  # as other tools write it
+            if self.take(r"(?:filter|where)\s+(?=[^\s|])"):  # as other tools write it
+                self._plain_keyword(Where)
             self.optional_filter()
+
+    def _plain_keyword(self, stage_class: type[Stage]) -> None:
+        """Called when the keyword of a stage in a plain search has been consumed; see `common.query.parts`."""
 
     def _check_allowed(self, stage_class: type[Stage]) -> None:
         if not issubclass(stage_class, RowStage):
@@ -239,7 +257,7 @@ class _SearchParser(_PipelineParser):
         return super()._hint(position)
 
 
-class _TableParser(_PipelineParser):
+class _TableParser(PipelineParser):
     def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
         super().__init__(query, has_topics=has_topics, has_step=has_step)
         self._begin_pipeline()
@@ -249,13 +267,7 @@ class _TableParser(_PipelineParser):
         self._stage_texts: list[str] = []  # of the other stages of the search
 
     def parse(self, step_ms: StepLength, tz: str) -> TableQuery:
-        self._check_length()
-        self.take(_PIPELINE_MARK)
-        if self.take(r"\s*(?=stats\s+[\w.]+\()"):
-            self._stage()
-        else:
-            self.optional_filter()
-        self._stages()
+        self._whole_pipeline()
         self._name_columns()
         search = plan.combined([StagedQuery(EVERYTHING, tuple(self._searched))])
         table = Plan(tuple(self._planned), step_ms or 1, tz)

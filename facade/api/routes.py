@@ -16,11 +16,13 @@ from common.protocol.content import UUID
 from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from common.query import stages, steps
+from common.query.completion import Completions
+from common.query.outline import Outline
 from common.query.reducers.histograms import MOST_BINS
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
 from facade import problem
-from facade.api import documents, erasures, searches, topics
+from facade.api import documents, erasures, language, searches, topics
 from facade.api.alerts import handlers as alerts
 from facade.api.alerts.schema import Alert, AlertList, AlertPreview, AlertRequest, AlertTest, MuteRequest, RetireRequest
 from facade.api.loki.routes import LOKI_IN_PATHS, LOKI_ROUTES
@@ -116,6 +118,7 @@ _INTO_TOPIC: Named = {
 }
 _TENANT: Named = {upload.TENANT_HEADER: (str, "Without `topic`: store in this topic if it is declared")}
 _RULE_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Only rules that read no other topics than these")}
+_UNUSED_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Changes nothing, because no message is read")}
 _SAVED_TOPICS: Named = {"topic": (TOPICS["topic"][0], "Only searches that read no other topics than these")}
 _WRITE_FAILS = (400, 413, 415, 422, 503)
 IN_PATHS: Named = {
@@ -277,6 +280,39 @@ ROUTES: Mapping[str, Route] = {
             {JSON: TableRequest, table.FORM: TableRequest},
             query=TOPICS,
             response_headers=_NODE,
+        ),
+    ),
+    "/v1/outline": Route(
+        get=Operation(
+            language.get_outline,
+            Scope.READ,
+            "getOutline",
+            "What a typed query is made of: its search, its stages and its columns",
+            {200: {JSON: Outline}},
+            (400, 414),
+            query={"q": (_SELECTION["q"][0], "A search or a table query"), **_UNUSED_TOPICS},
+        ),
+    ),
+    "/v1/completions": Route(
+        get=Operation(
+            language.get_completions,
+            Scope.READ,
+            "getCompletions",
+            "What may follow in a partly typed query",
+            {200: {JSON: Completions}},
+            (400, 414),
+            query={"q": (_SELECTION["q"][0], "The text before the cursor"), **_UNUSED_TOPICS},
+        ),
+    ),
+    "/v1/language": Route(
+        get=Operation(
+            language.get_language,
+            Scope.READ,
+            "getLanguage",
+            "The stages and functions of queries",
+            {200: {JSON: language.Language}},
+            (400,),
+            query=_UNUSED_TOPICS,
         ),
     ),
     "/v1/fields": Route(

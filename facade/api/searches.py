@@ -17,6 +17,8 @@ from common.client.object_kinds import SEARCHES
 from common.client.objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
 from common.protocol.searches import SearchEntry, StoredSearch
+from common.query.outline import is_stored_table
+from common.query.parts import read_pipeline
 from common.security.tokens import Scope
 from common.topics import is_within, shown_name
 from facade.api import json_body, query, topics
@@ -31,7 +33,9 @@ MOST_SEARCHES = 2_000  # each request reads them all
 VIEW_BYTES = 4_000  # so that the view fits a URL
 _EXAMPLE = '{"query": "level>=error", "view": {"range": "1h", "by": "host"}, "pinned": true}'
 
-QueryText = Annotated[str, Meta(description="A search, or a table query with `stats`", examples=["level>=error"])]
+QueryText = Annotated[
+    str, Meta(description="A search, or a table query with `stats` or a leading `>`", examples=["level>=error"])
+]
 Pinned = Annotated[bool, Meta(description="Show it in the overview")]
 Ignored = Annotated[str | None, Meta(description="Ignored, so that a response can be sent back")]
 View = Annotated[
@@ -118,15 +122,22 @@ def _validated(services: Services, request: falcon.Request) -> StoredSearch:
     body, limit = json_body.decode(request, SavedSearchRequest, _EXAMPLE), services.client.topics
     if body.topic is not None:
         limit = topics.named_in_body(services, request, query.topic_names({"topic": body.topic}) or [""])
-    parse = table.parse if table.has_stats(body.query) else query.search
-    step = {"step": "1m"} if "@time" in body.query else {}  # the page chooses one that fits its range
-    parse({"q": body.query, **step}, has_topics=services.has_topics)
+    _check_query(body.query, has_topics=services.has_topics)
     if body.view.keys() & {"q", "topic"}:
         raise RequestError(f"the query and the topic go beside the view, not into it, as in {_EXAMPLE}")
     if len(msgspec.json.encode(body.view)) > VIEW_BYTES:
         raise RequestError(f"the view takes over {VIEW_BYTES:,} bytes, which is the limit")
     owner = str(request.context.principal) if request.context.principal else None
     return StoredSearch(query=body.query, topics=limit, view=body.view, pinned=body.pinned, owner=owner)
+
+
+def _check_query(text: str, *, has_topics: bool) -> None:
+    if not is_stored_table(text, has_topics=has_topics):
+        query.search({"q": text}, has_topics=has_topics)
+        return
+    needs_step = read_pipeline(text, has_topics=has_topics).has_step
+    step = "1m" if needs_step else "all"  # the page chooses one that fits its range
+    table.parse({"q": text, "step": step}, has_topics=has_topics)
 
 
 def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSearch) -> None:

@@ -155,6 +155,7 @@ def parse_pattern(parser: StageParser, build: Callable[[Subject, str], Extract],
 
 
 def _parse_source(parser: StageParser) -> Subject:
+    parser.expect("from")
     if not parser.take(rf"\s*(?i:from){KEYWORD_END}\s*"):
         return Builtin.TEXT if parser.schema.is_open else "msg"
     if bare := parser.take(rf"{LETTER}(?:[./-]*{LETTER})*(?![^\s|])"):

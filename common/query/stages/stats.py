@@ -145,8 +145,7 @@ def _parse_aggregate(parser: StageParser) -> Aggregate:
 def _parse_function(parser: StageParser) -> tuple[type[AggregateFunction], str]:
     """Consume the name of an aggregate. Returns its class, and the parameter in the name."""
     start = parser.position
-    typed = parser.take(r"[\w.]+")
-    word = typed[0].lower() if typed else ""
+    word = parser.aggregate_name()
     known = [function for function in functions.aggregates().values() if function.usage]
     for function in known:
         if (parameter := function.parameter_in(word)) is not None:

@@ -89,7 +89,16 @@ class StageParser(ConditionParser, ABC):
 
     def keyword(self, word: str) -> bool:
         """Consume a word in any case, with the blanks around it, if it is next."""
+        self.expect(word)
         return bool(self.take(rf"\s*(?i:{word})(?![\w@.-])\s*"))
+
+    def expect(self, word: str) -> None:
+        """Tell completion that a word may stand here. Only a stage that consumes it with `take` needs to call this."""
+
+    def aggregate_name(self) -> str:
+        """Consume what may be the name of an aggregate. Returns it in lower case."""
+        typed = self.take(r"[\w.]+")
+        return typed[0].lower() if typed else ""
 
     def close_parenthesis(self) -> None:
         if not self.take(r"\s*\)"):

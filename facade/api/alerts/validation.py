@@ -13,6 +13,7 @@ from common.protocol.content import MESSAGE_BYTES
 from common.protocol.search import NAME_CHARACTERS, search_cost
 from common.query import dimensions
 from common.query.cost import STEP_WORK
+from common.query.outline import is_stored_table
 from common.query.plan import Plan
 from common.query.stages.stats import Stats
 from common.topics import Topics
@@ -37,7 +38,7 @@ _TABLE_EXAMPLE = "| stats p99(took_ms) as p99 by host | where p99>500"
 def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> Rule:
     """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
     needs_table = body.window is not None and body.above is None  # then the parser explains a mistyped stats
-    is_computed = table.has_stats(body.query, is_expected=needs_table)
+    is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
     _check_condition(body, is_computed=is_computed)
     if is_computed:
         question = table.parse({"q": body.query}, has_topics=has_topics)

@@ -295,9 +295,9 @@ def _as_one_query(given: query.Parameters) -> str | None:
         if name == "q":
             for text in filter(str.strip, values):
                 parsed = parser.parse(text)
-                if parser.is_pipeline(text):  # the term may need other spelling there, and its mark must come first
-                    return None
-                if isinstance(parsed, StagedQuery):
+                if parser.is_pipeline(text):  # there, a filter that begins with a word needs its keyword
+                    pipelines.append(f"{text} | where ")
+                elif isinstance(parsed, StagedQuery):
                     pipelines.append(f"{text} | ")
                 else:  # the space ends a word that has opened a parenthesis
                     # A single `name=value` is an Or too, but needs no parentheses.

@@ -31,8 +31,6 @@ DEFAULT_QUERY = "| stats count()"
 FORM = "application/x-www-form-urlencoded"
 BODY_BYTES = 65_536
 
-_QUOTED = r'"(?:\\.|[^"\\])*"'
-_STATS, _CALL = r"(?i)(?:^|\|)\s*stats\s+", r"[\w.]+\("
 _BODY_EXAMPLE = '{"q": "| stats count() by host", "from": "1h"}'
 _decode_body = msgspec.json.Decoder(dict[str, str | int | float | list[str] | None]).decode
 
@@ -57,11 +55,6 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     if query.TOPIC in in_body:
         services = services.within(topics.named_in_body(services, request, query.topic_names(in_body)))
     _answer(services, request, response, {**request.params, **in_body})
-
-
-def has_stats(text: str, *, is_expected: bool = False) -> bool:
-    """True for a table query. Unless one is expected, `stats` without a function is a word to search for."""
-    return bool(re.search(_STATS if is_expected else _STATS + _CALL, re.sub(_QUOTED, "", text)))
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQuestion:

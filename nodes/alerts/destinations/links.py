@@ -10,6 +10,7 @@ from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
 from common.protocol.notifications import Occasion
 from common.query import dimensions, sources
+from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
 from common.query.plan import StagedQuery
 from common.topics import shown_name
@@ -33,7 +34,7 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     search, searchable = _search_of(rule.query, rule.kind, rule.by)
     group = {searchable[name]: value for name, value in content.group.items() if name in searchable}
     narrowed = group_query(search, group)
-    for parameters in ({"q": narrowed, **view}, {"q": search, **view}, first | view, first | times):
+    for parameters in ({"q": _typed(narrowed), **view}, {"q": _typed(search), **view}, first | view, first | times):
         query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
         if len(link := f"{page_url}?{query}".removesuffix("?")) <= LINK_CHARACTERS:
             break
@@ -73,6 +74,14 @@ def _search_of(query: str, kind: RuleKind, by: tuple[str, ...]) -> tuple[str, Ma
     columns = table.plan.schema().columns
     sources = {name: columns[name].source for name in by if name in columns}
     return table.search_text, {name: source for name, source in sources.items() if isinstance(source, str)}
+
+
+def _typed(search: str) -> str:
+    """A search as the page needs it, which would take the words `| sort x` of a plain search for a stage."""
+    try:
+        return outline(search, has_topics=True).typed if "|" in search else search
+    except QueryError:
+        return search
 
 
 def _term(dimension: str, value: str | None) -> str:

@@ -55,3 +55,10 @@ def test_at_the_limit_a_search_can_still_be_replaced(http, monkeypatch):
     responses = [http.simulate_put(f"/v1/searches/{name}", json={"query": ""}) for name in "aba"]
 
     assert [201, 400, 200] == [response.status_code for response in responses]
+
+
+@pytest.mark.parametrize("typed", ["x | sort took desc | limit 5", "| stats count() | fill", "x | rename a as b"])
+def test_what_the_outline_gives_to_store_is_accepted(http, typed):
+    stored = http.simulate_get("/v1/outline", params={"q": typed}).json["stored"]
+
+    assert 201 == http.simulate_put("/v1/searches/a", json={"query": stored}).status_code

@@ -1,0 +1,170 @@
+"""Suggests what may follow in a partly typed query.
+
+The real parser reads the text before the last word. Whenever one of its primitives is called at the end of that text,
+it notes what it would accept. So a new stage gets its completion from its `parse`.
+"""
+
+import json
+import re
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from common.errors import QueryError
+from common.query import functions, reference
+from common.query.expressions import Formula
+from common.query.outline import FilterPlace, made_fields, unfiltered_place
+from common.query.parts import PipelineReader, Reading, read_pipeline
+from common.query.stages.base import Stage
+from common.query.syntax.stages import RESERVED
+from common.query.tree import Condition, Subject
+
+_LAST_WORD = re.compile(r"(?<![\w.@])[\w.@]*\Z")
+_BARE_NAME = re.compile(r"@?[^\W\d]\w*(?:\.\w+)*|[^(].*\)")  # the second form is a default name, such as `sum(size)`
+
+
+class Suggestion(Struct, frozen=True):
+    """A replacement for the last word."""
+
+    text: Annotated[str, Meta(description="With the space or parenthesis that follows it")]
+    summary: Annotated[str, Meta(description="What a stage or function does; empty for other words")] = ""
+
+
+class Completions(Struct, frozen=True):
+    """What may stand at the end of a partly typed query. Only the caller knows the stored fields and their values."""
+
+    typed: Annotated[str, Meta(description="The last word, which may be empty")]
+    suggestions: Annotated[list[Suggestion], Meta(description="Columns, keywords, stages and functions")]
+    field_suffix: Annotated[str | None, Meta(description="If the name of a field may stand here: what follows it")]
+    is_filter: Annotated[bool, Meta(description="A term of a search may stand here")]
+    fields: Annotated[list[str], Meta(description="The fields that the stages so far make")]
+    unfiltered: Annotated[FilterPlace, Meta(description="A search that makes these fields, to look up their values")]
+
+
+def complete(query: str, *, has_topics: bool = False) -> Completions:
+    """The completions for the end of any text."""
+    last_word = _LAST_WORD.search(query)
+    typed = last_word[0] if last_word else ""
+    head = query.removesuffix(typed)
+    listener = _Listener(head, has_topics=has_topics, has_step=False)
+    reading = listener.read()
+    if not listener.has_reached_end:  # an earlier stage may need a step
+        listener = _Listener(head, has_topics=has_topics, has_step=True)
+        reading = listener.read()
+
+    suggestions = []
+    field_suffix = None
+    if listener.name_suffix is not None:
+        suffix = ") " if _closes_call(head, reading, has_topics=has_topics) else listener.name_suffix
+        names = [name for name in _names(reading) if name.lower().startswith(typed.lower())]
+        suggestions = [Suggestion(_written(name) + suffix) for name in names]
+        field_suffix = suffix if reading.schema.is_open else None
+    suggestions += [word for word in listener.words if word.text.startswith(typed.lower())]
+
+    # What begins no stage is a filter, or else words of a plain search.
+    is_unnamed = not listener.parts[-1].keyword and reading.schema.is_open
+    return Completions(
+        typed=typed,
+        suggestions=list(dict.fromkeys(suggestions)),
+        field_suffix=field_suffix,
+        is_filter=listener.is_in_filter or (is_unnamed and not suggestions),
+        fields=made_fields(reading.schema) if reading.schema.is_open else [],
+        unfiltered=unfiltered_place(
+            [part for part in reading.parts if part.text or not part.start], has_topics=has_topics
+        ),
+    )
+
+
+class _Listener(PipelineReader):
+    """Parses the text before the last word.
+
+    Attributes:
+        words: the keywords, stages and functions that may follow.
+        name_suffix: if a name may follow, what to write after it.
+        is_in_filter: the text ends in a condition on messages.
+    """
+
+    def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:
+        super().__init__(query, has_topics=has_topics, has_step=has_step)
+        self.words: list[Suggestion] = []
+        self.name_suffix: str | None = None
+        self.is_in_filter = False
+
+    @property
+    def has_reached_end(self) -> bool:
+        return bool(self.words) or self.name_suffix is not None or self.is_in_filter
+
+    def expect(self, word: str) -> None:
+        if self._is_at_end() and self._query[-1:].isspace():
+            self.words += [Suggestion(f"{choice} ") for choice in word.split("|")]
+
+    def aggregate_name(self) -> str:
+        if self._is_at_end():
+            for entry in reference.aggregates():
+                function = functions.aggregates()[entry.name]
+                opening = "(" if function.needs_value else "() "
+                self.words += [Suggestion(name + opening, entry.summary) for name in function.spellings()]
+        return super().aggregate_name()
+
+    def subject(self) -> Subject:
+        if self._is_at_end():
+            self.name_suffix = " "
+        return super().subject()
+
+    def condition(self) -> Condition:
+        try:
+            condition = super().condition()
+        except QueryError:
+            self._expect_term()
+            raise
+        if self._is_at_end():
+            self._expect_term()
+        return condition
+
+    def _expect_term(self) -> None:
+        if self.schema.is_open:
+            self.is_in_filter = True
+        elif self._is_at_end() and self._query.endswith((" ", "(", "-")):
+            self._expect_value()
+
+    def _operand_of_formula(self, name_pattern: str) -> Formula:
+        if self._is_at_end():
+            self._expect_value()
+        return super()._operand_of_formula(name_pattern)
+
+    def _expect_value(self) -> None:
+        self.name_suffix = ""
+        for entry in reference.scalars():
+            has_arguments = entry.usage != f"{entry.name}()"
+            self.words.append(Suggestion(f"{entry.name}(" if has_arguments else f"{entry.usage} ", entry.summary))
+
+    def _keyword_of_stage(self) -> type[Stage] | None:
+        if self._is_at_end():
+            for entry in reference.table_stages() + reference.row_stages():
+                quote = '"' if entry.usage.startswith(f'{entry.name} "') else ""
+                self.words.append(Suggestion(f"{entry.name} {quote}", entry.summary))
+        return super()._keyword_of_stage()
+
+    def _is_at_end(self) -> bool:
+        return not self._query[self.position :].strip()
+
+
+def _names(reading: Reading) -> list[str]:
+    """The columns. On messages only those that are no fields, because the caller ranks all fields together."""
+    made = made_fields(reading.schema) if reading.schema.is_open else []
+    return [name for name in reading.schema.shown if name not in made]
+
+
+def _written(name: str) -> str:
+    is_bare = _BARE_NAME.fullmatch(name) or name in RESERVED
+    return name if is_bare else json.dumps(name, ensure_ascii=False)
+
+
+def _closes_call(head: str, reading: Reading, *, has_topics: bool) -> bool:
+    """True if a name would be the only argument of a function."""
+    if not re.search(r"\w\($", head):
+        return False
+    name = "x" if reading.schema.is_open else next(reversed(reading.schema.shown))
+    closed = f"{head}{_written(name)})"
+    mistake = read_pipeline(closed, has_topics=has_topics).mistake
+    return mistake is None or mistake.position != len(closed) - 1

@@ -1,0 +1,299 @@
+"""Tells an editor, such as the web page, what a typed query is made of, so that it needs no parser of its own.
+
+People type `x | rename a as b`, and mean a stage. In a stored search or rule, and in /v1/messages, that `|` is a word
+unless the text begins with `>`; see `common.query.parser`. So a text has two readings:
+
+- *as typed*: a pipeline if it is a valid one and names a stage, and otherwise a plain search;
+- *as stored*: what it has always meant to the API.
+
+An Outline describes the first, and translates between both.
+"""
+
+import contextlib
+import dataclasses
+import json
+import re
+from collections.abc import Sequence
+from typing import Annotated, Literal
+
+from msgspec import Meta, Struct
+
+from common.errors import QueryError
+from common.query import parser
+from common.query.parts import (
+    Part,
+    Reading,
+    joined,
+    merged_filters,
+    read_pipeline,
+    read_search,
+    selection_of,
+    without_filters,
+)
+from common.query.plan import SEARCH_STAGES, schema_after
+from common.query.schema import TIME, ColumnType, Schema
+from common.query.stages.base import Stage
+from common.query.stages.fields import SelectFields
+from common.query.stages.stats import Stats
+from common.query.stages.where import Where
+
+MARK = "> "
+
+# These never change, because they decide what the searches and rules of earlier releases mean.
+_QUOTED = r'"(?:\\.|[^"\\])*"'
+_STATS = r"(?i)(?:^|\|)\s*stats\s+"
+_CALL = r"[\w.]+\("
+
+
+class FilterPlace(Struct, frozen=True):
+    """Where a further term goes: `before`, the `filter` with that term, and `after` make a query together."""
+
+    before: Annotated[str, Meta(description="The start of the query")]
+    filter: Annotated[str, Meta(description="The condition that is there; it may be empty")]
+    after: Annotated[str, Meta(description="The stages that follow")]
+
+
+class FilterPlaces(Struct, frozen=True):
+    """Each place is after the stages that make fields of messages, so that a term can test these."""
+
+    query: Annotated[FilterPlace, Meta(description="In the whole query, which is then read as typed")]
+    search: Annotated[FilterPlace, Meta(description="In `search`")]
+    unfiltered: Annotated[FilterPlace, Meta(description="In `search` without its filters")]
+
+
+class OutlinedStage(Struct, frozen=True):
+    """A stage as it was typed."""
+
+    name: Annotated[str, Meta(description="Its keyword")]
+    text: Annotated[str, Meta(description="With its keyword, and without the `|`")]
+    kind: Annotated[Literal["filter", "row", "table"], Meta(description="`table` needs all rows")]
+
+
+class OutlinedColumn(Struct, frozen=True):
+    """A column of a table."""
+
+    name: Annotated[str, Meta(description="As in the response of /v1/table")]
+    kind: Annotated[str, Meta(description="`text`, `number` or `time`")]
+    unit: Annotated[str, Meta(description="`seconds`, `milliseconds`, `bytes`, `level`, or empty")]
+    is_dimension: Annotated[bool, Meta(description="The rows are grouped by it")]
+    is_step: Annotated[bool, Meta(description="It has the starts of steps of time")]
+    source: Annotated[str | None, Meta(description="The field or dimension of `search` whose values it has")]
+    when_quiet: Annotated[float | None, Meta(description="Its value in a step without messages")]
+
+
+class OutlinedSeries(Struct, frozen=True):
+    """With a step, this table has the same columns over time. It lacks the stages that choose among the groups."""
+
+    query: Annotated[str, Meta(description="For /v1/table")]
+    time: Annotated[str, Meta(description="The column with the steps")]
+
+
+class OutlinedTable(Struct, frozen=True):
+    """The table that a query computes."""
+
+    query: Annotated[str, Meta(description="For /v1/table; further stages can be appended, and see its columns")]
+    columns: Annotated[list[OutlinedColumn], Meta(description="In their order")]
+    is_grouped: Annotated[bool, Meta(description="A row stands for a group, and not for a message")]
+    needs_step: Annotated[bool, Meta(description="It needs `step`")]
+    needs_start: Annotated[bool, Meta(description="It needs `from`")]
+    series: Annotated[OutlinedSeries | None, Meta(description="Null if its columns have no values over time")]
+
+
+class Outline(Struct, frozen=True):
+    """What a query means if a person types it: a pipeline if it is a valid one, and otherwise a plain search."""
+
+    search: Annotated[str, Meta(description="Selects its messages, as `q` of /v1/messages and /v1/counts")]
+    table: Annotated[OutlinedTable | None, Meta(description="Null if it lists messages")]
+    stages: Annotated[list[OutlinedStage], Meta(description="All that follow the first filter")]
+    fields: Annotated[list[str], Meta(description="The fields that the stages of `search` make")]
+    places: Annotated[FilterPlaces, Meta(description="Where a further term goes")]
+    stored: Annotated[str, Meta(description="The text that means the same as a saved search or a rule")]
+    is_computed: Annotated[bool, Meta(description="A rule with the text `stored` computes a table")]
+    typed: Annotated[str, Meta(description="If `q` comes from a saved search or a rule: what to type for it")]
+    hint: Annotated[str, Meta(description="Why something that looks like a stage is searched for as words")]
+
+
+def outline(query: str, *, has_topics: bool = False) -> Outline:
+    """The outline of a query as it is typed; raises QueryError if it is not valid."""
+    pipeline = read_pipeline(query, has_topics=has_topics)
+    search = read_search(query, has_topics=has_topics)
+    is_marked = parser.is_pipeline(query)
+    has_stats = _has_stats(query) or any(part.keyword == Stats.keyword for part in pipeline.parts)
+    has_further_stage = bool(pipeline.keyword_positions - search.keyword_positions)
+    if pipeline.mistake and (has_stats or is_marked or (search.mistake and has_further_stage)):
+        raise pipeline.mistake
+
+    is_table = has_stats or (not pipeline.mistake and (pipeline.needs_all_rows or not pipeline.schema.is_open))
+    is_pipeline = is_table or (not pipeline.mistake and has_further_stage)
+    if search.mistake and not is_pipeline:
+        raise pipeline.mistake if pipeline.mistake and search.keyword_positions else search.mistake
+    parts = pipeline.parts if is_pipeline else search.parts
+    selection = _searchable(selection_of(parts))
+    selecting = merged_filters(selection)
+
+    stored = typed = query
+    if is_pipeline and not is_marked and not _has_stats(query):
+        stored = MARK + query
+        if has_further_stage and not search.mistake and not has_stats:  # the page has always shown `stats` as a table
+            typed = _as_words(search.parts)
+    if is_pipeline and not is_table:
+        parser.SearchParser(query, has_topics=has_topics).parse(is_marked=True)  # for the limits of searches
+
+    mark = MARK if is_marked else ""
+    if is_pipeline:
+        mark = _mark_for(selecting, has_topics=has_topics)
+    hint = ""
+    if pipeline.mistake and has_further_stage:
+        hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
+    return Outline(
+        search=mark + joined(selecting) if is_pipeline else query,
+        table=_table(query, pipeline, selection, has_topics=has_topics) if is_table else None,
+        stages=[_outlined(part) for part in parts[1:]],
+        fields=made_fields(schema_after(_stages_of(selection))),
+        places=FilterPlaces(
+            query=_place(MARK if is_marked else "", selection, parts[len(selection) :]),
+            search=_place(mark, selecting),
+            unfiltered=unfiltered_place(selection, has_topics=has_topics),
+        ),
+        stored=stored,
+        is_computed=has_stats or (is_pipeline and pipeline.needs_all_rows),
+        typed=typed,
+        hint=hint,
+    )
+
+
+def is_stored_table(query: str, *, is_expected: bool = False, has_topics: bool = False) -> bool:
+    """True if the text of a saved search or a rule is a table query, whether it is valid or not.
+
+    Without the mark of a pipeline, only `stats` makes it one, and needs a function unless a table `is_expected`.
+    """
+    if _has_stats(query, is_expected=is_expected):
+        return True
+    if not parser.is_pipeline(query):
+        return False
+    pipeline = read_pipeline(query, has_topics=has_topics)
+    return pipeline.needs_all_rows or bool(pipeline.mistake)  # the parser of tables knows every stage
+
+
+def made_fields(schema: Schema) -> list[str]:
+    """The fields that stages have added to messages."""
+    return [name for name in schema.shown if name != TIME]
+
+
+def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
+    """The place in a search that makes the same fields as some parts, for all messages."""
+    makers = without_filters(selection_of(parts))
+    return _place(_mark_for(makers, has_topics=has_topics), makers)
+
+
+def _has_stats(query: str, *, is_expected: bool = False) -> bool:
+    pattern = _STATS if is_expected else _STATS + _CALL
+    return bool(re.search(pattern, re.sub(_QUOTED, "", query)))
+
+
+def _stages_of(parts: Sequence[Part]) -> list[Stage]:
+    return [stage for part in parts for stage in part.stages]
+
+
+def _searchable(selection: list[Part]) -> list[Part]:
+    """The first parts that fit a search, which may have fewer stages than a table."""
+    while sum(not isinstance(stage, Where) for stage in _stages_of(selection)) > SEARCH_STAGES:
+        selection = selection[:-1]
+    return selection
+
+
+def _mark_for(parts: Sequence[Part], *, has_topics: bool) -> str:
+    """MARK if a plain search would read some parts otherwise than a pipeline does."""
+    text = joined(parts)
+    with contextlib.suppress(QueryError):
+        if parser.parse(text, has_topics=has_topics) == parser.parse(MARK + text, has_topics=has_topics):
+            return ""
+    return MARK
+
+
+def _as_words(parts: Sequence[Part]) -> str:
+    """A plain search that cannot be taken for a pipeline, because no stage begins inside parentheses."""
+    enclosed = [
+        dataclasses.replace(part, text=f"({part.text})") if part.is_filter and part.text else part for part in parts
+    ]
+    return joined(enclosed)
+
+
+def _place(mark: str, selection: Sequence[Part], rest: Sequence[Part] = ()) -> FilterPlace:
+    after = "".join(f" | {part.written}" for part in rest)
+    *earlier, last = selection
+    if not earlier:
+        return FilterPlace(mark, last.text, after)
+    if last.is_filter:
+        return FilterPlace(f"{mark}{joined(earlier)} | where ".lstrip(), last.text, after)
+    return FilterPlace(f"{mark}{joined(selection)} | where ", "", after)
+
+
+def _outlined(part: Part) -> OutlinedStage:
+    if part.is_filter:
+        return OutlinedStage(Where.keyword, part.written, "filter")
+    return OutlinedStage(part.keyword, part.text, "row" if part.is_for_rows else "table")
+
+
+def _table(query: str, pipeline: Reading, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
+    plan = parser.parse_table(query, step_ms=int(pipeline.has_step), has_topics=has_topics).plan
+    rest = _stages_of(pipeline.parts[len(selection) :])
+    named = plan.stages[-1]
+    if pipeline.schema.is_open and isinstance(named, SelectFields):
+        # The parser has chosen the columns. Without naming them, a further stage would change that choice.
+        rest.append(named)
+        names = (_quoted(name) if isinstance(subject, str) else name for name, subject in named.columns)
+        query = f"{query} | fields {', '.join(names)}"
+
+    # A source is a name in the messages of the search, also if one of its stages has made that field.
+    schema = schema_after(_stages_of(selection))
+    for name in made_fields(schema):
+        schema.columns[name] = schema.columns[name]._replace(source=name)
+    for stage in rest:
+        stage.advance(schema)
+    return OutlinedTable(
+        query=query,
+        columns=[_column(name, column) for name, column in schema.shown.items()],
+        is_grouped=schema.is_grouped,
+        needs_step=pipeline.has_step,
+        needs_start=plan.needs_start,
+        series=_series(pipeline, has_topics=has_topics),
+    )
+
+
+def _column(name: str, column: ColumnType) -> OutlinedColumn:
+    return OutlinedColumn(
+        name=name,
+        kind=column.kind.name.lower(),
+        unit=column.unit.value,
+        is_dimension=column.dimension is not None,
+        is_step=column.is_step,
+        source=column.source if isinstance(column.source, str) else None,
+        when_quiet=column.when_quiet,
+    )
+
+
+def _series(pipeline: Reading, *, has_topics: bool) -> OutlinedSeries | None:
+    groupings = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
+    if len(groupings) != 1:  # a second `stats` would mean something else for each step than for the whole range
+        return None
+    if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:  # its groups cannot be told apart
+        return None
+    parts = pipeline.parts[: groupings[0] + 1]
+    for part in pipeline.parts[groupings[0] + 1 :]:
+        stage = part.stages[-1]
+        if isinstance(stage, SelectFields) and not pipeline.has_step:  # it would drop the steps
+            columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
+            parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
+        elif part.writes or stage.uses_range():
+            parts.append(part)
+    query = joined(parts)
+    try:
+        schema = parser.parse_table(query, step_ms=1, has_topics=has_topics).plan.schema()
+    except QueryError:  # for example, the step makes a column too many
+        return None
+    return OutlinedSeries(query, schema.step_column) if schema.step_column else None
+
+
+def _quoted(name: str) -> str:
+    return json.dumps(name, ensure_ascii=False)

@@ -1,0 +1,201 @@
+"""Tests of the outline and the completion. Those on the reference cover a new stage or function without an edit."""
+
+import re
+
+import pytest
+
+from common.errors import QueryError
+from common.query import functions, reference
+from common.query.completion import complete
+from common.query.outline import is_stored_table, outline
+from common.query.parser import parse, parse_table
+
+STAGES = reference.row_stages() + reference.table_stages()
+ENTRIES = STAGES + reference.aggregates() + reference.scalars()
+
+
+def on(entries):
+    return pytest.mark.parametrize("entry", entries, ids=lambda entry: entry.name)
+
+
+def with_term(place, term):
+    return f"{place.before}{place.filter} {term}{place.after}"
+
+
+def suggested(query):
+    return [suggestion.text for suggestion in complete(query).suggestions]
+
+
+@on(ENTRIES)
+def test_every_text_in_the_outline_of_an_example_is_valid_where_it_is_meant_for(entry):
+    outlined = outline(entry.example)
+    table = outlined.table
+
+    parse(outlined.search)
+    parse(with_term(outlined.places.search, "host=a"))
+    parse(with_term(outlined.places.unfiltered, "host=a"))
+    assert table.columns == outline(with_term(outlined.places.query, "host=a")).table.columns
+    plan = parse_table(f"{table.query} | limit 1", step_ms=int(table.needs_step)).plan
+    assert list(plan.schema().shown) == [column.name for column in table.columns]
+    assert outlined.is_computed == is_stored_table(outlined.stored)
+    assert outlined.stored == outline(outlined.stored).typed
+    if table.series:
+        over_time = parse_table(table.series.query, step_ms=1).plan.schema().shown
+        assert {table.series.time, *plan.schema().shown} == set(over_time)
+
+
+@on(STAGES)
+def test_every_stage_is_outlined_and_suggested(entry):
+    assert entry.name in [stage.name for stage in outline(entry.example).stages]
+    assert entry.summary in [suggestion.summary for suggestion in complete(f"x | {entry.name[:2]}").suggestions]
+
+
+@on(reference.aggregates())
+def test_every_aggregate_is_suggested(entry):
+    for name in functions.aggregates()[entry.name].spellings():
+        assert any(text.startswith(f"{name}(") for text in suggested(f"| stats count(), {name[:1]}"))
+
+
+@on(reference.scalars())
+@pytest.mark.parametrize("head", ["| math 1 + ", "| stats count() by ", "| stats count() as n | where "])
+def test_every_scalar_function_is_suggested(entry, head):
+    assert any(text.startswith(f"{entry.name}(") for text in suggested(head + entry.name[:1]))
+
+
+@on(ENTRIES)
+def test_every_start_of_an_example_is_completed_and_outlined_or_refused(entry):
+    for end in range(len(entry.example)):
+        text = entry.example[:end]
+        completions = complete(text)
+        assert text.endswith(completions.typed)
+        parse(with_term(completions.unfiltered, "host=a"))
+        try:
+            searched = outline(text).search
+        except QueryError as error:
+            searched = ""
+            position = error.position
+            assert 0 <= position <= end
+        parse(searched)
+
+
+@on(ENTRIES)
+def test_the_keywords_of_an_example_are_suggested(entry):
+    unquoted = re.sub(r'"[^"]*"', lambda quoted: "_" * len(quoted[0]), entry.example)
+    for keyword in re.finditer(r"(?<= )(?:as|by|if|desc|from)(?= )", unquoted):
+        assert f"{keyword[0]} " in suggested(entry.example[: keyword.start()])
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        "disk full",
+        "ps aux | grep x",
+        "a | b=1",
+        "x | sort",
+        "msg~error|fields",
+        'a | b=1 | extract "<c>!"',
+        'a | extract "<c>!" | word',
+        'a | extract "<c>!" | where c>1',
+    ],
+)
+def test_a_plain_search_stays_as_it_is(query):
+    outlined = outline(query)
+
+    assert (query, query, query, None) == (outlined.search, outlined.stored, outlined.typed, outlined.table)
+
+
+def test_a_mistyped_stage_is_searched_for_with_a_hint():
+    assert "the number of rows" in outline("x | limit five").hint
+    assert not outline("ps aux | grep x").hint
+
+
+@pytest.mark.parametrize(
+    ("query", "search", "is_table", "is_computed"),
+    [
+        ("x | rename a as b", "> x | rename a as b", False, False),
+        ("x | where y", "(x) (y)", False, False),
+        ("x | fields a", "x", True, False),
+        ("x | sort took desc | limit 5", "x", True, True),
+        ("x | stats count by host", "x", True, True),
+    ],
+)
+def test_a_typed_pipeline_is_stored_with_its_mark(query, search, is_table, is_computed):
+    outlined = outline(query)
+
+    assert (search, f"> {query}") == (outlined.search, outlined.stored)
+    assert (is_table, is_computed) == (outlined.table is not None, outlined.is_computed)
+    assert is_computed == is_stored_table(outlined.stored)
+    assert not is_stored_table(query)
+
+
+@pytest.mark.parametrize("stored", ["cat x | sort -n", "x | rename a as b", 'x | extract "<a>!" | fill a | where b'])
+def test_a_stored_search_keeps_its_meaning_when_it_is_typed(stored):
+    typed = outline(outline(stored).typed)
+
+    assert typed.table is None
+    assert parse(stored) == parse(typed.search)
+
+
+@pytest.mark.parametrize(
+    ("query", "position"),
+    [("x | stats cuont()", 10), ("x | bogus | stats count()", 4), ("(x | y", 0), ("> x | sort", 10)],
+)
+def test_a_mistake_has_its_position_in_the_typed_text(query, position):
+    with pytest.raises(QueryError) as raised:
+        outline(query)
+
+    assert position == raised.value.position
+
+
+def test_a_term_goes_after_the_stages_that_make_fields():
+    outlined = outline('x | extract "<a>!" a>1 | rename a as b | stats count() as n by b, lower(c) | sort n')
+
+    assert ["b"] == outlined.fields
+    assert ["b", None, None] == [column.source for column in outlined.table.columns]
+    assert [None, None, 0] == [column.when_quiet for column in outlined.table.columns]
+    assert '| extract "<a>!" | rename a as b | where  b=2' == with_term(outlined.places.unfiltered, "b=2")
+    assert outlined.places.query.after.startswith(" | stats")
+
+
+@pytest.mark.parametrize(
+    ("query", "needs"),
+    [("| stats count()", (False, False)), ("| stats count() | fill", (True, False)), ("stats rate()", (False, True))],
+)
+def test_a_table_says_whether_it_needs_a_step_or_a_start(query, needs):
+    table = outline(query).table
+
+    assert needs == (table.needs_step, table.needs_start)
+
+
+def test_a_series_keeps_its_steps_and_all_groups():
+    series = outline("| stats count() as n by host | where n>5 | limit 3 | fields n as m, host").table.series
+
+    assert '| stats count() as n by host | fields @time, "n" as "m", "host" as "host"' == series.query
+
+
+@pytest.mark.parametrize(
+    ("query", "first"),
+    [
+        ("x | ex", 'extract "'),
+        ("| stats sum(size) by host | sort su", "sum(size) "),
+        ("| stats count() as n | sort n d", "desc "),
+        ("| stats count() as n | fill | stats mean(n", "n) "),
+        ('| stats count() as "a b" | where a', '"a b"'),
+        ("| limit 3 ", "by "),
+        ('| extract "<a>!" f', "from "),
+    ],
+)
+def test_a_stage_is_completed_by_what_its_parser_accepts(query, first):
+    assert first == suggested(query)[0]
+
+
+@pytest.mark.parametrize("query", ["a | ho", "a | where host=w", "| stats count() if (ho", "ps | grep ho", "a|b"])
+def test_terms_are_left_to_the_caller(query):
+    assert complete(query).is_filter
+
+
+@pytest.mark.parametrize("query", ['| extract "took <m', "| stats count() as ", "| limit "])
+def test_nothing_is_suggested_for_what_the_user_chooses(query):
+    completions = complete(query)
+
+    assert ([], None, False) == (completions.suggestions, completions.field_suffix, completions.is_filter)
