@@ -2,45 +2,48 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isLocked, jsonOf, needsToken } from "./access.js";
 import { html } from "./elements.js";
+import { loadOutline } from "./outline.js";
 import { RuleForm } from "./ruleform.js";
 import { change, NoDestinations } from "./rules.js";
 import { levelFilter, withTerm } from "./search.js";
 import { SignIn } from "./signin.js";
 
 /** The search and the levels of a view as one query. Its time range is no part of a rule. */
-function queryOf({ search, levels }) {
+async function queryOf({ search, levels }) {
   const filter = levelFilter(levels);
-  return filter ? withTerm(search, levels.length > 1 ? `(${filter})` : filter) : search;
+  if (!filter) return search;
+  const { places } = await loadOutline(search);
+  return withTerm(places.query, levels.length > 1 ? `(${filter})` : filter);
 }
 
-function Form({ view, destinations }) {
+function Form({ view, query, destinations }) {
   const [name, setName] = useState(""); // of the saved rule
   const link = useRef(null);
   useLayoutEffect(() => link.current?.focus(), [name]);
   if (name)
     return html`<p role="status">The alert ${name} is on. <a ref=${link} href=${`alerts?name=${name}`}>Show it</a></p>`;
   const notify = destinations.length === 1 ? [destinations[0].name] : [];
-  const initial = { query: queryOf(view), topic: view.topic, cooldown: "5m", notify };
+  const initial = { query, topic: view.topic, cooldown: "5m", notify };
   return html`<${RuleForm} initial=${initial} destinations=${destinations} onSaved=${setName} />`;
 }
 
-/** The destinations. A trial of an empty rule tells whether the token may make one, before the user fills in the form. */
-async function prepare() {
+/** The destinations and the query. A trial of an empty rule tells whether the token may make one, before the user fills in the form. */
+async function prepare(view) {
   const { destinations } = await jsonOf("v1/alerts", { cache: "no-store" });
   if (needsToken() && destinations.length)
     await change("PUT", "alert-me?dry_run=true", { query: "", notify: [destinations[0].name] });
-  return { destinations };
+  return { destinations, query: await queryOf(view) };
 }
 
 export function AlertMe({ view }) {
-  const [{ destinations, error }, setAnswer] = useState({});
+  const [{ destinations, query, error }, setAnswer] = useState({});
   useEffect(() => {
-    prepare().then(setAnswer, (failure) => setAnswer({ error: failure }));
+    prepare(view).then(setAnswer, (failure) => setAnswer({ error: failure }));
   }, []);
   if (error && isLocked(error)) return html`<${SignIn} error=${`You cannot make an alert: ${error.message}`} />`;
   if (error) return html`<p class="wrong" role="alert">${error.message}</p>`;
   if (!destinations) return html`<p>Loading …</p>`;
   return destinations.length
-    ? html`<${Form} view=${view} destinations=${destinations} />`
+    ? html`<${Form} view=${view} query=${query} destinations=${destinations} />`
     : html`<${NoDestinations} />`;
 }

@@ -3,25 +3,30 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { isLocked } from "./access.js";
 import { Badge, Dialog, html, Navigation, useTitle } from "./elements.js";
 import { moment, number, visible } from "./format.js";
+import { useStoredOutline } from "./outline.js";
 import { usePolled } from "./refresh.js";
 import { RuleForm } from "./ruleform.js";
 import { change, NoDestinations } from "./rules.js";
-import { dimensionTerm, nameTerm, SOURCES, withTerm } from "./search.js";
+import { dimensionTerm, nameTerm, SOURCES, withTerms } from "./search.js";
 import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
 const BADGES = { ok: "up", firing: "down", delivered: "up", pending: "suspect", failed: "down" };
 const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
 
-/** The URL of the search of a rule, or of the group and the time range of one of its notifications. */
-function searchOf({ query, topic, computed, window }, { group = {}, from, to } = {}) {
+/** A link to the search of a rule, or to the group and the time range of one of its notifications. */
+function SearchLink({ rule, entry, children }) {
+  return html`<a href=${searchOf(rule, useStoredOutline(rule.query), entry)}>${children}</a>`;
+}
+
+function searchOf({ topic, computed, window }, { text, outline }, { group = {}, from, to } = {}) {
   const terms = Object.entries(computed ? {} : group) // a table has a row for each group
     .filter(([name, value]) => name !== "@pattern" && (value !== null || SOURCES.includes(name) || name[0] !== "@"))
     .map(([name, value]) => {
       if (value !== null) return dimensionTerm(name, { value });
       return `-${SOURCES.includes(name) ? name : nameTerm(name)}=*`;
     });
-  const q = terms.reduce((search, term) => withTerm(search, term), query);
+  const q = terms.length ? withTerms(outline.places.query, terms) : text;
   const range = computed && !from ? window : "";
   return `./?${new URLSearchParams(Object.entries({ q, topic, range, from, to }).filter(([, value]) => value?.length))}`;
 }
@@ -67,7 +72,7 @@ function History({ rule }) {
   return html`<ol class="events">${answer.history.map(
     (entry) => html`<li key=${entry.id}>
     <time datetime=${entry.time}>${moment(entry.time, true)}</time> <span class="kind">${entry.occasion}</span>${" "}
-    ${entry.count > 0 && html`<a href=${searchOf(rule, entry)}>${number(entry.count)} ${entry.count === 1 ? "match" : "matches"}</a>`}
+    ${entry.count > 0 && html`<${SearchLink} rule=${rule} entry=${entry}>${number(entry.count)} ${entry.count === 1 ? "match" : "matches"}<//>`}
     <${Pairs} pairs=${{ ...entry.group, ...entry.values }} />
     <${Deliveries} deliveries=${entry.deliveries} />
   </li>`,
@@ -154,7 +159,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
   if (isMuted && rule.muted_by) facts.push(["muted by", visible(rule.muted_by)]);
   return html`<section ref=${section} class="alert" aria-label=${name}>
     <h2>${name} <${Badge} status=${BADGES[state] ?? ""} text=${isMuted ? `muted until ${moment(rule.muted_until, false)}` : state} /></h2>
-    <p><a href=${searchOf(rule)}><code><bdi>${visible(rule.query) || "all messages"}</bdi></code></a></p>
+    <p><${SearchLink} rule=${rule}><code><bdi>${visible(rule.query) || "all messages"}</bdi></code><//></p>
     <p>
       ${conditionOf(rule)}
       <${Pairs} pairs=${{ ...(rule.severity && { severity: rule.severity }), ...rule.labels }} />

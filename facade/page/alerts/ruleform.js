@@ -2,11 +2,12 @@
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
 import { moment, number, visible } from "./format.js";
+import { loadOutline, useOutline } from "./outline.js";
 import { change } from "./rules.js";
-import { splitTable } from "./search.js";
 
 const DAY_MS = 86400000;
 const PREVIEW_MS = 400; // after the last change of the form
+const OUTLINE_MS = 150; // after the last change of the query
 const SEVERITIES = ["critical", "error", "warning", "info"];
 const DEFAULTS = { kind: "any", above: "100", window: "5m", absent: "1h" };
 // The inputs of each condition: those that are always shown, and those under "More options".
@@ -36,9 +37,22 @@ export function RuleForm({ initial, destinations, onSaved }) {
   const [error, setError] = useState("");
   const form = useRef(null);
   useLayoutEffect(() => form.current.elements[0].focus(), []);
-  const kinds = splitTable(values.query).table ? ["computed"] : ["any", "above", "absent"];
-  const kind = kinds.includes(values.kind) ? values.kind : kinds[0];
-  const rule = ruleOf(values, kind);
+  const isStored = !isNew && values.query === initial.query; // then it keeps its meaning, even if a bar is a word
+  const outline = useOutline(values.query, values.query === initial.query ? 0 : OUTLINE_MS);
+  const isComputed = useRef(Boolean(initial.computed)); // stays as it is while the query is incomplete
+  if (isStored) isComputed.current = Boolean(initial.computed);
+  else if (!outline.isPending && !outline.error) isComputed.current = Boolean(outline.is_computed);
+  const kinds = kindsOf(isComputed.current);
+  const kind = kindAmong(kinds, values);
+  const rule = ruleOf(values, kind, isStored ? values.query : outline.stored);
+  const mistake = isStored ? undefined : outline.error;
+  /** The rule to store. The query may have changed too recently to have its outline. */
+  async function finalRule() {
+    if (isStored) return rule;
+    const { stored, is_computed: computes, error: invalid } = await loadOutline(values.query);
+    if (invalid) throw invalid;
+    return ruleOf(values, kindAmong(kindsOf(computes), values), stored);
+  }
   const missing = initial.notify
     .filter((name) => !destinations.some((destination) => destination.name === name))
     .map((name) => ({ name, kind: "not configured" }));
@@ -56,7 +70,7 @@ export function RuleForm({ initial, destinations, onSaved }) {
   async function submit(event) {
     event.preventDefault();
     try {
-      await save(values.name, { ...rule, notify }, isNew);
+      await save(values.name, { ...(await finalRule()), notify }, isNew);
       onSaved(values.name);
     } catch (failure) {
       setError(`Not saved: ${visible(failure.message)}`);
@@ -79,11 +93,14 @@ export function RuleForm({ initial, destinations, onSaved }) {
       <legend>Send to</legend>
       ${[...destinations, ...missing].map(({ name, kind }) => html`<label key=${name}><input type="checkbox" checked=${notify.includes(name)} onChange=${() => toggle(name)} /> ${name} (${kind})</label>`)}
     </fieldset>
-    <${Preview} rule=${rule} />
+    ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : html`<${Preview} rule=${rule} />`}
     ${error && html`<p class="wrong" role="alert">${error}</p>`}
     <button>${isNew ? "Create alert" : "Save changes"}</button>
   </form>`;
 }
+
+const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "above", "absent"]);
+const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
 /** The text of each input. */
 function valuesOf(rule) {
@@ -96,12 +113,12 @@ function valuesOf(rule) {
 }
 
 /** The body of a PUT, without the destinations. */
-function ruleOf(values, kind) {
+function ruleOf(values, kind, query) {
   const names = [...KINDS[kind].main, ...KINDS[kind].more, "topic", "runbook", "severity"];
   const options = names.map((name) => [name, values[name].trim()]).filter(([, text]) => text);
   const labels = [...values.labels.matchAll(/^ *(\S.*?) *(?:=(.*))?$/gm)].map(([, name, value = ""]) => [name, value]);
   return {
-    query: values.query,
+    query,
     ...Object.fromEntries(options),
     ...(kind === "above" && { above: Number(values.above) }),
     labels: Object.fromEntries(labels),

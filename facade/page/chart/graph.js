@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { Plot } from "./bars.js";
 import { changeText, SERIES } from "./change.js";
 import { html } from "./elements.js";
-import { number } from "./format.js";
+import { number, visible } from "./format.js";
 import { LEVELS } from "./levels.js";
 import { withUnit } from "./quantities.js";
 import { useAnswer } from "./refresh.js";
@@ -82,6 +82,7 @@ export function Graph({ counts, table, display, go, onRange, onTerm }) {
       ${!answer && !problem && html`<li>Counting …</li>`}
       ${answer?.measure && !series.length && html`<li>No message has a number in <${Value} value=${answer.measure} />${display.by && " and a value to split by"}.</li>`}
       ${answer?.skipped > 0 && html`<li class="wrong">Unreadable values that are left out: ${number(answer.skipped)}.</li>`}
+      ${answer?.caveats?.map((text) => html`<li class="caveat">${visible(text)}</li>`)}
       ${answer?.approximate && html`<li>Approximate: there are too many values to count each.</li>`}
     </ul>`
     }
@@ -90,8 +91,9 @@ export function Graph({ counts, table, display, go, onRange, onTerm }) {
 }
 
 /** Says how many lines have no extracted fields, and so are missing from a chart of those. */
-export function Unmatched({ counts: { done, unmatched } }) {
-  if (!done || !unmatched) return null;
+export function Unmatched({ counts, table }) {
+  const unmatched = table?.answer?.unmatched ?? counts.unmatched; // a table may have stages that its search lacks
+  if (!counts.done || !unmatched) return null;
   return html`<p class="notice unmatched">
     ${number(unmatched)} ${unmatched === 1 ? "line does" : "lines do"} not fit the pattern of extract or regexp.
   </p>`;

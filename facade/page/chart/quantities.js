@@ -32,6 +32,9 @@ export function parseMeasure(of) {
 /** True if "Chart numbers" has made a field, whose numbers may have commas between their thousands. */
 export const isAmount = (name, search) => search.includes(`(?P<${name}>${AMOUNT})`);
 
+/** True if `withUnit` knows a unit. */
+export const hasScale = (unit) => Object.hasOwn(SCALES, unit);
+
 /** A number of bytes or seconds in the unit that suits it; without `unit`, the number alone. */
 export function withUnit(value, unit) {
   if (!unit || !value) return amount(value);
@@ -54,12 +57,13 @@ export async function quantitySteps(get, view, { step, tz, by, of }, stat) {
   const value = `${unit || "bytes"}(${quoted(name)})`; // bytes() also reads 1,024
   const dimension = by.startsWith("@") ? by.replace(/^@level$/, "level") : quoted(by);
   const query = `${view.search} | stats ${stat}(${value}), p50(${value}) as median${by && ` by ${dimension}`}`;
-  const { rows, skipped } = await allPoints(get, view, query, step === "all" ? {} : { step, tz });
+  const { rows, skipped, approximate } = await allPoints(get, view, query, step === "all" ? {} : { step, tz });
   const steps = new Map();
   for (const row of rows.filter((cells) => !cells.includes(null))) {
     const time = step === "all" ? view.from : row[0];
     const stats = { [stat]: row.at(-2), p50: row.at(-1) };
-    if (!steps.has(time)) steps.set(time, { time, stats, stats_by: Object.create(null), skipped: skipped?.median });
+    const caveats = { skipped: skipped?.median, approximate: Boolean(approximate) };
+    if (!steps.has(time)) steps.set(time, { time, stats, stats_by: Object.create(null), ...caveats });
     if (by) steps.get(time).stats_by[row.at(-3)] = stats;
   }
   return [...steps.values()];

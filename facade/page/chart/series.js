@@ -60,7 +60,8 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
       const points = pointsOf(frequent, (step) => step.stats?.[name]);
       return { name, kind: kindAt(at), total: whole[0].stats[name], points, change: changeOf(points) };
     });
-    return { series, measure: of, unit, skipped: whole[0]?.skipped };
+    const approximate = [...whole, ...frequent].some((step) => step.approximate);
+    return { series, measure: of, unit, skipped: whole[0]?.skipped, approximate };
   }
 
   const valueAt = (step, name) => (of ? valueIn(step.stats_by, name)?.[stat] : valueIn(step.by, name));
@@ -88,7 +89,7 @@ export async function loadSeries(get, { view, scale }, { by, of, stat, allSeries
   // and a query has room for only a few.
   const steps =
     !allSeries && frequent.some(isShort) && terms.every(Boolean)
-      ? await stepsOf(withTerm(view.search, `(${terms.join(" OR ")})`))
+      ? await stepsOf(withTerm(view.outline.places.search, `(${terms.join(" OR ")})`))
       : frequent;
   const series = names.map((name, at) => ({
     ...lineIn(steps, name),

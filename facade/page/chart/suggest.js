@@ -27,7 +27,7 @@ export async function chartOf(view, { query, example }, listed) {
     ({ isNumber, unit, distinct }, at) =>
       distinct > 1 && distinct <= messages.length / 2 && (!isNumber || (!unit && at < values.indexOf(of))),
   );
-  const room = STAGES - (search.match(/\| (?:regexp|extract) ?"/g) ?? []).length;
+  const room = STAGES - view.outline.stages.filter(({ kind }) => kind === "row").length;
   const stages = [...new Set([of, by ?? of, ...numbers, ...values])]
     .map(({ stage }) => stage)
     .filter((stage) => !search.includes(stage));

@@ -10,7 +10,7 @@ import { measureOf } from "./timeline.js";
 
 const ROWS = 5;
 
-/** A new `view` must be the same search at a later time. `onRange` gets a range that was dragged over. */
+/** `view` has its outline, and a new one must be the same search at a later time. `onRange` gets a range that was dragged over. */
 export function Tile({ view, display: saved, onRange }) {
   const redraw = useRedraw();
   const [changes, setChanges] = useState({});
@@ -30,7 +30,7 @@ export function Tile({ view, display: saved, onRange }) {
     ${!table && !display.of && html`<${Numbers} names=${["messages"]} values=${[counts.done ? counts.total() : null]} />`}
     <p class="charted">${visible(subjectOf(table, display))}${counts.scale && ` per ${counts.scale.step}`}</p>
     <${Graph} counts=${counts} table=${table} display=${display} go=${go} onRange=${onRange} />
-    <${Unmatched} counts=${counts} />
+    <${Unmatched} counts=${counts} table=${table} />
   </div>`;
 }
 

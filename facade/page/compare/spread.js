@@ -2,7 +2,7 @@
 import { html } from "./elements.js";
 import { number, visible } from "./format.js";
 import { useAnswer } from "./refresh.js";
-import { quoted, splitTable, stagesOf, tableUrl, urlOf, withTerm } from "./search.js";
+import { quoted, tableUrl, urlOf, withTerm } from "./search.js";
 
 const FIELDS = 30; // the most frequent ones
 
@@ -20,9 +20,9 @@ export function Spread({ counts, range: { from, to }, terms }) {
 }
 
 async function loadSpread(get, view, terms) {
-  const { filter } = splitTable(view.search);
-  const matches = { ...view, search: withTerm(filter, `(${terms})`) };
-  const everything = { ...view, levels: [], search: withTerm(stagesOf(filter), `(${terms})`) };
+  const { places } = view.outline;
+  const matches = { ...view, search: withTerm(places.search, `(${terms})`) };
+  const everything = { ...view, levels: [], search: withTerm(places.unfiltered, `(${terms})`) };
   const { fields } = await get(urlOf("fields", matches, { top: 1 }));
   const names = fields.slice(0, FIELDS).map(({ name }) => name);
   if (!names.length) return { fields: [] };

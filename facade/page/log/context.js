@@ -5,9 +5,9 @@ import { useFeed } from "./feed.js";
 import { visible } from "./format.js";
 import { fieldsOf } from "./line.js";
 import { List } from "./list.js";
-import { fieldTerm, stagesOf, withTerm } from "./search.js";
+import { fieldTerm, withTerm } from "./search.js";
 
-/** `found` is the query that found the message; its stages may have made some of the fields. */
+/** `found` is the outline of the query that found the message; its stages may have made some of the fields. */
 export function Context({ message, found, topic, actions, onClose }) {
   const dialog = useRef(null);
   const [search, setSearch] = useState("");
@@ -18,7 +18,7 @@ export function Context({ message, found, topic, actions, onClose }) {
       <h2>Context</h2>
       <select aria-label="Messages to show" onChange=${(event) => setSearch(event.target.value)}>
         <option value="">All messages</option>
-        ${fieldsOf(message).map((field) => html`<option key=${field.name} value=${withTerm(stagesOf(found), fieldTerm(field))}>Same ${visible(field.name)}</option>`)}
+        ${fieldsOf(message).map((field) => html`<option key=${field.name} value=${withTerm(found.places.unfiltered, fieldTerm(field))}>Same ${visible(field.name)}</option>`)}
       </select>
       <button type="button" autofocus onClick=${() => dialog.current.close()}>Close</button>
     </div>

@@ -4,7 +4,7 @@ import { ask, decoded, jsonOf } from "./access.js";
 import { html } from "./elements.js";
 import { number } from "./format.js";
 import { rowsUrl } from "./rows.js";
-import { splitTable, urlOf } from "./search.js";
+import { urlOf } from "./search.js";
 import { guarded } from "./spreadsheets.js";
 
 const PART_BYTES = 4e6; // that are kept in memory; the browser keeps the rest where it wants
@@ -106,7 +106,7 @@ async function downloadMessages({ view }, kind, signal, onProgress) {
   onProgress(`${number(count)} ${count === 1 ? "message" : "messages"} saved`);
 }
 
-/** The same for all rows of a query with `stats`. */
+/** The same for all rows of a table. */
 async function downloadRows(counts, kind, signal, onProgress) {
   const { columns, rows } = await jsonOf(rowsUrl(counts), { signal });
   const asCsv = (row) => `${row.map(cell).join()}\r\n`;
@@ -131,7 +131,7 @@ export function Downloads({ counts }) {
     const controller = new AbortController();
     setRunning(controller);
     setStatus("Reading …");
-    const download = splitTable(counts.view.search).table ? downloadRows : downloadMessages;
+    const download = counts.view.outline.table ? downloadRows : downloadMessages;
     try {
       await download(counts, kind, controller.signal, setStatus);
     } catch (error) {

@@ -1,5 +1,6 @@
 // The log: search, ranges and levels, the chart, and the list of messages or of their patterns.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { isLocked } from "./access.js";
 import { Chart } from "./chart.js";
 import { Comparison } from "./compare.js";
 import { Context } from "./context.js";
@@ -15,11 +16,12 @@ import { Unmatched } from "./graph.js";
 import { Help, useKeys } from "./keys.js";
 import { Legend } from "./levels.js";
 import { List } from "./list.js";
+import { loadOutline, outlined, useOutline } from "./outline.js";
 import { Patterns } from "./patterns.js";
 import { Range } from "./range.js";
-import { useTable } from "./rows.js";
+import { caveatsOf, useTable } from "./rows.js";
 import { SavedButton } from "./saved.js";
-import { splitTable, withTerm } from "./search.js";
+import { withTerm } from "./search.js";
 import { QueryError, SearchBox, Syntax } from "./searchbox.js";
 import { linkedName } from "./searches.js";
 import { Connect, Send } from "./send.js";
@@ -67,6 +69,10 @@ function Switch({ view, isTable, display: { patterns, compare, onlyNew }, go }) 
     }`;
 }
 
+function Failure({ message, isRetried }) {
+  return html`<section class="empty"><p class="wrong" role="alert">${message}</p>${isRetried && html`<p>This page keeps trying.</p>`}</section>`;
+}
+
 const startsWithFields = () => !NARROW.matches && !localStorage.getItem(NO_FIELDS_KEY);
 
 /** The chart, legend, fields and list of one view; `go` changes the view and its display. */
@@ -96,7 +102,8 @@ function Results({ topics, feed, counts, display, top, go }) {
     if (NARROW.matches && !changes.expanded) setHasFields(false);
     latest.current.go(changes);
   }
-  const onTerm = (term, exclude) => leave({ search: withTerm(latest.current.view.search, term, exclude) });
+  const onTerm = (term, exclude) =>
+    leave({ search: withTerm(latest.current.view.outline.places.query, term, exclude) });
   const onEverywhere = async (field) =>
     leave({
       search: await everywhere(field, latest.current.view.topic),
@@ -114,7 +121,7 @@ function Results({ topics, feed, counts, display, top, go }) {
     });
   }
   const actions = { onTerm, onEverywhere, onColumn, onContext: setContext, onAnyTime: () => go({ range: "" }) };
-  const showMessages = (terms) => go({ ...LIST, search: withTerm(splitTable(view.search).filter, terms) });
+  const showMessages = (terms) => go({ ...LIST, search: withTerm(view.outline.places.search, terms) });
   function pane() {
     if (display.compare)
       return html`<${Comparison} counts=${counts} against=${display.against} go=${go} onChoose=${showMessages} />`;
@@ -124,10 +131,10 @@ function Results({ topics, feed, counts, display, top, go }) {
       return html`<${TableView} key=${view.search} counts=${counts} table=${table} display=${display} go=${go} onChoose=${showMessages} />`;
     return html`<${List} feed=${feed} top=${top} columns=${display.columns} isCovered=${Boolean(context)} actions=${actions} />`;
   }
-  if (table?.position !== undefined)
-    return html`<${QueryError} search=${view.search} message=${table.error} position=${table.position} />`;
-  if (hasFailed)
-    return html`<section class="empty"><p class="wrong" role="alert">${feed.error}</p>${!feed.refused && html`<p>This page keeps trying.</p>`}</section>`;
+  // The chart still shows the table's numbers while another pane takes the place of the table and its caveats.
+  const hasHiddenTable = table?.answer && (display.patterns || display.compare);
+  const notices = [view.outline.hint, ...(hasHiddenTable ? caveatsOf(table.answer) : [])].filter(Boolean);
+  if (hasFailed) return html`<${Failure} message=${feed.error} isRetried=${!feed.refused} />`;
   return html`
     <${Chart} counts=${counts} table=${table} hasTopics=${topics.length > 0} fields=${summary.answer?.fields ?? []} display=${display} go=${go} onTerm=${onTerm}>
       <${Downloads} counts=${counts} />
@@ -138,18 +145,19 @@ function Results({ topics, feed, counts, display, top, go }) {
       <${Total} counts=${counts} />
       <${Legend} counts=${counts} levels=${view.levels} onLevels=${(levels) => go({ levels })} />
     </div>
-    <${Unmatched} counts=${counts} />
+    <${Unmatched} counts=${counts} table=${table} />
+    ${notices.map((text) => html`<p class="notice">${visible(text)}</p>`)}
     <div class="panes">
       ${hasFields && html`<${FieldList} summary=${summary} counts=${counts} display=${display} go=${leave} actions=${actions} />`}
       ${pane()}
     </div>
-    ${context && html`<${Context} message=${context} found=${view.search} topic=${view.topic} actions=${{ onTerm, onEverywhere }} onClose=${() => setContext(null)} />`}`;
+    ${context && html`<${Context} message=${context} found=${view.outline} topic=${view.topic} actions=${{ onTerm, onEverywhere }} onClose=${() => setContext(null)} />`}`;
 }
 
 /** The class and the text of the Live button. */
 function liveLabel(feed) {
   if (!feed.live) return ["", "Go live"];
-  if (feed.view.error || (feed.refused && !feed.connected)) return ["", "Not live"];
+  if (feed.view.error || feed.view.outline.error || (feed.refused && !feed.connected)) return ["", "Not live"];
   if (!feed.connected) return ["warn", feed.reconnecting || feed.error ? "Not connected" : "Connecting"];
   if (feed.paused || feed.held) return ["warn", feed.waiting ? `${number(feed.waiting)} new` : "Paused"];
   return ["good", "Live"];
@@ -192,14 +200,27 @@ function InvalidLink({ view, go }) {
 /** `state` is the word that says how the cluster is. */
 export function Explorer({ state }) {
   const [view, display, go] = useView();
-  const [feed, counts] = useMessages(view);
+  const outline = useOutline(view.search);
+  const [feed, counts] = useMessages(useMemo(() => outlined(view, outline), [view, outline]));
+  const mistake = outline.error ?? { message: feed.error, position: feed.errorPosition };
   const topics = useTopics();
   const [input, help, syntax, sending, top] = [useRef(null), useRef(null), useRef(null), useRef(null), useRef(null)];
+  const [hasSyntax, setHasSyntax] = useState(false); // it asks the server, so it is drawn only when it is wanted
+  function showSyntax() {
+    setHasSyntax(true);
+    syntax.current.showModal();
+  }
   function turn() {
     if (!feed.live) return go({ oldestFirst: false, ...((view.to || view.id) && { range: "" }) });
     if (!feed.paused && !feed.held) return feed.pause(true);
     feed.pause(false);
     return top.current?.();
+  }
+  async function search(text) {
+    // A new table replaces the patterns and the comparison, which would hide it.
+    const isCovered = display.patterns || display.compare;
+    const typed = isCovered ? await loadOutline(text).catch(() => null) : null;
+    go({ search: text, ...(typed?.table && LIST) });
   }
   useTitle(visible(linkedName() || view.search), view.levels.join(", "), visible(view.topic));
   useKeys({
@@ -213,16 +234,18 @@ export function Explorer({ state }) {
     if (view.error) return html`<${InvalidLink} view=${view} go=${go} />`;
     if (isEmpty) return html`<${Connect} topic=${view.topic} />`;
     if (feed.locked) return html`<${SignIn} error=${feed.error} />`;
-    if (feed.errorPosition !== undefined) {
-      return html`<${QueryError} search=${view.search} message=${feed.error} position=${feed.errorPosition} />`;
+    if (mistake.position !== undefined) {
+      return html`<${QueryError} search=${view.search} message=${mistake.message} position=${mistake.position} />`;
     }
+    if (outline.error && isLocked(outline.error)) return html`<${SignIn} error=${outline.error.message} />`;
+    if (outline.error) return html`<${Failure} message=${outline.error.message} isRetried=${outline.isPending} />`;
     return html`<${Results} topics=${topics} feed=${feed} counts=${counts} display=${display} top=${top} go=${go} />`;
   }
   return html`
     <header>
       <${Navigation} current="Messages" />
       <${TopicSelector} topics=${topics} topic=${view.topic} onTopic=${(topic) => go({ topic })} />
-      <${SearchBox} view=${view} topics=${topics} position=${feed.errorPosition} input=${input} onHelp=${() => syntax.current.showModal()} onSearch=${(search) => go({ search, ...(splitTable(search).table && LIST) })} />
+      <${SearchBox} view=${view} topics=${topics} position=${mistake.position} input=${input} onHelp=${showSyntax} onSearch=${search} />
       <${Range} view=${view} onRange=${go} />
       <${Live} feed=${feed} onTurn=${turn} />
       <${SavedButton} />
@@ -244,6 +267,6 @@ export function Explorer({ state }) {
       ${content()}
     </main>
     <${Dialog} dialog=${sending} title="Send a message"><${Send} topic=${view.topic} /><//>
-    <${Dialog} dialog=${syntax} title="Query syntax"><${Syntax} /><//>
+    <${Dialog} dialog=${syntax} title="Query syntax">${hasSyntax && html`<${Syntax} />`}<//>
     <${Help} dialog=${help} />`;
 }

@@ -2,6 +2,7 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { decoded, follow, isFinal, isLocked, jsonOf } from "./access.js";
 import { useRedraw } from "./elements.js";
+import { isSearchable } from "./outline.js";
 import { Pages } from "./pages.js";
 import { urlOf } from "./search.js";
 
@@ -81,7 +82,7 @@ class Feed {
   }
 
   start() {
-    if (this.view.error) return;
+    if (!isSearchable(this.view)) return;
     this.load(async () => {
       if (this.live) await this.locate(); // before the first page, so that nothing falls between the two
       await (this.view.id ? this.around(this.view.id) : this.first());

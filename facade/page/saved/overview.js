@@ -3,6 +3,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { html, Navigation, useTitle } from "./elements.js";
 import { Firing } from "./firing.js";
 import { clock, visible } from "./format.js";
+import { outlined, useStoredOutline } from "./outline.js";
 import { Range } from "./range.js";
 import { Query } from "./saved.js";
 import { parametersOf, useSearches } from "./searches.js";
@@ -16,12 +17,23 @@ const REFRESH_MS = 30000;
 
 /** `time` is the view of the overview, and `now` the time of its last refresh. */
 function Pinned({ search, time: { range, from, to, chartsAll }, now, onRange }) {
-  const parameters = parametersOf(search, range ? { range } : { from, to, span: chartsAll && "all" });
+  const { text, outline } = useStoredOutline(search.query);
+  const parameters = parametersOf(
+    { ...search, query: text },
+    range ? { range } : { from, to, span: chartsAll && "all" },
+  );
   const { view, display } = useMemo(() => read(`?${parameters}`), [now]);
+  const shown = useMemo(() => outlined(view, outline), [view, outline]);
+  function content() {
+    const error = view.error || outline.error?.message;
+    if (error) return html`<p class="wrong">${visible(error)}</p>`;
+    if (outline.isPending) return html`<p>Loading …</p>`;
+    return html`<${Tile} view=${shown} display=${display} onRange=${onRange} />`;
+  }
   return html`<section aria-label=${search.name}>
     <h2><a href=${`./?${parameters}`}><bdi>${visible(search.name)}</bdi></a></h2>
     <${Query} ...${search} />
-    ${view.error ? html`<p class="wrong">${view.error}</p>` : html`<${Tile} view=${view} display=${display} onRange=${onRange} />`}
+    ${content()}
   </section>`;
 }
 

@@ -3,6 +3,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { isFinal } from "./access.js";
 import { Dialog, html } from "./elements.js";
 import { visible } from "./format.js";
+import { loadOutline } from "./outline.js";
 import {
   currentSearch,
   expandLink,
@@ -36,7 +37,10 @@ function SaveForm({ searches, reload, change }) {
   async function save() {
     if (!replaced && (await reload()).some(isSame))
       throw new Error("This name is taken. Choose another one, or Replace.");
-    await saveSearch({ name, ...currentSearch(), pinned });
+    const search = currentSearch();
+    const { stored, error } = await loadOutline(search.query);
+    if (error) throw error;
+    await saveSearch({ name, ...search, query: stored, pinned });
     setTyped("");
   }
   function submit(event) {

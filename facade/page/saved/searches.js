@@ -1,6 +1,7 @@
 // Saved searches: the requests to /v1/searches, and the conversion between a search and the page's URL.
 import { useEffect, useState } from "preact/hooks";
 import { ask, jsonOf } from "./access.js";
+import { loadOutline } from "./outline.js";
 
 const TIME = ["range", "from", "to", "id", "step"]; // the parameters of a URL that choose the time
 const NOT_IN_VIEW = ["q", "topic", "saved"];
@@ -63,6 +64,7 @@ export const linkedName = () => new URLSearchParams(location.search).get("saved"
 export async function expandLink() {
   const time = [...new URLSearchParams(location.search)].filter(([name]) => TIME.includes(name));
   const search = await loadSearch(linkedName());
-  const parameters = parametersOf(search, time.length ? Object.fromEntries(time) : null);
+  const { typed } = await loadOutline(search.query);
+  const parameters = parametersOf({ ...search, query: typed }, time.length ? Object.fromEntries(time) : null);
   history.replaceState(null, "", `${linkOf(search.name)}&${parameters}`);
 }

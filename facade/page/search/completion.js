@@ -1,14 +1,17 @@
 // Suggests field names, values, stages and recent queries for the end of a partly typed query.
 import { jsonOf } from "./access.js";
 import { LEVELS, NO_LEVEL } from "./levels.js";
+import { mayHaveStages, plainOutline } from "./outline.js";
 import { recentQueries } from "./recent.js";
-import { nameTerm, quoted, SOURCES, stagesOf, urlOf, valueTerm, withTerm } from "./search.js";
-import { expected, madeFields } from "./stages.js";
+import { nameTerm, quoted, SOURCES, urlOf, valueTerm, withTerm } from "./search.js";
 
 const SUGGESTIONS = 10;
 const RECENT = 3; // queries below other suggestions
 const TERM = /(?:"(?:[^"\\]|\\.)*"?|[^\s()"])+/g; // its last quote may still be open
 const COMPARISON = /^("(?:[^"\\]|\\.)*"|[^"=!<>~]+)(!=|[<>]=?|=)(.*)$/;
+
+const OPEN_LIST = /([\w.@/-]+)!?=\((?:\s*(?:"(?:[^"\\]|\\.)*"|[^\s,()"]+)\s*,)*\s*([^\s,()]*)$/; // as in `host=(a, b`
+const IN_FILTER = { suggestions: [], is_filter: true, fields: [], unfiltered: plainOutline("").places.unfiltered };
 
 const unquoted = (text) => (text.startsWith('"') ? text.replace(/\\(["\\])|"/g, "$1") : text);
 const termOf = (name) => (name === "level" ? name : nameTerm(name));
@@ -21,12 +24,10 @@ export function rememberNames({ fields }) {
 }
 
 /** The names that start with a text, then those with a part that does: `pod` suggests `kubernetes.pod`. */
-function namesWith(start, query) {
+function namesWith(start, made) {
   const words = (text) => ` ${text.toLowerCase().replace(/[._/-]/g, " ")}`;
   const place = (name) => words(name).indexOf(words(start));
-  return [...new Set([...madeFields(query), ...knownNames])]
-    .filter((name) => place(name) >= 0)
-    .sort((a, b) => place(a) - place(b));
+  return [...new Set([...made, ...knownNames])].filter((name) => place(name) >= 0).sort((a, b) => place(a) - place(b));
 }
 
 /** Completes queries for a topic and a time range; `topics` are the names of all. A suggestion has a `text` to replace what was `typed`, or the whole query if it `isRecent`. */
@@ -38,29 +39,39 @@ export class Completer {
   }
 
   async suggest(query, signal) {
-    const next = expected(query);
-    const completions = await (next ? this.inStage(next, query) : this.inFilter(query, signal));
+    const url = `v1/completions?${new URLSearchParams({ q: query })}`;
+    const next = mayHaveStages(query) ? await jsonOf(url, { signal }) : IN_FILTER;
+    const completions = await (next.is_filter ? this.inFilter(query, next, signal) : this.inStage(next));
     const recent = recentQueries()
       .filter((text) => text !== query && text.toLowerCase().includes(query.toLowerCase()))
       .slice(0, completions.length ? RECENT : SUGGESTIONS);
     return [...completions, ...recent.map((text) => ({ text, isRecent: true }))];
   }
 
-  async inStage({ typed, words, suffix }, query) {
-    if (!words && !namesWith(typed, query).length) await this.loadNames();
-    const names = [...namesWith(typed, query).map(termOf), ...SOURCES.filter((name) => name.startsWith(typed))];
-    const texts = words ?? names.slice(0, SUGGESTIONS).map((name) => name + suffix);
-    return texts.filter((text) => text !== typed).map((text) => ({ text, typed }));
+  /** Takes a response of /v1/completions. The server knows the language, and the page adds the stored fields. */
+  async inStage({ typed, suggestions, field_suffix: suffix, fields }) {
+    const names = [];
+    if (suffix !== null) {
+      if (!namesWith(typed, fields).length) await this.loadNames();
+      names.push(...namesWith(typed, fields).map(termOf), ...SOURCES.filter((name) => name.startsWith(typed)));
+    }
+    const all = [...names.slice(0, SUGGESTIONS).map((name) => ({ text: name + suffix })), ...suggestions];
+    return all.filter(({ text }) => text !== typed).map((suggestion) => ({ ...suggestion, typed }));
   }
 
-  async inFilter(query, signal) {
+  async inFilter(query, { fields, unfiltered }, signal) {
+    const [, listed, item] = query.match(OPEN_LIST) ?? [];
+    if (listed) {
+      const values = await this.values(listed, "=", unquoted(item), unfiltered, signal);
+      return values.map((text) => ({ text: text.trimEnd(), typed: item })).filter(({ text }) => text !== item);
+    }
     const last = query.match(TERM)?.at(-1) ?? "";
     const term = query.endsWith(last) ? last.replace(/^-/, "") : "";
     if (!term) return [];
     const [, name, operator, value] = term.match(COMPARISON) ?? [];
     const suggestions = await (name
-      ? this.values(name, operator, unquoted(value), stagesOf(query), signal)
-      : this.names(unquoted(term), query));
+      ? this.values(name, operator, unquoted(value), unfiltered, signal)
+      : this.names(unquoted(term), fields));
     const typed = value ?? term;
     return suggestions
       .filter((text) => text !== `${typed} `)
@@ -75,15 +86,15 @@ export class Completer {
     return this.request;
   }
 
-  async names(start, query) {
+  async names(start, made) {
     const loading = this.loadNames();
     const topic = this.topics.length > 0 && "@topic".startsWith(start.replace(/^@?/, "@")) ? ["@topic="] : [];
     const derived = [...SOURCES.filter((name) => start && name.startsWith(start)).map((name) => `${name}=`), ...topic];
-    if (!namesWith(start, query).length && !(derived.length && start.startsWith("@"))) await loading;
-    return [...namesWith(start, query).map((name) => `${termOf(name)}=`), ...derived];
+    if (!namesWith(start, made).length && !(derived.length && start.startsWith("@"))) await loading;
+    return [...namesWith(start, made).map((name) => `${termOf(name)}=`), ...derived];
   }
 
-  async values(name, operator, start, stages, signal) {
+  async values(name, operator, start, place, signal) {
     if (name === "level") {
       return LEVELS.filter((level) => level !== NO_LEVEL && level.startsWith(start.toLowerCase())).map(
         (level) => `${level} `,
@@ -94,7 +105,7 @@ export class Completer {
     }
     if (name === "msg" || /[<>]/.test(operator)) return [];
     const subject = SOURCES.includes(name) ? name : quoted(unquoted(name));
-    const search = start ? withTerm(stages, `${subject}=${quoted(start)}*`) : stages;
+    const search = start || place.before ? withTerm(place, `${subject}=${start && quoted(start)}*`) : "";
     const { fields } = await jsonOf(
       urlOf("fields", { ...this.range, search }, { name: unquoted(name), top: SUGGESTIONS }),
       { signal },

@@ -6,7 +6,7 @@ import { html } from "./elements.js";
 import { number, visible } from "./format.js";
 import { isAmount, measureName, unitOf } from "./quantities.js";
 import { useAnswer } from "./refresh.js";
-import { fieldTerm, isDimension, splitTable, urlOf } from "./search.js";
+import { fieldTerm, isDimension, urlOf } from "./search.js";
 import { Value } from "./text.js";
 
 export const NUMBER = /^-?\d+(\.\d+)?(e[-+]?\d+)?$/i;
@@ -65,7 +65,7 @@ function Expanded({ field, counts, display, go, actions }) {
   const hasRanges = isNumeric(field) && restOf(field) > 0;
   const isCode = restOf(field) < (1 - CODES) * messages && values.every(({ value }) => !value.includes("."));
   const showsRanges = hasRanges && isCode === isSwitched;
-  const canChart = !splitTable(counts.view.search).table; // otherwise the query decides what is charted
+  const canChart = !counts.view.outline.table; // otherwise the query decides what is charted
   const of = chartable(field, counts.view.search);
   const toggle = (text, label, isPressed, onClick) =>
     html`<button type="button" aria-label=${label} aria-pressed=${isPressed} onClick=${onClick}>${text}</button>`;

@@ -4,9 +4,6 @@ import { NO_LEVEL } from "./levels.js";
 export const SOURCES = ["@service", "@host"]; // the server derives them from the fields of each shipper
 const VALUE_CHARACTERS = 500; // a longer value is searched for by its start
 const TOKEN = /(?:"(?:[^"\\]|\\.)*"|\S)+/g;
-const PART = /"(?:[^"\\]|\\.)*"|(?<!\S)\|(?!\S)/g; // a quoted text, or a bar between spaces
-const STAGE = /^\s*(?:extract|regexp)\s*"(?:[^"\\]|\\.)*"(?:\s*(?:from|FROM)\s+(?:"(?:[^"\\]|\\.)*"|\S+))?/;
-const TABLE_PART = /"(?:[^"\\]|\\.)*"|(?<![^\s)"])\||\|(?=\s*(?:stats|math|where|sort|limit|extract|regexp)\s)/gi; // a quoted text, or a bar before a stage
 const ESCAPES = { '"': '\\"', "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** The filter for any of some levels; "" for none. */
@@ -16,10 +13,10 @@ export function levelFilter(levels) {
 
 /** The URL of a request about the messages of a view. The list, bars, fields and downloads all use it. */
 export function urlOf(resource, view, more = {}) {
-  return requestUrl(resource, [splitTable(view.search ?? "").filter, levelFilter(view.levels ?? [])], view, more);
+  return requestUrl(resource, [view.search, levelFilter(view.levels ?? [])], view, more);
 }
 
-/** The URL of a query with `stats`, within the topic, levels and time of a view. */
+/** The URL of a table query, within the topic, levels and time of a view. */
 export function tableUrl(view, query, more = {}) {
   return requestUrl("table", [levelFilter(view.levels ?? []), query], view, more);
 }
@@ -27,20 +24,6 @@ export function tableUrl(view, query, more = {}) {
 function requestUrl(resource, queries, { topic, from, to }, more) {
   const parameters = [...queries.map((query) => ["q", query]), ...Object.entries({ topic, from, to, ...more })];
   return `v1/${resource}?${new URLSearchParams(parameters.filter(([, value]) => value))}`;
-}
-
-/** A query as the `filter` that selects messages and the `table` that is computed from them, also as a list of `stages`. */
-export function splitTable(search) {
-  const query = search.replace(/^\s*(?=stats\s+[\w.]+\()/i, "| ");
-  const bars = [...query.matchAll(TABLE_PART)].filter(([text]) => text === "|").map(({ index }) => index);
-  const parts = bars.map((bar, at) => query.slice(bar + 1, bars[at + 1]).trim());
-  if (!parts.some((part) => /^stats(\s|$)/i.test(part))) return { filter: search, table: "", stages: [] };
-  const stages = parts.splice(parts.findIndex((part) => /^(stats|math|sort|limit)(\s|$)/i.test(part)));
-  // A search has no `where` before its first extraction, so these conditions are joined.
-  const conditions = [query.slice(0, bars[0]).trimEnd()].filter(Boolean);
-  while (parts.length && !STAGE.test(parts[0])) conditions.push(parts.shift().replace(/^(filter|where)\b\s*/i, ""));
-  const selection = conditions.map((condition) => (conditions.length > 1 ? `(${condition})` : condition)).join(" ");
-  return { filter: [selection, ...parts].join(" | ").trim(), table: `| ${stages.join(" | ")}`, stages };
 }
 
 export function quoted(text) {
@@ -81,42 +64,18 @@ export function dimensionTerm(dimension, group) {
     : fieldTerm({ ...group, name: dimension });
 }
 
-/** The filters and stages of a query. Before the first stage, a bar is an ordinary word. */
-function partsOf(search) {
-  const [parts, bars] = [[], [...search.matchAll(PART)].filter(([text]) => text === "|").map(({ index }) => index)];
-  let begin = 0;
-  for (const bar of bars) {
-    if (!parts.length && !STAGE.test(search.slice(bar + 1))) continue;
-    parts.push(search.slice(begin, bar).trim());
-    begin = bar + 1;
-  }
-  return [...parts, search.slice(begin).trim()];
+/** The query that also requires, or excludes, a term. `place` is one of the `places` of its outline. */
+export function withTerm(place, term, exclude) {
+  return withTerms({ ...place, filter: narrowed(place.filter, term, exclude) }, []);
 }
 
-/** The stages of a query without its filters: they make the same fields for other messages. */
-export function stagesOf(search) {
-  return partsOf(search)
-    .slice(1)
-    .filter((part) => STAGE.test(part))
-    .map((part) => `| ${part.match(STAGE)[0]}`)
-    .join(" ");
+/** The query that also requires some terms. The filter of `place` must not be empty without any. */
+export function withTerms({ before, filter, after }, terms) {
+  const condition = terms.reduce((text, term) => narrowed(text, term), filter);
+  return `${before}${condition}${after}`.trim();
 }
 
-/** The query that also requires, or excludes, a term. It goes after all extractions, which may make its field. */
-export function withTerm(search, term, exclude) {
-  const { filter: selection, stages } = splitTable(search);
-  const parts = partsOf(selection);
-  const filter = parts.length > 1 && STAGE.test(parts.at(-1)) ? "" : parts.pop();
-  return [
-    ...parts,
-    narrowed(parts.length ? filter.replace(/^(filter|where)\s+/, "") : filter, term, exclude),
-    ...stages,
-  ]
-    .join(" | ")
-    .trim();
-}
-
-/** The same for one filter. The opposite term is dropped where that is safe. */
+/** A filter with a further term. The opposite term is dropped where that is safe: not in a group or a list. */
 function narrowed(filter, term, exclude) {
   const added = exclude ? `-${term}` : term;
   const syntax = filter.replace(/"(?:[^"\\]|\\.)*"/g, '""').replace(/@shape\([^()]*\)/g, "shape");

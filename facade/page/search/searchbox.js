@@ -1,5 +1,6 @@
 // The search box with its suggestions, the summary of the query syntax, and syntax errors.
 import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { jsonOf } from "./access.js";
 import { Completer } from "./completion.js";
 import { html } from "./elements.js";
 import { noteQuery } from "./recent.js";
@@ -16,10 +17,18 @@ const SYNTAX = [
   ["path~^/api", "a regular expression; msg~ for the text"],
   ["level>=warn", "trace, debug, info, warn, error or fatal"],
   ["timeo*", "a wildcard in a word"],
-  ['| extract "took <ms>ms"', "makes a field; add | ms>100 to filter"],
-  ['| regexp "rt=(?P<rt>\\S+)"', "the same with a regular expression"],
-  ["| stats count() by host", "a table and its chart; then where, sort, limit"],
+  ["host=(a, b)", "one of these values"],
+  ["timeout | stats count() by host", "each | begins a stage"],
 ];
+
+const SECTIONS = {
+  row_stages: "Stages for messages and tables",
+  table_stages: "Stages that make a table",
+  aggregates: "Functions of stats",
+  scalars: "Functions of values",
+};
+
+let language = null; // the response of /v1/language, once it has been read
 
 /** The suggestions for the text before the caret; none while they are being requested, or if it is null. */
 function useSuggestions(view, topics, before) {
@@ -60,6 +69,9 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
     input.current.value = view.search;
     close();
   }, [view.search]);
+  useLayoutEffect(() => {
+    document.getElementById(`suggestion-${chosen}`)?.scrollIntoView({ block: "nearest" });
+  }, [chosen]);
   function edited() {
     const { value, selectionEnd } = input.current;
     suggestFor(!selectionEnd || /^[^\s)]/.test(value.slice(selectionEnd)) ? null : value.slice(0, selectionEnd));
@@ -110,15 +122,36 @@ export function SearchBox({ view, topics, position, input, onSearch, onHelp }) {
           suggestion,
           at,
         ) => html`<li key=${at} class=${suggestion.isRecent ? "recent" : ""} id="suggestion-${at}" role="option" aria-selected=${at === chosen} onClick=${() => accept(suggestion)}>
-        <bdi>${suggestion.text}</bdi>
+        <bdi>${suggestion.text}</bdi>${suggestion.summary && html`<small>${plain(suggestion.summary)}</small>`}
       </li>`,
       )}
     </ul>
   </form>`;
 }
 
+/** The server's summaries mark code as Markdown does. */
+const plain = (summary) => summary.replaceAll("`", "");
+
+function Definitions({ pairs }) {
+  return html`<dl class="syntax">${pairs.map(([example, meaning]) => html`<div key=${example}><dt><code>${example}</code></dt><dd>${meaning}</dd></div>`)}</dl>`;
+}
+
+/** The syntax of filters, and the stages and functions that the server knows. */
 export function Syntax() {
-  return html`<dl class="syntax">${SYNTAX.map(([example, meaning]) => html`<div key=${example}><dt><code>${example}</code></dt><dd>${meaning}</dd></div>`)}</dl>`;
+  const [known, setKnown] = useState(language);
+  useEffect(() => {
+    if (known) return;
+    jsonOf("v1/language").then(
+      (answer) => {
+        language = answer;
+        setKnown(answer);
+      },
+      () => {}, // the syntax of filters is still of use
+    );
+  }, []);
+  const section = ([name, title]) =>
+    html`<h3>${title}</h3><${Definitions} pairs=${known[name].map(({ usage, summary }) => [usage, plain(summary)])} />`;
+  return html`<${Definitions} pairs=${SYNTAX} />${known && Object.entries(SECTIONS).map(section)}`;
 }
 
 /** The server's message, and the query with a mark at `position`, which counts code points. */

@@ -1,73 +1,63 @@
-// Reads the rows of a query with `stats`, and tells the columns that group from those that are computed.
+// Reads the rows of a table. What its columns mean comes from the outline of the query.
+import { moment, number } from "./format.js";
 import { useAnswer } from "./refresh.js";
-import { dimensionTerm, quoted, splitTable, tableUrl, valueTerm } from "./search.js";
+import { dimensionTerm, quoted, tableUrl, valueTerm } from "./search.js";
+import { iso } from "./span.js";
 
-export const TIME = "@time";
 const ROWS = 1000; // that the page reads of a table
-const QUOTED = /"(?:[^"\\]|\\.)*"/g;
 
-export const isStats = (stage) => /^stats\b/i.test(stage);
-
-/** The `answer` of `loadRows`, or an `error` with its `position`; neither while it loads. Null without `stats`. */
+/** The `answer` of `loadRows`, or an `error`; neither while it loads. Null if the query is no table. */
 export function useTable(counts) {
-  const { table } = splitTable(counts.view.search);
-  const loaded = useAnswer(counts, table, (get) => loadRows(get, counts));
+  const { table } = counts.view.outline;
+  const loaded = useAnswer(counts, table?.query ?? "", (get) => loadRows(get, counts));
   if (!table) return null;
   return loaded.stale ? {} : loaded;
 }
 
 /**
- * The response of /v1/table with its first rows, `hasMore`, the `stages`, and `dimensions`: the leading columns, which
- * group. The server applies `order`, so it also covers the rows that are not read.
+ * The response of /v1/table with its first rows, `hasMore`, the `outline` of the table, and `since` if the page has
+ * chosen its start. The server applies `order`, so it also covers the rows that are not read.
  */
 export async function loadRows(get, counts, order) {
-  const { stages } = splitTable(counts.view.search);
   const sort = order ? ` | sort ${quoted(order.column)} ${order.isDescending ? "desc" : "asc"}` : "";
   const response = await get(rowsUrl(counts, `${sort} | limit ${ROWS + 1}`));
   return {
     ...response,
     rows: response.rows.slice(0, ROWS),
     hasMore: response.rows.length > ROWS,
-    stages,
-    dimensions: response.columns.slice(0, groupingOf(stages.findLast(isStats)).length),
+    outline: counts.view.outline.table,
+    since: chosenStart(counts),
   };
 }
 
-/** The URL of a view's table with further stages. A table that groups by time has the step of the chart. */
-export function rowsUrl({ view, scale }, further = "") {
-  const hasSteps = groupingOf(splitTable(view.search).stages.find(isStats)).includes(TIME);
-  return tableUrl(view, view.search + further, hasSteps ? { step: view.step || scale?.step, tz: scale?.tz } : {});
+/** The URL of a view's table with further stages. A table that needs a step has that of the chart. */
+export function rowsUrl(counts, further = "") {
+  const { view, scale } = counts;
+  const { query, needs_step: needsStep } = view.outline.table;
+  const steps = needsStep ? { step: view.step || scale?.step, tz: scale?.tz } : {};
+  return tableUrl({ ...view, from: view.from || chosenStart(counts) }, query + further, steps);
 }
 
-/** The term that finds the messages with a column's value; "" if the column is renamed or computed. */
-export function cellTerm({ stages }, column, value) {
-  const isStored = stages.filter(isStats).every((stage) => groupingOf(stage).includes(column));
-  if (!isStored || typeof value !== "string" || [TIME, "msg"].includes(column)) return "";
-  if (["level", "@pattern"].includes(column)) return `${column}=${valueTerm({ value })}`;
-  return dimensionTerm(column, { value });
+/** The start of a table that needs one, in a view without one: that of the chart, unless a match is older. */
+function chosenStart({ view, scale, oldest }) {
+  if (view.from || !view.outline.table.needs_start || !scale) return "";
+  return iso(Math.min(scale.from, oldest ?? scale.from));
 }
 
-/** The function of the last `stats` that gives a column, such as "count() as n"; "" if `math` makes the column. */
-export function functionOf({ stages, columns, dimensions }, column) {
-  const [stats, ...later] = stages.slice(stages.findLastIndex(isStats));
-  const replaced = later.flatMap((stage) => [...stage.matchAll(/\sas\s+("[^"]*"|[^\s,]+)/gi)]);
-  if (replaced.some(([, name]) => [column, quoted(column)].includes(name))) return "";
-  const functions = stats
-    .replace(QUOTED, '""')
-    .slice("stats".length)
-    .split(/,(?=\s*[\w.]+\()/);
-  return functions[columns.indexOf(column) - dimensions.length]?.trim() ?? "";
+/** The term that finds the messages with a value of an outlined column; "" if the column is computed. */
+export function cellTerm({ source }, value) {
+  if (!source || typeof value !== "string") return "";
+  return source === "@pattern" ? `${source}=${valueTerm({ value })}` : dimensionTerm(source, { value });
 }
 
-/** What follows `by` in a stage `stats`, with quoted texts emptied. */
-function groupingOf(stage) {
-  const syntax = stage.replace(QUOTED, '""');
-  const isOutside = (before) => before.split("(").length === before.split(")").length;
-  const by = [...syntax.matchAll(/(?<=[\s)"])by\b/gi)].find(({ index }) => isOutside(syntax.slice(0, index)));
-  return by
-    ? syntax
-        .slice(by.index + 2)
-        .split(",")
-        .map((name) => name.trim())
-    : [];
+/** The caveats of a table as sentences. `unmatched` has a notice of its own, which the list of messages shares. */
+export function caveatsOf({ hint, skipped = {}, approximate, since }) {
+  return [
+    hint,
+    ...Object.entries(skipped).map(
+      ([column, count]) => `${column} skipped values that are not numbers: ${number(count)}.`,
+    ),
+    approximate && `Approximate: ${approximate.join(", ")}.`,
+    since && `Computed for the time since ${moment(since)}. Choose a range to change that.`,
+  ].filter(Boolean);
 }

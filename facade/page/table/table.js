@@ -1,8 +1,8 @@
-// Shows the result of a query with `stats`: a sortable table, or large numbers if nothing is grouped.
+// Shows the result of a table query: a sortable table, or large numbers if all messages are one group.
 import { html } from "./elements.js";
 import { amount, moment, number, visible } from "./format.js";
 import { useAnswer } from "./refresh.js";
-import { cellTerm, loadRows, TIME } from "./rows.js";
+import { caveatsOf, cellTerm, loadRows } from "./rows.js";
 import { Value } from "./text.js";
 
 /** `table` is the result of `useTable`. `limit` and `onChoose`, which gets the term of a clicked value, are optional. */
@@ -13,11 +13,13 @@ export function TableView({ counts, table, display: { sort }, go, limit, onChoos
   if (error) return html`<div class="result"><p class="end wrong" role="alert">${error}</p></div>`;
   if (!answer) return html`<div class="result"><p class="end" role="status">Computing …</p></div>`;
   const rows = answer.rows.slice(0, limit);
+  const { columns, is_grouped: isGrouped } = answer.outline;
+  const isOneGroup = isGrouped && rows.length === 1 && !columns.some((column) => column.is_dimension);
   return html`<div class="result" role="group" aria-label="Result" tabindex="0" aria-busy=${Boolean(order) && sorted.stale}>
     ${caveatsOf(answer).map((text) => html`<p class="notice hint">${visible(text)}</p>`)}
     ${
-      !answer.dimensions.length && rows.length === 1
-        ? html`<${Numbers} names=${answer.columns} values=${rows[0]} />`
+      isOneGroup
+        ? html`<${Numbers} names=${answer.columns} values=${rows[0].map((value, at) => shown(columns[at], value))} />`
         : html`<${Grid} table=${answer} rows=${rows} order=${order} onOrder=${(next) => go({ sort: next })} onChoose=${onChoose} />`
     }
   </div>`;
@@ -30,9 +32,9 @@ export function Numbers({ names, values }) {
 }
 
 function Grid({ table, rows, order, onOrder, onChoose }) {
-  const columns = table.columns.map((name, at) => {
+  const columns = table.outline.columns.map((column, at) => {
     const numbers = rows.map((row) => row[at]).filter((value) => typeof value === "number");
-    return { name, isMeasure: numbers.length > 0 && at >= table.dimensions.length, highest: Math.max(...numbers, 0) };
+    return { ...column, isMeasure: numbers.length > 0 && !column.is_dimension, highest: Math.max(...numbers, 0) };
   });
   function heading({ name, isMeasure }) {
     const isSorted = order?.column === name;
@@ -42,11 +44,11 @@ function Grid({ table, rows, order, onOrder, onChoose }) {
       <button type="button" onClick=${sort}>${visible(name)}</button></th>`;
   }
   function cell(value, at) {
-    const { name, isMeasure, highest } = columns[at];
-    const content = html`<${Cell} value=${name === TIME ? moment(value) : value} />`;
+    const { isMeasure, highest } = columns[at];
+    const content = html`<${Cell} value=${shown(columns[at], value)} />`;
     if (isMeasure)
       return html`<td class="measure" title=${value} style=${{ "--share": `${(100 * value) / (highest || 1)}%` }}>${content}</td>`;
-    const term = onChoose && cellTerm(table, name, value);
+    const term = onChoose && cellTerm(columns[at], value);
     return html`<td>${term ? html`<button type="button" title="Show these messages" onClick=${() => onChoose(term)}>${content}</button>` : content}</td>`;
   }
   const isCut = table.hasMore || rows.length < table.rows.length;
@@ -57,17 +59,9 @@ function Grid({ table, rows, order, onOrder, onChoose }) {
   </table>`;
 }
 
+const shown = ({ kind }, value) => (kind === "time" && value !== null ? moment(value) : value);
+
 function Cell({ value }) {
   if (value === null) return html`<span title="No value">–</span>`;
   return typeof value === "number" ? amount(value, 4) : html`<${Value} value=${value} />`;
-}
-
-function caveatsOf({ hint, skipped = {}, approximate }) {
-  return [
-    hint,
-    ...Object.entries(skipped).map(
-      ([column, count]) => `${column} skipped values that are not numbers: ${number(count)}.`,
-    ),
-    approximate && `Approximate: ${approximate.join(", ")}.`,
-  ].filter(Boolean);
 }

@@ -1,18 +1,19 @@
 // Reads one column of a table over time, with a series for each of the table's highest groups.
 import { changeOf, notable } from "./change.js";
-import { allPoints } from "./quantities.js";
-import { cellTerm, functionOf, isStats, TIME } from "./rows.js";
-import { quoted, splitTable } from "./search.js";
+import { allPoints, hasScale } from "./quantities.js";
+import { caveatsOf, cellTerm } from "./rows.js";
+import { quoted } from "./search.js";
 import { kindAt } from "./series.js";
 import { iso } from "./span.js";
 
 const GROUPS = 50;
 const FILTER_CHARACTERS = 2500; // a query has up to 4,000
 
-/** The columns that can be charted. A second `stats` would mean something else for each step than for the whole range. */
-export function measuresOf({ columns, dimensions, rows, stages }) {
-  if (stages.filter(isStats).length > 1) return [];
-  return columns.filter((_, at) => at >= dimensions.length && rows.some((row) => typeof row[at] === "number"));
+/** The names of the columns that can be charted. */
+export function measuresOf({ outline: { columns, series }, rows }) {
+  if (!series) return [];
+  const hasNumber = (at) => rows.some((row) => typeof row[at] === "number");
+  return columns.filter((column, at) => !column.is_dimension && hasNumber(at)).map(({ name }) => name);
 }
 
 /** The column that is charted: the chosen one, or else the last. */
@@ -21,36 +22,40 @@ export function measureOf(table, { measure }) {
   return measures.includes(measure) ? measure : measures.at(-1);
 }
 
-/** Returns the same as `loadSeries`. `where`, `sort` and `limit` after `stats` choose the groups, and not their steps. */
+/** Returns the same as `loadSeries`, with `caveats`. The table's rows choose the groups, and not their steps. */
 export async function loadTimeline(get, counts, table, display) {
   const { view, scale } = counts;
   const measure = measureOf(table, display);
-  const computed = functionOf(table, measure);
-  const isCount = /^(count|distinct)\(/i.test(computed); // a step without messages has no row, but counts 0
-  const dimensions = table.dimensions.filter((name) => name !== TIME);
-  const cellsOf = ({ columns }, row, names) => names.map((name) => row[columns.indexOf(name)]);
+  const { columns, series: overTime } = table.outline;
+  const { unit, when_quiet: whenQuiet } = columns.find(({ name }) => name === measure);
+  const grouping = columns.filter((column) => column.is_dimension && !column.is_step);
+  const dimensions = grouping.map(({ name }) => name);
+  const hasSteps = columns.some((column) => column.is_dimension && column.is_step);
+  const cellsOf = (answer, row, names) => names.map((name) => row[answer.columns.indexOf(name)]);
   const groups = new Map();
   for (const row of table.rows) {
     const [total, ...values] = cellsOf(table, row, [measure, ...dimensions]);
     groups.set(JSON.stringify(values), {
       values,
       name: values.length ? values.map((value) => value ?? "no value").join(" · ") : measure,
-      term: values.length === 1 ? cellTerm(table, dimensions[0], values[0]) : "",
-      total: table.dimensions.includes(TIME) ? null : total,
+      term: values.length === 1 ? cellTerm(grouping[0], values[0]) : "",
+      total: hasSteps ? null : total,
       points: new Map(),
     });
   }
   const highest = [...groups.values()].sort((a, b) => b.total - a.total).slice(0, GROUPS);
-  for (const { time } of isCount ? counts.bars() : []) for (const { points } of highest) points.set(time, 0);
-  const computing = table.stages.filter((stage, at) => at <= table.stages.findIndex(isStats) || /^math\b/i.test(stage));
-  const query = [splitTable(view.search).filter, ...computing, ...narrowing(dimensions[0], highest)];
+  // A step without messages has no row, but a count or a sum is 0 there.
+  for (const { time } of whenQuiet === null ? [] : counts.bars()) {
+    for (const { points } of highest) points.set(time, whenQuiet);
+  }
+  const query = [overTime.query, ...narrowing(grouping[0], highest)];
   const steps = await allPoints(get, view, query.join(" | "), {
     from: iso(scale.from),
     step: scale.step,
     tz: scale.tz,
   });
   for (const row of steps.rows) {
-    const [time, value, ...values] = cellsOf(steps, row, [TIME, measure, ...dimensions]);
+    const [time, value, ...values] = cellsOf(steps, row, [overTime.time, measure, ...dimensions]);
     if (value !== null) groups.get(JSON.stringify(values))?.points.set(scale.beginOf(Date.parse(time)), value);
   }
   const all = highest.map((group) => ({ ...group, change: changeOf(group.points) }));
@@ -58,17 +63,19 @@ export async function loadTimeline(get, counts, table, display) {
   return {
     series,
     measure,
-    unit: isCount ? "" : computed.match(/^[\w.]+\((bytes|seconds)\(/)?.[1],
+    unit: hasScale(unit) ? unit : "",
     drawn: series.length,
     available: all.length,
     groups: groups.size,
     hasMore: table.hasMore && dimensions.length > 0,
-    approximate: steps.approximate?.includes(measure),
+    caveats: caveatsOf({ skipped: steps.skipped, approximate: steps.approximate }),
   };
 }
 
 /** The stage that spares reading other groups, if their first dimension can be written as a filter. */
-function narrowing(dimension, groups) {
+function narrowing(column, groups) {
+  if (column?.kind !== "text" || !groups.length) return [];
+  const dimension = column.name;
   const values = [...new Set(groups.map((group) => group.values[0]))];
   if (!values.every((value) => value === null || (value && typeof value === "string"))) return [];
   const filter = values

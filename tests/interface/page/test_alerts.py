@@ -168,6 +168,46 @@ def test_a_firing_rule_is_on_the_main_page_and_editing_keeps_its_other_options(p
     client.remove_alert("queue")
 
 
+def test_the_preview_and_the_list_warn_about_values_that_a_rule_skips(page, alerting):
+    cluster, client, _ = alerting
+    query = "retried | stats max(upstream) as slowest | where slowest>1"
+    client.put_alert("retries", query, notify="ops", window="5m", every="1s")
+    client.send("retried", upstream="3.000, 0.020")
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, "/alerts"))
+    rule = page.get_by_role("region", name="retries")
+    expect(rule.locator(".notice")).to_contain_text("slowest skips values")
+    rule.get_by_role("button", name="Edit").click()
+    expect(rule.locator(".preview")).to_contain_text("slowest skips values")
+    client.remove_alert("retries")
+
+
+@pytest.mark.parametrize(
+    ("query", "condition"),
+    [
+        ("weighed | rename g as grams | where grams>5", "any message matches"),
+        ("weighed | where g>5 | fields g", "any message matches"),
+        ("weighed | where g>5 | sort g desc | limit 1", "the table has a row"),
+    ],
+)
+def test_a_typed_pipeline_becomes_a_rule_that_means_the_same(page, alerting, query, condition):
+    cluster, client, _ = alerting
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, q=query))
+    page.get_by_role("button", name="Alert me").click()
+    expect(page.get_by_label("Notify when").locator("option").first).to_have_text(condition)
+    page.get_by_label("Name", exact=True).fill("heavy")
+    page.get_by_label("ops (webhook)").check()
+    if "table" in condition:
+        page.get_by_label("Evaluate every").evaluate("input => input.closest('details').open = true")
+        page.get_by_label("Evaluate every").fill("1s")
+    page.get_by_role("button", name="Create alert").click()
+    page.get_by_role("link", name="Show it").click()
+    assert f"> {query}" == client.alert("heavy")["query"]
+    eventually(lambda: client.send("weighed", g=7) and client.alert("heavy")["history"])
+    client.remove_alert("heavy")
+
+
 def test_rules_without_an_evaluator_are_a_warning(page, alerting):
     """The list does not show them as well, and the status warns about them."""
     cluster, client, _ = alerting

@@ -147,5 +147,5 @@ def test_a_table_reports_skipped_values_and_mistakes(page, log):
     page.goto(url(log, q="stats count(customer), sum(customer)"))
     expect(page.locator(".numbers dd").first).to_have_text("5,000")
     expect(page.locator(".result")).to_contain_text("not numbers: 5,000")
-    search(page, "| stats avg(serial)")
-    expect(page.locator(".problem")).to_contain_text("mean(")
+    search(page, "| stats median(serial)")
+    expect(page.locator(".problem").get_by_role("alert")).to_contain_text("p50(")

@@ -74,7 +74,7 @@ def test_stages_are_completed_and_valid_queries_are_remembered(page, shared_host
     steps = {"| st": "stats", "di": "distinct(", "depo": "depot)", "as n | so": "sort", "": "n"}
     for typed, suggested in steps.items():
         box.press_sequentially(typed)
-        expect(options.first).to_have_text(suggested)
+        expect(options.first.locator("bdi")).to_have_text(suggested)
         box.press("Tab")
     expect(box).to_have_value("crate | stats distinct(depot) as n | sort n ")
 
