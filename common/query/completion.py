@@ -14,7 +14,7 @@ from common.errors import QueryError
 from common.query import functions, reference
 from common.query.expressions import Formula
 from common.query.outline import FilterPlace, made_fields, unfiltered_place
-from common.query.parts import PipelineReader, Reading, read_pipeline
+from common.query.parts import PipelineReader, SplitQuery, read_pipeline
 from common.query.stages.base import Stage
 from common.query.syntax.stages import RESERVED
 from common.query.tree import Condition, Subject
@@ -149,7 +149,7 @@ class _Listener(PipelineReader):
         return not self._query[self.position :].strip()
 
 
-def _names(reading: Reading) -> list[str]:
+def _names(reading: SplitQuery) -> list[str]:
     """The columns. On messages only those that are no fields, because the caller ranks all fields together."""
     made = made_fields(reading.schema) if reading.schema.is_open else []
     return [name for name in reading.schema.shown if name not in made]
@@ -160,7 +160,7 @@ def _written(name: str) -> str:
     return name if is_bare else json.dumps(name, ensure_ascii=False)
 
 
-def _closes_call(head: str, reading: Reading, *, has_topics: bool) -> bool:
+def _closes_call(head: str, reading: SplitQuery, *, has_topics: bool) -> bool:
     """True if a name would be the only argument of a function."""
     if not re.search(r"\w\($", head):
         return False

@@ -6,7 +6,7 @@ unless the text begins with `>`; see `common.query.parser`. So a text has two re
 - *as typed*: a pipeline if it is a valid one and names a stage, and otherwise a plain search;
 - *as stored*: what it has always meant to the API.
 
-An Outline describes the first, and translates between both.
+A QueryOutline describes the first, and translates between both.
 """
 
 import contextlib
@@ -22,7 +22,7 @@ from common.errors import QueryError
 from common.query import parser
 from common.query.parts import (
     Part,
-    Reading,
+    SplitQuery,
     joined,
     merged_filters,
     read_pipeline,
@@ -99,7 +99,7 @@ class OutlinedTable(Struct, frozen=True):
     series: Annotated[OutlinedSeries | None, Meta(description="Null if its columns have no values over time")]
 
 
-class Outline(Struct, frozen=True):
+class QueryOutline(Struct, frozen=True):
     """What a query means if a person types it: a pipeline if it is a valid one, and otherwise a plain search."""
 
     search: Annotated[str, Meta(description="Selects its messages, as `q` of /v1/messages and /v1/counts")]
@@ -113,7 +113,7 @@ class Outline(Struct, frozen=True):
     hint: Annotated[str, Meta(description="Why something that looks like a stage is searched for as words")]
 
 
-def outline(query: str, *, has_topics: bool = False) -> Outline:
+def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
     """The outline of a query as it is typed; raises QueryError if it is not valid."""
     pipeline = read_pipeline(query, has_topics=has_topics)
     search = read_search(query, has_topics=has_topics)
@@ -145,7 +145,7 @@ def outline(query: str, *, has_topics: bool = False) -> Outline:
     hint = ""
     if pipeline.mistake and has_further_stage:
         hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
-    return Outline(
+    return QueryOutline(
         search=mark + joined(selecting) if is_pipeline else query,
         table=_table(query, pipeline, selection, has_topics=has_topics) if is_table else None,
         stages=[_outlined(part) for part in parts[1:]],
@@ -235,7 +235,7 @@ def _outlined(part: Part) -> OutlinedStage:
     return OutlinedStage(part.keyword, part.text, "row" if part.is_for_rows else "table")
 
 
-def _table(query: str, pipeline: Reading, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
+def _table(query: str, pipeline: SplitQuery, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
     plan = parser.parse_table(query, step_ms=int(pipeline.has_step), has_topics=has_topics).plan
     rest = _stages_of(pipeline.parts[len(selection) :])
     named = plan.stages[-1]
@@ -273,7 +273,7 @@ def _column(name: str, column: ColumnType) -> OutlinedColumn:
     )
 
 
-def _series(pipeline: Reading, *, has_topics: bool) -> OutlinedSeries | None:
+def _series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries | None:
     groupings = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
     if len(groupings) != 1:  # a second `stats` would mean something else for each step than for the whole range
         return None

@@ -50,7 +50,7 @@ class Part:
 
 
 @dataclass
-class Reading:
+class SplitQuery:
     """How a parser has understood a query.
 
     Attributes:
@@ -74,7 +74,7 @@ class Reading:
         return {part.start for part in self.parts if part.keyword}
 
 
-def read_pipeline(query: str, *, has_topics: bool) -> Reading:
+def read_pipeline(query: str, *, has_topics: bool) -> SplitQuery:
     """A query in which each `|` begins a stage. It gets a step of time only if it needs one."""
     reading = PipelineReader(query, has_topics=has_topics).read()
     if reading.mistake is None:
@@ -85,7 +85,7 @@ def read_pipeline(query: str, *, has_topics: bool) -> Reading:
     return with_step if with_step.mistake.position > reading.mistake.position else reading
 
 
-def read_search(query: str, *, has_topics: bool) -> Reading:
+def read_search(query: str, *, has_topics: bool) -> SplitQuery:
     """A query as /v1/messages reads it."""
     return _SearchReader(query, has_topics=has_topics).read()
 
@@ -125,7 +125,7 @@ class _Recorder(PipelineParser):
 
     parts: list[Part]
 
-    def read(self) -> Reading:
+    def read(self) -> SplitQuery:
         self.parts = [Part(0)]
         mistake = None
         try:
@@ -134,7 +134,7 @@ class _Recorder(PipelineParser):
             mistake = error
         first, *others = self.parts
         parts = [first, *(part for part in others if part.text or part.keyword)]
-        return Reading(parts, self.schema, mistake, self.has_step)
+        return SplitQuery(parts, self.schema, mistake, self.has_step)
 
     def add(self, stage: Stage) -> None:
         super().add(stage)

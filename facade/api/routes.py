@@ -17,7 +17,7 @@ from common.protocol.messages import PAGE_MESSAGES
 from common.protocol.search import CONTAINS_CHARACTERS, NAME_CHARACTERS
 from common.query import stages, steps
 from common.query.completion import Completions
-from common.query.outline import Outline
+from common.query.outline import QueryOutline
 from common.query.reducers.histograms import MOST_BINS
 from common.query.syntax.conditions import QUERY_CHARACTERS
 from common.security.tokens import Scope
@@ -288,7 +288,7 @@ ROUTES: Mapping[str, Route] = {
             Scope.READ,
             "getOutline",
             "What a typed query is made of: its search, its stages and its columns",
-            {200: {JSON: Outline}},
+            {200: {JSON: QueryOutline}},
             (400, 414),
             query={"q": (_SELECTION["q"][0], "A search or a table query"), **_UNUSED_TOPICS},
         ),

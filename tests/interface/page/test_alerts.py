@@ -199,7 +199,6 @@ def test_a_typed_pipeline_becomes_a_rule_that_means_the_same(page, alerting, que
     page.get_by_label("Name", exact=True).fill("heavy")
     page.get_by_label("ops (webhook)").check()
     if "table" in condition:
-        page.get_by_label("Evaluate every").evaluate("input => input.closest('details').open = true")
         page.get_by_label("Evaluate every").fill("1s")
     page.get_by_role("button", name="Create alert").click()
     page.get_by_role("link", name="Show it").click()
