@@ -155,6 +155,9 @@ class Tools:
         until: Until = "",
         topic: Topic = "",
         step: Annotated[str, Field(description=f"Also group by `@time`, in steps such as {steps.EXAMPLES}.")] = "",
+        tz: Annotated[
+            str, Field(description="The time zone of the steps, such as `Europe/Berlin`; UTC if empty.")
+        ] = "",
         limit: Limit = 200,
     ) -> str:
         """Compute counts, ratios and percentiles over all matching messages, by group and over time.
@@ -168,7 +171,7 @@ class Tools:
         parse_table(query, step_ms=1 if step else 0)  # so that errors are about the query as it was typed
         selection = _selection(query, since, until, topic) | _given(step=step)
         limited = f"{query} | limit {limit + 1}"  # one more row reveals that the table goes on
-        response = self._client.find_table(selection | {"q": limited}, timeout_s=TABLE_S)
+        response = self._client.find_table(selection | _given(tz=tz) | {"q": limited}, timeout_s=TABLE_S)
         rows = response.pop("rows")
         return ToolResult(
             name="rows",

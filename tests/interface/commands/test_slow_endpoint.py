@@ -49,7 +49,14 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
     assert (["time", "@shape(path)", "messages"], 30_000) == (header[:3], sum(int(row[2]) for row in rows))
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
     assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", notes[0]), notes
-    assert [False, True] == ["may be up to 1 % off" in note for note in notes]
+    assert 1 == len(notes)
+
+
+def test_a_count_by_month_names_the_values_that_it_skips(log):
+    ended = run(log, "count", "--of", "path", "--step", "month", *RANGE, "--tz", "Europe/Berlin")
+
+    assert ended.stdout.splitlines()[1].startswith("2025-03-01T00:00:00+01:00")
+    assert "skipped values: 30,000 in path" in ended.stderr
 
 
 def test_the_moment_does_not_depend_on_the_step(log):
