@@ -197,7 +197,7 @@ def test_a_hint_is_passed_on(agent):
         ("search", {"q": "disk"}, "query"),
         ("search", {"since": "soon" * 9_000}, "1h"),
         ("search", {"limit": 5_000}, "1000"),
-        ("table", {"query": "| stats avg(rt)"}, "mean("),
+        ("table", {"query": "| stats average(rt)"}, "mean("),
         ("table", {"query": "| stats count()", "step": "often"}, "5m"),
         ("erase", {}, "search"),
     ],
