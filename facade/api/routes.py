@@ -264,7 +264,7 @@ ROUTES: Mapping[str, Route] = {
             (400, 414, 503),
             query={
                 **_SELECTION,
-                "q": (_SELECTION["q"][0], "A query with stats, such as `level>=warn | stats count() as n by host`"),
+                "q": (_SELECTION["q"][0], "A table query, such as `level>=warn | stats count() as n by host`"),
                 "step": (_Step, f"Also group by time, such as 100ms, {steps.EXAMPLES}"),
                 "tz": (str, "Align steps to the clocks of this time zone, such as Europe/Berlin"),
             },

@@ -198,7 +198,7 @@ class Counts(Struct, frozen=True):
 class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"}):
     """The parameters of `GET /v1/table`."""
 
-    q: Annotated[str, Meta(description="A query with `stats`", examples=["| stats count() as n by level"])]
+    q: Annotated[str, Meta(description="A table query", examples=["| stats count() as n by level"])]
     since: Annotated[str, Meta(description="Only messages at or after this time", examples=["1h"])] | UnsetType = UNSET
     until: Annotated[str, Meta(description="Only messages before this time", examples=["now"])] | UnsetType = UNSET
     step: Annotated[str, Meta(description="Also group by time", examples=["5m"])] | UnsetType = UNSET
@@ -207,7 +207,7 @@ class TableRequest(Struct, frozen=True, rename={"since": "from", "until": "to"})
 
 
 class TableBody(Struct, frozen=True, kw_only=True):
-    """The whole answer to a query with `stats`."""
+    """The whole answer to a table query."""
 
     columns: Annotated[list[str], Meta(description="Names of the columns")]
     messages: Annotated[int, Meta(description="Number of messages that the search has selected")]

@@ -1,4 +1,4 @@
-"""`threefold query`: the table that a query with `stats` computes."""
+"""`threefold query`: the rows of a table query."""
 
 import json
 import sys

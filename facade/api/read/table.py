@@ -1,4 +1,4 @@
-"""`GET` and `POST /v1/table`: the rows that a query with `stats` computes."""
+"""`GET` and `POST /v1/table`: the rows that a table query computes."""
 
 import dataclasses
 import re
