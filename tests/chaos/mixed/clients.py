@@ -27,6 +27,11 @@ JSON = {"Content-Type": "application/json"}
 KEPT_SEARCH = "kept"  # saved before the load, and never removed
 ALL_PAGES = 1_000_000
 TRIES = 5  # of a request that is safe to repeat
+COUNTS_BY_HOST = (  # table queries with the same rows, each with its step
+    ("| stats count() as n by @time, host | stats sum(n) by host", "10ms"),
+    ("| rename host as h | stats count() as n by @time, h | stats sum(n) by h", "1m"),
+    ("| sort @time desc | limit 1000000 by host | stats count() by host", "all"),
+)
 REFUSAL_S = 3.0  # limit on waiting for a notification to refuse, and on refusing further ones
 RETRY_S = 0.5  # between two tries
 
@@ -300,10 +305,11 @@ class Client:
                 return
 
     def tabulate(self):
-        """Count each host's messages in such a period, by adding up the steps in a second `stats`."""
+        """Count each host's messages in such a period, in one of several ways."""
         query = self._filtered(Query(*sorted([self._protected_ms(), self._protected_ms() + MINUTE_MS])))
-        began_s, q = time.monotonic(), "| stats count() as n by @time, host | stats sum(n) by host"
-        if reply := self._call("GET", _path("/v1/table", query, q=q, step=self._chance.choice(["10ms", "1m"]))):
+        q, step = self._chance.choice(COUNTS_BY_HOST)
+        began_s = time.monotonic()
+        if reply := self._call("GET", _path("/v1/table", query, q=q, step=step)):
             by_host, host = dict(reply.document["rows"]), query.host or self._chance.choice(HOSTS)
             self._ledger.count(query, sum(by_host.values()), began_s)
             self._ledger.count(query._replace(host=host), by_host.get(host, 0), began_s)

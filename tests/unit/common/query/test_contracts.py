@@ -9,6 +9,7 @@ import pyarrow as pa
 import pytest
 
 from common import ids
+from common.errors import QueryError
 from common.protocol.content import Message, canonical
 from common.protocol.tables import decoded_plan, encoded_plan
 from common.query import functions, reference
@@ -17,7 +18,7 @@ from common.query.cost import TimeBudget
 from common.query.functions.base import Accumulator, Finishing, Input, ListAggregate
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
-from common.query.parser import parse_table
+from common.query.parser import parse, parse_table
 from common.query.plan import StagedQuery
 from common.query.schema import NOW
 from common.query.schema import NUMBERS as NUMBER_TYPE
@@ -31,6 +32,12 @@ from tests.support.samples import SAMPLE_RECORDS
 ENTRIES = [*reference.row_stages(), *reference.table_stages(), *reference.aggregates(), *reference.scalars()]
 NUMBERS = [0.0, 1.0, -1.0, 0.5, -2.5, 0.49999999999999994, 7.0, 1e15, -1e308, None]
 TEXTS = ["", " 3 ", "Web-1", "ÉİΣ ß", "1e400", "250ms", "1.5 KiB", "😀\0", None]
+NAMES = ["took", "user", "host", "version", "status", "x"]
+STAGE_TEMPLATES = [
+    *("rename {} as {}", "fields {}, msg, @time, level, @shape(path), @service as s, x as {}", "where {}=*", "-{}=*"),
+    *("math {} * 2 as {}", "math lower({}) as {}", "math len({}) as {}", "where {}>1", "where {}=(20.0, 0.250, 2, a)"),
+    *('extract "took <{}>ms"', 'regexp "(?P<{}>[0-9])" from {}', "where error OR {}=200"),
+]
 MESSAGES = [
     Message(
         ids.id_at(number * 10**9, number), record["_msg"], canonical({k: v for k, v in record.items() if k != "_msg"})
@@ -82,13 +89,31 @@ def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messa
         lambda stage: isinstance(stage, RowStage) and NOW not in stage.reads(), table.plan.stages
     )
     stages = [*searched, *planned]
+
+    assert_same_for_batch_and_single_messages(stages)
+
+
+@pytest.mark.parametrize("seed", range(2))
+def test_random_pipelines_do_the_same_to_a_batch_and_to_single_messages(seed):
+    chance = random.Random(seed)
+    for _ in range(40):
+        parts = [part.format(*chance.choices(NAMES, k=2)) for part in chance.choices(STAGE_TEMPLATES, k=4)]
+        try:
+            query = parse("> | " + " | ".join(parts))
+        except QueryError:  # such as for a field that `fields` has removed
+            continue
+        assert_same_for_batch_and_single_messages(query.stages)
+
+
+def assert_same_for_batch_and_single_messages(stages):
     batch = BatchRows(MessageBatch(MESSAGES), columns.constant(len(MESSAGES), value=True), TimeBudget(math.inf))
 
     for stage in stages:
-        stage.apply(batch)
+        if len(batch):
+            stage.apply(batch)
     singles = [MessageRow(DecodedMessage(sent.msg, sent.fields, "", sent.id)).run(stages) for sent in MESSAGES]
 
-    assert [row.is_kept for row in singles] == batch.batch.mask.to_pylist()
+    assert [row.is_kept for row in singles] == batch.batch.mask.to_pylist(), stages
     kept = [row for row in singles if row.is_kept]
     names = {*batch.batch.names(), *(name for row in kept for name in row.fields())}
     for name in names:
@@ -96,7 +121,7 @@ def test_the_row_stages_of_an_example_do_the_same_to_a_batch_and_to_single_messa
             value if isinstance(value, str | None) else json.dumps(value)
             for value in (row.fields().get(name) for row in kept)
         ]
-        assert texts == batch.field(name).to_pylist(), name
+        assert texts == batch.field(name).to_pylist(), (name, stages)
 
 
 ACCUMULATING = [name for name, function in functions.aggregates().items() if function.accumulator is not Accumulator]

@@ -37,6 +37,8 @@ LOGQL_CALLS = {
 
 
 class Result(NamedTuple):
+    """A number with its caveats."""
+
     number: float
     has_skipped: bool
     is_approximate: bool
