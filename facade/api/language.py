@@ -5,9 +5,11 @@ from typing import Annotated
 import falcon
 from msgspec import Meta, Struct
 
+from common.errors import QueryError
 from common.query import reference
 from common.query.completion import complete
 from common.query.outline import outline
+from common.query.syntax.conditions import QUERY_CHARACTERS
 from facade.api import json_body, query
 from facade.api.services import Services
 
@@ -47,4 +49,7 @@ def get_language(_services: Services, request: falcon.Request, response: falcon.
 
 def _query_of(request: falcon.Request) -> str:
     query.refuse_unknown(request.params, ("q", query.TOPIC))
-    return query.single({"q": request.params.get("q", "")})["q"]
+    text = query.single({"q": request.params.get("q", "")})["q"]
+    if len(text) > QUERY_CHARACTERS:
+        raise QueryError(f"a query has at most {QUERY_CHARACTERS} characters", QUERY_CHARACTERS)
+    return text
