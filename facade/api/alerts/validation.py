@@ -155,6 +155,10 @@ def _every_ms(given: str | float | None, window_ms: int) -> int:
 def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
     """The columns that tell the rows of a table apart."""
     schema = plan.schema()
+    if not schema.is_grouped:  # the evaluator follows groups, and a row for each message has none
+        raise RequestError(
+            f"a rule on a table needs stats, as in {_TABLE_EXAMPLE}; to be told of each match, leave out sort and limit"
+        )
     by = tuple(schema.dimension_names())
     if given and given != by:
         raise RequestError(f"a query with stats has its by in the query, as in {_TABLE_EXAMPLE}")

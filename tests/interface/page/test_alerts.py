@@ -187,7 +187,7 @@ def test_the_preview_and_the_list_warn_about_values_that_a_rule_skips(page, aler
     [
         ("weighed | rename g as grams | where grams>5", "any message matches"),
         ("weighed | where g>5 | fields g", "any message matches"),
-        ("weighed | where g>5 | sort g desc | limit 1", "the table has a row"),
+        ("weighed | stats count by g", "the table has a row"),
     ],
 )
 def test_a_typed_pipeline_becomes_a_rule_that_means_the_same(page, alerting, query, condition):
@@ -205,6 +205,14 @@ def test_a_typed_pipeline_becomes_a_rule_that_means_the_same(page, alerting, que
     assert f"> {query}" == client.alert("heavy")["query"]
     eventually(lambda: client.send("weighed", g=7) and client.alert("heavy")["history"])
     client.remove_alert("heavy")
+
+
+def test_the_form_says_that_a_rule_on_a_table_needs_stats(page, alerting):
+    cluster, _, _ = alerting
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, q="weighed | sort g desc | limit 1"))
+    page.get_by_role("button", name="Alert me").click()
+    expect(page.locator(".preview")).to_contain_text("needs stats")
 
 
 def test_rules_without_an_evaluator_are_a_warning(page, alerting):
