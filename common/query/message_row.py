@@ -19,8 +19,6 @@ from common.query.text import SPELLINGS, FieldValue, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 from common.query.value_shapes import shape_of
 
-_DERIVED = {dimensions.LEVEL: Builtin.LEVEL, dimensions.TOPIC: Builtin.TOPIC, **sources.SUBJECTS}
-
 
 def is_found(message: DecodedMessage, search: StagedQuery) -> bool:
     """True if a search finds a message."""
@@ -112,7 +110,11 @@ class MessageRow(Rows):
             value = self.written[subject]
             is_computed = isinstance(value, int | float) and subject not in self.copied
             return float(value or 0) if is_computed else self.field(subject)
-        if isinstance(subject, str) and dimensions.is_field(subject) and subject not in (*_DERIVED, TIME, ID, NOW):
+        if (
+            isinstance(subject, str)
+            and dimensions.is_field(subject)
+            and subject not in (*sources.DERIVED, TIME, ID, NOW)
+        ):
             return self.field(subject)
         return self._derived(subject)
 
@@ -203,7 +205,7 @@ class MessageRow(Rows):
         if isinstance(subject, str) and (shaped := dimensions.shaped_field(subject)):
             text = self._stored_text(Builtin.TEXT) if shaped == dimensions.TEXT else self.field(shaped)
             return None if text is None else shape_of(text)
-        return self._stored_text(_DERIVED.get(subject, subject) if isinstance(subject, str) else subject)
+        return self._stored_text(sources.DERIVED.get(subject, subject) if isinstance(subject, str) else subject)
 
     def _stored_text(self, subject: Subject) -> str | None:
         return next(iter(self._message.values_of(subject).values()), None)
@@ -212,6 +214,6 @@ class MessageRow(Rows):
         """The stored field whose value a subject has, if there is one."""
         if not isinstance(subject, str) or self._is_changed(subject):
             return self.copied.get(str(subject)) if subject in self.written else None
-        if not dimensions.is_field(subject) or subject in (*_DERIVED, TIME, ID, NOW, SPELLINGS):
+        if not dimensions.is_field(subject) or subject in (*sources.DERIVED, TIME, ID, NOW, SPELLINGS):
             return None
         return next((name for name in self._message.fields if composed(name) == subject), None)

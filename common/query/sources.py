@@ -7,10 +7,12 @@ import re
 from collections.abc import Mapping
 
 from common.formats.prefixes import names_in
+from common.query.dimensions import LEVEL, TOPIC
 from common.query.text import FieldValue, as_text
 from common.query.tree import Builtin, Subject
 
 SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}
+DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS}  # the term's subject for each of these dimensions
 
 # The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
 FIELDS: dict[Subject, tuple[str, ...]] = {

@@ -27,14 +27,14 @@ PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built 
 PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
 
 
-class OwnMerge(NamedTuple):
+class CustomMerge(NamedTuple):
     """Merges all states whose names have a prefix together, as `StateAggregate.merge` does. It sees no prefix."""
 
     prefix: str
     merge: Callable[[State, Groups], State]
 
 
-Merges = Mapping[str, str | OwnMerge]  # for each state, "sum", "min" or "max", or its own way
+Merges = Mapping[str, str | CustomMerge]  # for each state, "sum", "min" or "max", or its own way
 Order = Sequence[tuple[str, str]]  # sort keys, as Arrow takes them
 
 _ONES = pa.repeat(pa.scalar(1, pa.int64()), 65_536)  # shared by the partials that are not grouped
@@ -120,14 +120,14 @@ class Grouping:
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     """One row for each key, with those of the states that the table has."""
     states = [name for name in table.column_names if name in merges]
-    kernels = [(name, "list" if isinstance(merges[name], OwnMerge) else merges[name]) for name in states]
+    kernels = [(name, "list" if isinstance(merges[name], CustomMerge) else merges[name]) for name in states]
     groups = table.group_by(keys, use_threads=False).aggregate(kernels).rename_columns([*keys, *states])
-    for own in dict.fromkeys(merge for merge in map(merges.get, states) if isinstance(merge, OwnMerge)):
-        lists = {name: groups[name].combine_chunks() for name in states if merges[name] == own}
-        parts = {name.removeprefix(own.prefix): cells.flatten() for name, cells in lists.items()}
+    for custom in dict.fromkeys(merge for merge in map(merges.get, states) if isinstance(merge, CustomMerge)):
+        lists = {name: groups[name].combine_chunks() for name in states if merges[name] == custom}
+        parts = {name.removeprefix(custom.prefix): cells.flatten() for name, cells in lists.items()}
         numbers = pc.list_parent_indices(next(iter(lists.values())))
-        for part, merged in own.merge(parts, Groups(numbers)).items():
-            groups = groups.set_column(groups.column_names.index(own.prefix + part), own.prefix + part, merged)
+        for part, merged in custom.merge(parts, Groups(numbers)).items():
+            groups = groups.set_column(groups.column_names.index(custom.prefix + part), custom.prefix + part, merged)
     return groups
 
 

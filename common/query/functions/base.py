@@ -20,6 +20,8 @@ from common.query.arrow.lazy import Column, columns, pa, pc
 from common.query.schema import NUMBERS, Cell, ColumnType, Kind, Timeframe
 from common.query.tree import EXACT_FLOATS, ValueKind
 
+CUSTOM = "custom"  # the kernel of the parts of a state that an aggregate merges itself
+
 State = dict[str, Column]  # the parts of a state by their names, each with a cell for each row or group
 
 
@@ -77,11 +79,11 @@ class CellFunction:
 
 
 class Input(enum.Enum):
-    """What a scalar function takes as an argument."""
+    """What a scalar function takes as an argument. Quotes also make a name, so none is "a name or a literal"."""
 
     NUMBER = enum.auto()  # a formula; a text is read as a number, or skipped
     TEXT = enum.auto()  # a name, or a function that gives a text
-    LITERAL = enum.auto()  # a text in double quotes, which is not a name
+    LITERAL = enum.auto()  # a text in double quotes, such as a separator; no function needs one yet
 
 
 class ScalarFunction(Function, CellFunction):
@@ -238,7 +240,7 @@ class StateAggregate(AggregateFunction):
 
     Attributes:
         merges: the parts of a state, each with the kernel that merges it: "sum", "min" or "max". That is the fastest
-            way. If parts must be merged together, set their kernels to "own", and define `merge`.
+            way. If parts must be merged together, set their kernels to CUSTOM, and define `merge`.
         counts_values_once: `add` gets each different value of a group only once.
     """
 
@@ -253,7 +255,7 @@ class StateAggregate(AggregateFunction):
         raise NotImplementedError
 
     def merge(self, states: State, groups: Groups) -> State:
-        """One state for each group, from several. It gets and returns the parts that have the kernel "own"."""
+        """One state for each group, from several. It gets and returns the parts whose kernel is CUSTOM."""
         raise NotImplementedError
 
     def finish(self, state: State, finishing: Finishing) -> Column:

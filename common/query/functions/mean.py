@@ -2,7 +2,7 @@
 
 from common.query.arrow.lazy import Column, pc
 from common.query.functions.base import Finishing, State, is_huge
-from common.query.functions.sum import Sum, Total
+from common.query.functions.sum import ExactSum, Sum
 
 
 class Mean(Sum):
@@ -26,8 +26,8 @@ class Mean(Sum):
         """A quotient is rounded anyway, so long numbers do not make it approximate."""
         return pc.divide(self.totals(state), state["count"])
 
-    def result_of(self, state: Total) -> float:
+    def result_of(self, state: ExactSum) -> float:
         return state.number / state.count
 
-    def is_approximate(self, state: Total) -> bool:
+    def is_approximate(self, state: ExactSum) -> bool:
         return is_huge(state.rest)  # only a huge number leaves such a rest

@@ -6,7 +6,7 @@ one of the numbers, the `origin`, because a large mean would itself be rounded.
 """
 
 from common.query.arrow.lazy import Column, pa, pc
-from common.query.functions.base import Finishing, Groups, State, StateAggregate
+from common.query.functions.base import CUSTOM, Finishing, Groups, State, StateAggregate
 
 DIGITS = 14  # significant ones of the result; further ones would depend on the order in which states are merged
 
@@ -19,7 +19,7 @@ class StandardDeviation(StateAggregate):
     summary = "the standard deviation of the numbers, as a population: 0 for a single one"
     example = "| stats mean(took), stddev(took) by host"
     foreign_names = ("stdev", "std", "stddev_pop")
-    merges = dict.fromkeys(("count", "origin", "mean", "squares"), "own")
+    merges = dict.fromkeys(("count", "origin", "mean", "squares"), CUSTOM)
 
     def add(self, values: Column) -> State:
         zeros = pc.subtract(values, values)

@@ -22,7 +22,7 @@ THOUSAND = 1_000.0
 _ONE: int = 10**DECIMALS
 
 
-class Total(Accumulator):
+class ExactSum(Accumulator):
     """The state of Sum for single numbers.
 
     Attributes:
@@ -75,7 +75,7 @@ class Sum(StateAggregate):
     when_quiet: ClassVar[float | None] = 0
     ignores_zeros = True
     merges = dict.fromkeys(("whole", "fraction", "thousandths", "rest", "doubt"), "sum")
-    accumulator: ClassVar[type[Accumulator]] = Total
+    accumulator: ClassVar[type[Accumulator]] = ExactSum
 
     def add(self, values: Column) -> State:
         is_large = columns.reaches(values, SMALL)
@@ -98,10 +98,10 @@ class Sum(StateAggregate):
             finishing.mark_approximate()
         return totals
 
-    def result_of(self, state: Total) -> float:
+    def result_of(self, state: ExactSum) -> float:
         return state.number
 
-    def is_approximate(self, state: Total) -> bool:
+    def is_approximate(self, state: ExactSum) -> bool:
         _, rest = _split_number(state.number)
         return state.doubt >= 1 or rest != 0
 

@@ -57,7 +57,7 @@ class Bytes(ScalarFunction):
         return lazy.quantities.sizes(texts)
 
 
-class Length(ScalarFunction):
+class Utf8Bytes(ScalarFunction):
     """The bytes of a text in UTF-8, for LogQL's `bytes_over_time`."""
 
     name = "length"

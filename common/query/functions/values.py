@@ -11,7 +11,7 @@ class DifferentValues(ListAggregate):
 
     name = "values"
     usage = "values(x)"
-    summary = "the different values in ascending order, as a JSON array"
+    summary = "the different values in ascending order, as a JSON array; times are in milliseconds there"
     example = "| stats values(version) by user"
     foreign_names = ("uniq_values", "array_agg", "collect", "list", "make_set")
     reads_numbers = False

@@ -8,7 +8,7 @@ from common.query import functions
 from common.query.functions.base import Accumulator, AggregateFunction, is_huge
 from common.query.functions.min import Lowest
 from common.query.functions.percentile import Percentile, Points
-from common.query.functions.sum import Total
+from common.query.functions.sum import ExactSum
 
 USUAL = ("count", "sum", "mean", "min", "max")  # the statistics that every response has
 
@@ -24,7 +24,7 @@ class Distribution:
     has_close_points = False
 
     def __init__(self) -> None:
-        self.total = Total()
+        self.total = ExactSum()
         self.lowest = Lowest()
         self.points = Points()
 
@@ -82,7 +82,7 @@ class Distribution:
         kind = function.accumulator
         if kind is Points:
             return self.points
-        if kind is Total:
+        if kind is ExactSum:
             return self.total
         if kind is Lowest:
             return self.lowest

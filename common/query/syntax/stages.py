@@ -58,7 +58,8 @@ class StageParser(ConditionParser, ABC):
         last_stage: the one that was added last.
         example: that of the stage being parsed, for errors.
         has_step: the question has a step of time.
-        repeats_for_steps: the query is computed for each step by itself, because it has a step that it does not name.
+        repeats_for_steps: the question has a step, and the query does not name `@time`. Each `stats` then groups by it.
+            Another stage spans all steps, as `limit` does, unless it groups by `schema.step_column`, as `total` does.
     """
 
     def __init__(self, query: str, *, has_topics: bool, has_step: bool) -> None:

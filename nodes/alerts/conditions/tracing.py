@@ -17,7 +17,7 @@ from common.query import dimensions
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.schema import COLUMNS, ID, INTERNAL, Cell, Kind, Schema, is_internal
-from common.query.sources import SUBJECTS
+from common.query.sources import DERIVED
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
@@ -30,10 +30,8 @@ TOO_MANY_VALUES = "(too many values)"  # stands for a text that an erasure could
 _IdsByGroup = Mapping[Group, list[str]] | None  # None if there are too many
 _MESSAGES = f"{INTERNAL}messages"
 _SUBJECTS: dict[str, Subject] = {
-    dimensions.LEVEL: Builtin.LEVEL,
     dimensions.PATTERN: Builtin.TEXT,
-    dimensions.TOPIC: Builtin.TOPIC,
-    **SUBJECTS,
+    **DERIVED,
     f"@shape({dimensions.TEXT})": Builtin.TEXT,
 }
 
@@ -51,7 +49,7 @@ class Row(NamedTuple):
         return ids.time_ms(self.ids[-1]) if self.ids else 0
 
 
-class _Listing(NamedTuple):
+class _QuotedValues(NamedTuple):
     """A table with the id of one message for each value that an aggregate such as `values` has seen in each group."""
 
     plan: Plan
@@ -68,7 +66,9 @@ class TracedPlan:
     def __init__(self, stages: Sequence[Stage], rows: int) -> None:
         self._schema = Schema()
         self._stages: list[Stage] = []
-        self._quoted: dict[str, list[str | _Listing]] = {}  # for each computed text, what has the ids of its messages
+        self._quoted: dict[
+            str, list[str | _QuotedValues]
+        ] = {}  # for each computed text, what has the ids of its messages
         self._last_stats: Stats | None = None
         try:
             for stage in stages:
@@ -78,7 +78,7 @@ class TracedPlan:
             limit = f"the table of a rule has at most {COLUMNS - 2} columns, and first() and last() count twice"
             raise TableLimitError(limit) from error
         sources = (source for sources in self._quoted.values() for source in sources)
-        self._listings = list(dict.fromkeys(source for source in sources if isinstance(source, _Listing)))
+        self._listings = list(dict.fromkeys(source for source in sources if isinstance(source, _QuotedValues)))
         self.listing_plans = [listing.plan for listing in self._listings]
 
     def rows(self, answer: Answer, listed: Sequence[Answer]) -> dict[Group, Row]:
@@ -103,7 +103,7 @@ class TracedPlan:
             rows[group] = Row(int(named[_MESSAGES] or 0), newest, tuple(values.items()), tuple(quoted))
         return rows
 
-    def _ids(self, listing: _Listing, answer: Answer) -> _IdsByGroup:
+    def _ids(self, listing: _QuotedValues, answer: Answer) -> _IdsByGroup:
         """Only the groups of the last `stats` are those of the rule. The ids of an earlier one count for all."""
         ids_by_group = defaultdict[Group, list[str]](list)
         for number, (*keys, _value, message_id) in enumerate(answer.rows()):
@@ -115,7 +115,7 @@ class TracedPlan:
         return ids_by_group
 
     def _ids_behind(
-        self, name: str, cells: Mapping[str, Cell], group: Group, ids_by_group: Mapping[_Listing, _IdsByGroup]
+        self, name: str, cells: Mapping[str, Cell], group: Group, ids_by_group: Mapping[_QuotedValues, _IdsByGroup]
     ) -> list[str] | None:
         """The messages that a cell quotes; None if there are too many to keep track of."""
         message_ids = []
@@ -139,12 +139,12 @@ class TracedPlan:
 
         count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES)) if before.is_grouped else Aggregate(_MESSAGES, "count")
         added = [count, Aggregate(ID, "last", Value(ID))]
-        quoted: dict[str, list[str | _Listing]] = {}
+        quoted: dict[str, list[str | _QuotedValues]] = {}
         for number, aggregate in enumerate(stage.aggregates):
             if aggregate.name not in texts or aggregate.value is None:
                 continue
             earlier = self._sources_of([aggregate.value.source])
-            quoted[aggregate.name] = [source for source in earlier if isinstance(source, _Listing)]
+            quoted[aggregate.name] = [source for source in earlier if isinstance(source, _QuotedValues)]
             id_column = Value(next((source for source in earlier if isinstance(source, str)), ID))
             has_value = Contains(_subject_of(aggregate.value, is_column=aggregate.value.source in before.columns), "")
             condition = And((aggregate.condition, has_value))
@@ -155,12 +155,12 @@ class TracedPlan:
                 by = (*stage.by, Dimension(aggregate.name, aggregate.value))
                 newest = Stats((Aggregate(ID, "last", id_column, condition),), by)
                 plan = Plan((*self._stages, newest, Limit(LISTED_VALUES + 1)))
-                quoted[aggregate.name].append(_Listing(plan, stage))
+                quoted[aggregate.name].append(_QuotedValues(plan, stage))
         self._quoted = quoted
         self._last_stats = stage
         return Stats((*stage.aggregates, *added), stage.by)
 
-    def _sources_of(self, subjects: Sequence[Subject]) -> list[str | _Listing]:
+    def _sources_of(self, subjects: Sequence[Subject]) -> list[str | _QuotedValues]:
         return [source for subject in subjects for source in self._quoted.get(str(subject), ())]
 
 

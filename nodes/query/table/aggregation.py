@@ -16,12 +16,12 @@ from common.errors import TableLimitError
 from common.query import sketch
 from common.query.arrow import columns
 from common.query.expressions import Aggregate
-from common.query.functions.base import AggregateFunction, Finishing, ListAggregate, State, StateAggregate
+from common.query.functions.base import CUSTOM, AggregateFunction, Finishing, ListAggregate, State, StateAggregate
 from common.query.schema import ColumnType, Kind, Schema, SortKey, Timeframe
 from common.query.stages.stats import Stats, makes_steps
 from common.query.tree import EVERYTHING, Condition
 from nodes.query import grouping, threads
-from nodes.query.grouping import Grouping, OwnMerge, grouped, partial_of
+from nodes.query.grouping import CustomMerge, Grouping, grouped, partial_of
 from nodes.query.rows import POSITION_CHARACTERS, BatchRows
 from nodes.query.shards import Shards
 from nodes.query.spill import Workspace, release_memory
@@ -308,14 +308,14 @@ def _outputs_of(stats: Stats, output_schema: Schema) -> list[_Output]:
 
 
 def _main_merges(outputs: Sequence[_Output]) -> grouping.Merges:
-    merges: dict[str, str | OwnMerge] = {}
+    merges: dict[str, str | CustomMerge] = {}
     for output in outputs:
         if not isinstance(output.function, StateAggregate):
             merges[output.prefix + _RESULT] = "max"  # only one partial has it
             continue
-        own = OwnMerge(output.prefix, output.function.merge)
+        custom = CustomMerge(output.prefix, output.function.merge)
         for part, kernel in output.function.merges.items():
-            merges[output.prefix + part] = own if kernel == "own" else kernel
+            merges[output.prefix + part] = custom if kernel == CUSTOM else kernel
     return merges
 
 

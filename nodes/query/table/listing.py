@@ -16,9 +16,9 @@ from common.query.tree import Builtin, Condition, Subject
 from nodes.query.limits import ScanLimits
 from nodes.query.rows import BatchRows, results_column
 from nodes.query.spill import release_memory
-from nodes.query.table.result import ResultTable, Setting
+from nodes.query.table.result import ResultTable, TableContext
 
-WAITING_ROWS = 20_000  # that are collected before those are dropped which a later `limit` would drop
+WAITING_ROWS = 20_000  # rows to collect before the limit is applied again
 
 
 class MessageList:
@@ -32,9 +32,9 @@ class MessageList:
         terms: those whose results it keeps for the later stages.
     """
 
-    def __init__(self, schema: Schema, later: Sequence[Stage], setting: Setting) -> None:
+    def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
         self._schema = schema
-        self._setting = setting
+        self._context = context
         self._subjects, self.terms = _needed(schema, later)
         self._selection = _selection(later)
         types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
@@ -56,10 +56,10 @@ class MessageList:
 
     def add(self, part: pa.Table, limits: ScanLimits) -> None:
         """Raises TableLimitError."""
-        self._parts.append(self._setting.workspace.keep(part))
+        self._parts.append(self._context.workspace.keep(part))
         self._rows += len(part)
         self.nbytes += part.nbytes
-        limit_bytes = self._setting.workspace.memory.answer_bytes
+        limit_bytes = self._context.workspace.memory.answer_bytes
         if self._selection and (self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2):
             selected = self._selected(pa.concat_tables(self._parts), limits)
             self._parts = [selected]
@@ -73,7 +73,7 @@ class MessageList:
 
     def spill(self) -> None:
         """Move the rows to the disk; raises TableLimitError if that is full."""
-        self._parts = list(map(self._setting.workspace.spilled, self._parts))
+        self._parts = list(map(self._context.workspace.spilled, self._parts))
         release_memory()
 
     def finish(self, limits: ScanLimits) -> ResultTable:
@@ -81,7 +81,7 @@ class MessageList:
         return self._as_table(pa.concat_tables(parts), limits)
 
     def _as_table(self, rows: pa.Table, limits: ScanLimits) -> ResultTable:
-        table = ResultTable(rows, self._schema.copy(), self._setting, limits)
+        table = ResultTable(rows, self._schema.copy(), self._context, limits)
         table.order_by([SortKey(ID)])
         return table
 

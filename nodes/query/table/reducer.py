@@ -32,7 +32,7 @@ from nodes.query.spill import Workspace
 from nodes.query.steps import PhasedSteps, Steps
 from nodes.query.table.aggregation import Aggregation, Partials
 from nodes.query.table.listing import MessageList
-from nodes.query.table.result import ResultTable, Setting
+from nodes.query.table.result import ResultTable, TableContext
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
@@ -64,7 +64,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         plan = decoded_plan(request.plan)
         self._row_stages = [*itertools.takewhile(_is_row_stage, plan.stages)]
         self._schema = schema_after(self._row_stages)
-        self._setting = _setting_of(request, plan, workspace)
+        self._context = _context_of(request, plan, workspace)
         self.scanned: list[Stage] = [*self._row_stages]
         self.later = plan.stages[len(self.scanned) :]
         self.messages = 0
@@ -75,10 +75,10 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         if self._stats:
             self.scanned.append(self._stats)
             self.later = self.later[1:]
-            timeframe, steps, _ = self._setting
+            timeframe, steps, _ = self._context
             self._collected = Aggregation(self._stats, self._schema, timeframe, workspace, steps.starts)
         else:
-            self._collected = MessageList(self._schema, self.later, self._setting)
+            self._collected = MessageList(self._schema, self.later, self._context)
 
         # The scan itself looks for unreadable values in the stored fields, but not in the texts that stages make.
         schemas = (schema_after(self.scanned[:count]) for count in range(len(self.scanned)))
@@ -93,7 +93,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         if batch.index and batch.is_whole_part and self.is_summarised(batch.index):
             return {condition: counter.steps(batch.index) or [] for condition, counter in self._cubes.items()}
         mask = searching.matching(batch, self.request.search, limits)
-        rows = BatchRows(batch, mask, limits.budget, now_ms=self._setting.timeframe.now_ms)
+        rows = BatchRows(batch, mask, limits.budget, now_ms=self._context.timeframe.now_ms)
         reduced = _ReducedBatch(len(rows), rows.caveats)
         if self._tests_time and len(rows):  # a term would otherwise test a stored field of this name
             rows.copy({TIME: TIME})
@@ -124,7 +124,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         return bool(self._cubes) and all(counter.steps(part) is not None for counter in self._cubes.values())
 
     def is_large(self) -> bool:
-        return self._collected.nbytes > self._setting.workspace.memory.small_bytes
+        return self._collected.nbytes > self._context.workspace.memory.small_bytes
 
     def spill(self) -> None:
         """Move the state to the disk; raises TableLimitError if that is full."""
@@ -134,7 +134,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         """The table after a complete scan; raises TableLimitError."""
         if isinstance(self._collected, MessageList):
             return self._collected.finish(limits)
-        table = ResultTable(self._collected.finish(), schema_after(self.scanned), self._setting, limits)
+        table = ResultTable(self._collected.finish(), schema_after(self.scanned), self._context, limits)
         table.order_by([SortKey(name) for name in table.schema.dimension_names()])
         self.caveats.approximate |= self._collected.approximate
         return table
@@ -174,7 +174,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         ):
             return {}
         group = [str(value.source) for value in values if value.source != TIME]
-        steps = self._setting.steps if len(group) < len(values) else Steps(ALL_MS, "")
+        steps = self._context.steps if len(group) < len(values) else Steps(ALL_MS, "")
         return {
             condition: CubeCounter(Search.of(And((condition_of(search), condition))), steps.at, group)
             for condition in conditions
@@ -206,7 +206,7 @@ def _is_row_stage(stage: Stage) -> TypeGuard[RowStage]:
     return isinstance(stage, RowStage)
 
 
-def _setting_of(request: Tabulate, plan: Plan, workspace: Workspace) -> Setting:
+def _context_of(request: Tabulate, plan: Plan, workspace: Workspace) -> TableContext:
     steps = PhasedSteps(plan.step_ms, plan.phases_ms) if plan.phases_ms else Steps(plan.step_ms, plan.tz)
     timeframe = Timeframe(
         from_ms=ids.time_ms(ids.following(request.after)) if request.after else None,
@@ -214,4 +214,4 @@ def _setting_of(request: Tabulate, plan: Plan, workspace: Workspace) -> Setting:
         now_ms=request.now_ms or ids.now_ms(),
         step_at=steps.at,
     )
-    return Setting(timeframe, steps, workspace)
+    return TableContext(timeframe, steps, workspace)

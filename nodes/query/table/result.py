@@ -26,7 +26,7 @@ from nodes.query.steps import PhasedSteps, Steps
 from nodes.query.table.aggregation import Aggregation, check_size
 
 
-class Setting(NamedTuple):
+class TableContext(NamedTuple):
     """What all stages of one table share."""
 
     timeframe: Timeframe
@@ -41,13 +41,13 @@ class ResultTable(WholeTable):
         order: that the rows should have; equal rows are in order already.
     """
 
-    def __init__(self, rows: pa.Table, schema: Schema, setting: Setting, limits: ScanLimits) -> None:
+    def __init__(self, rows: pa.Table, schema: Schema, context: TableContext, limits: ScanLimits) -> None:
         self.schema = schema
-        self.timeframe = setting.timeframe
+        self.timeframe = context.timeframe
         self.order: list[SortKey] = []
         self._rows = rows
-        self._setting = setting
-        self._memory = setting.workspace.memory
+        self._context = context
+        self._memory = context.workspace.memory
         self._limits = limits
         self._caveats = Caveats()  # of the present stage
 
@@ -102,7 +102,7 @@ class ResultTable(WholeTable):
         if any(aggregate.implementation().picks_row for aggregate in aggregates):
             self.replace(self.in_order())
         stats = Stats(tuple(aggregates), tuple(by))
-        aggregation = Aggregation(stats, self.schema, self.timeframe, self._setting.workspace, self._step_starts)
+        aggregation = Aggregation(stats, self.schema, self.timeframe, self._context.workspace, self._step_starts)
         for rows in self._slices(consumes=consumes):
             aggregation.add(aggregation.partials(rows))
         table = aggregation.finish()
@@ -112,7 +112,7 @@ class ResultTable(WholeTable):
     def _step_starts(self, times: pa.Array) -> pa.Array:
         """`Steps.starts` for times in any order."""
         ascending = times.unique().sort()
-        return self._setting.steps.starts(ascending).take(pc.index_in(times, ascending))
+        return self._context.steps.starts(ascending).take(pc.index_in(times, ascending))
 
     def _set(self, rows: pa.Table) -> None:
         self._rows = rows
@@ -142,7 +142,7 @@ class ResultTable(WholeTable):
         parts = []
         for rows in self._slices(consumes=True):
             stage.apply(rows)
-            parts.append(self._setting.workspace.keep(rows.to_table()))
+            parts.append(self._context.workspace.keep(rows.to_table()))
         if not parts:
             made = {name: columns.type_of(column.kind) for name, column in output_schema.columns.items()}
             parts.append(pa.schema(kept | made).empty_table())
