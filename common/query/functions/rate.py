@@ -9,7 +9,7 @@ from common.query.schema import NUMBERS, ColumnType, Timeframe
 class Rate(Sum):
     """A count or a sum, divided by the seconds of its step or of the range.
 
-    A step that `from` or `to` cuts counts only with its part in the range, or its rate would be too low.
+    A step that `from`, `to` or the present cuts counts only with its part in the range, or its rate would be too low.
     """
 
     name = "rate"
@@ -31,13 +31,14 @@ class Rate(Sum):
 
     def finish(self, state: State, finishing: Finishing) -> Column:
         timeframe = finishing.timeframe
+        totals = super().finish(state, finishing)
         if finishing.step_starts is None:
             end_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms
-            return pc.divide(self.totals(state), _seconds_in_range(0, end_ms, timeframe))
+            return pc.divide(totals, _seconds_in_range(0, end_ms, timeframe))
         starts = finishing.step_starts.dictionary_encode()
         steps = (timeframe.step_at(int(start_ms)) for start_ms in starts.dictionary.to_pylist())
         seconds = pa.array([_seconds_in_range(*step, timeframe) for step in steps], pa.float64())
-        return pc.divide(self.totals(state), seconds.take(starts.indices))
+        return pc.divide(totals, seconds.take(starts.indices))
 
 
 def _seconds_in_range(start_ms: int, end_ms: int, timeframe: Timeframe) -> float:
@@ -46,4 +47,6 @@ def _seconds_in_range(start_ms: int, end_ms: int, timeframe: Timeframe) -> float
         start_ms = max(start_ms, timeframe.from_ms)
     if timeframe.to_ms is not None:
         end_ms = min(end_ms, timeframe.to_ms)
+    elif start_ms < timeframe.now_ms < end_ms:
+        end_ms = timeframe.now_ms
     return max(end_ms - start_ms, 1) / 1_000

@@ -285,3 +285,10 @@ def test_a_duration_takes_the_unit_beside_it(get, rows, store):
     )
     assert [["Web", 1]] == rows("| stats count() as n by host | where lower(host)=w* len(host) * n = 3")
     assert "needs a time" in get("table", q="| math seconds(dur) * 1000 - 1s as x | fields x")["message"]
+
+
+def test_the_rate_of_the_present_step_is_not_diluted_by_its_future(rows, store, monkeypatch):
+    monkeypatch.setattr(ids, "now_ms", lambda: BEGIN_MS + 60_000)
+    store([{}] * 60, every_ms=1_000)
+
+    assert [1] == [row[1] for row in rows("| stats rate()", step="month")]
