@@ -94,7 +94,8 @@ class Sum(StateAggregate):
     def finish(self, state: State, finishing: Finishing) -> Column:
         totals = self.totals(state)
         has_doubt = columns.reaches(state["doubt"], 1) or columns.has_huge(state["thousandths"])
-        if has_doubt or "rest" in self.add(columns.finite(totals)):
+        shown = self.add(columns.finite(totals))
+        if has_doubt or "rest" in shown or _has_lost_digits(state, shown):
             finishing.mark_approximate()
         return totals
 
@@ -102,8 +103,7 @@ class Sum(StateAggregate):
         return state.number
 
     def is_approximate(self, state: ExactSum) -> bool:
-        _, rest = _split_number(state.number)
-        return state.doubt >= 1 or rest != 0
+        return state.doubt >= 1 or _split_number(state.number) != (state.units, 0)
 
     @staticmethod
     def totals(state: State) -> Column:
@@ -113,10 +113,7 @@ class Sum(StateAggregate):
         thousandths = state["thousandths"].fill_null(0.0)
         has_fractions = state["fraction"].null_count < len(whole)
         if has_fractions or columns.reaches(whole, EXACT_FLOATS / 2 / THOUSAND):
-            exact = pc.add(_as_decimals(whole, 0), _as_decimals(thousandths, 3))
-            if has_fractions:
-                exact = pc.add(exact, _as_decimals(state["fraction"].fill_null(0), DECIMALS))
-            totals = exact.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
+            totals = _exact(state).cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
         else:  # only the division is rounded
             totals = pc.divide(pc.add(pc.multiply(whole, THOUSAND), thousandths), THOUSAND)
         return columns.only(pc.add(totals, state["rest"].fill_null(0.0)), has_values)
@@ -155,6 +152,17 @@ def _split(values: Column) -> State:
     return state
 
 
-def _as_decimals(integers: Column, decimals: int) -> Column:
-    """Some whole numbers, divided by a power of ten, in a type that adds them exactly."""
-    return integers.cast(pa.decimal256(38, 0)).view(pa.decimal256(38, decimals))
+def _exact(state: State) -> Column:
+    """The sum of the integer parts of each state, as a decimal."""
+    total = pa.scalar(0, pa.decimal256(1, 0))
+    for part, decimals in ("whole", 0), ("thousandths", 3), ("fraction", DECIMALS):
+        if part in state:
+            integers = state[part].fill_null(0).cast(pa.decimal256(38, 0))
+            total = pc.add(total, integers.view(pa.decimal256(38, decimals)))
+    return total
+
+
+def _has_lost_digits(state: State, shown: State) -> bool:
+    """True if a sum has more digits than the float that shows it, although that float looks short."""
+    has_fractions = state["fraction"].null_count < len(state["fraction"])
+    return has_fractions and pc.not_equal(_exact(state), _exact(shown)).true_count > 0
