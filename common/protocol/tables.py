@@ -71,9 +71,9 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         rows: a JSON array of rows, each an array of cells, or a Zstandard frame of it.
         run: a random number that names this computation. Pages of different runs do not fit together.
         refusal: the limit that the table exceeds, or "".
-        pages: the page count; 0 while the node is computing. Only the first page has the next six attributes.
+        pages: the page count; 0 while the node is computing. Only the first page has the attributes below.
         messages: the number of messages that the search has selected.
-        skipped, approximate, unmatched, unreadable: its Caveats.
+        skipped, approximate, unmatched, unreadable, hint: its Caveats.
         is_readable, node, vector: as in BaseScanReply.
     """
 
@@ -86,6 +86,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     approximate: Annotated[tuple[Name, ...], Meta(max_length=COLUMNS)] = ()
     unmatched: Amount = 0
     unreadable: UnreadableCell | None = None
+    hint: Annotated[str, Meta(max_length=REASON_CHARACTERS)] = ""
     is_readable: bool | None = None
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
@@ -99,6 +100,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
             approximate=set(self.approximate),
             unmatched=self.unmatched,
             unreadable=UnreadableValue(Unreadable(cell.column, cell.kind), cell.example) if cell else None,
+            hint=self.hint,
         )
 
     def with_caveats(self, caveats: Caveats, columns: Sequence[str]) -> "Tabulated":
@@ -111,6 +113,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
             approximate=tuple(name for name in columns if name in caveats.approximate),
             unmatched=caveats.unmatched,
             unreadable=UnreadableCell(str(value.term.subject), value.term.kind, value.example) if value else None,
+            hint=caveats.hint[:REASON_CHARACTERS],
         )
 
     def json_rows(self) -> bytes:

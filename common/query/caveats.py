@@ -30,6 +30,7 @@ class Caveats:
         approximate: the columns that may not be exact.
         unmatched: the number of rows that did not fit a stage such as `extract`.
         unreadable: the first value that a comparison could not read.
+        hint: the first warning of a stage about its input. It quotes no value.
     """
 
     skipped: Counter[str] = field(default_factory=Counter)
@@ -37,9 +38,10 @@ class Caveats:
     approximate: set[str] = field(default_factory=set)
     unmatched: int = 0
     unreadable: UnreadableValue | None = None
+    hint: str = ""
 
     def __bool__(self) -> bool:
-        return bool(self.skipped or self.approximate or self.unmatched or self.unreadable)
+        return bool(self.skipped or self.approximate or self.unmatched or self.unreadable or self.hint)
 
     def skip(self, column: str, values: int, example: str) -> None:
         self.skipped[column] += values
@@ -52,6 +54,7 @@ class Caveats:
         self.approximate |= later.approximate
         self.unmatched += later.unmatched
         self.unreadable = self.unreadable or later.unreadable
+        self.hint = self.hint or later.hint
 
     def without_internal(self) -> "Caveats":
         """The caveats without those about the columns that a program has added to a user's query."""
@@ -69,7 +72,7 @@ class Caveats:
             sentences.append(readability.explained(*self.unreadable, quotes_value=quotes_values))
         if self.approximate:
             sentences.append(f"Approximate: {', '.join(sorted(self.approximate))}.")
-        return sentences
+        return [*sentences, self.hint] if self.hint else sentences
 
     def about_skipped(self, column: str, *, quotes_values: bool = True) -> str:
         """What a column has skipped, and how it could read such values."""

@@ -144,6 +144,10 @@ class WholeTable(ABC):
     timeframe: Timeframe
 
     @abstractmethod
+    def warn(self, hint: str) -> None:
+        """Give the answer a hint. It must not quote a value, because a rule may keep it."""
+
+    @abstractmethod
     def order_by(self, keys: Sequence[SortKey]) -> None:
         """Sort the rows. Those with equal keys keep their order."""
 

@@ -99,7 +99,7 @@ def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[t
         cells = table[key.column]
         direction = "descending" if key.descending else "ascending"
         if cells.type == pa.string() and len(table):
-            numbers = pa.chunked_array([_spelled_numbers(batch[0]) for batch in slices(table.select([key.column]))])
+            numbers = pa.chunked_array([spelled_numbers(batch[0]) for batch in slices(table.select([key.column]))])
             if numbers.null_count < len(numbers):
                 order.append((str(len(all_columns)), direction))
                 all_columns.append(pc.if_else(cells.is_valid(), numbers.fill_null(float("inf")), numbers))
@@ -107,6 +107,7 @@ def sortable(table: pa.Table, keys: Sequence[SortKey]) -> tuple[pa.Table, list[t
     return pa.table(all_columns, names=list(map(str, range(len(all_columns))))), order
 
 
-def _spelled_numbers(texts: pa.Array) -> pa.Array:
-    """Blanks, signs and digits all sort before ":", which rules out most other texts by their first byte."""
+def spelled_numbers(texts: pa.Array) -> pa.Array:
+    """The number that each text spells, or null."""
+    # Blanks, signs and digits all sort before ":", which rules out most other texts by their first byte.
     return finite(quantities.numbers(only(texts, pc.less(texts, ":"))))

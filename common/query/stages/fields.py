@@ -32,7 +32,7 @@ class SelectFields(RowStage, frozen=True, tag="fields"):
     def parse(cls, parser: StageParser) -> None:
         def column() -> tuple[str, Subject]:
             start = parser.position
-            subject = parser.subject()
+            subject = parser.subject_or_call()
             if parser.keyword("as"):
                 return parser.new_name(), subject
             # On messages, `msg` and `level` stand for subjects with other names.
@@ -54,7 +54,7 @@ class SelectFields(RowStage, frozen=True, tag="fields"):
         return [dict(self.columns)[name]]
 
     def update(self, schema: Schema) -> None:
-        columns = {name: schema.type_of(subject) for name, subject in self.columns}
+        columns = {name: schema.type_of(subject)._replace(is_shown=True) for name, subject in self.columns}
         if len(columns) < len(self.columns):
             raise ValueError("two columns have the same name")
         schema.close(columns | {name: column for name, column in schema.columns.items() if is_internal(name)})

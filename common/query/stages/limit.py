@@ -32,7 +32,7 @@ class Limit(TableStage, frozen=True):
         if not rows:
             parser.fail("expected the number of rows", "| limit 10")
         if parser.keyword("by"):
-            parser.add(LimitBy(int(rows[0]), parser.bracketed(parser.subject)))
+            parser.add(LimitBy(int(rows[0]), parser.bracketed(parser.subject_or_call)))
         else:
             parser.add(cls(int(rows[0])))
 

@@ -5,8 +5,11 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from common.query import quantities
+from common.query.arrow.lazy import Column, columns, pa
+from common.query.dimensions import LEVEL
 from common.query.rows import WholeTable
-from common.query.schema import COLUMNS, SortKey
+from common.query.schema import COLUMNS, Kind, SortKey
 from common.query.stages.base import TableStage
 from common.query.syntax.stages import StageParser
 from common.query.tree import Subject
@@ -29,7 +32,7 @@ class Sort(TableStage, frozen=True):
     def parse(cls, parser: StageParser) -> None:
         def key() -> SortKey:
             has_minus = bool(parser.take("-"))
-            subject = parser.subject()
+            subject = parser.subject_or_call()
             if has_minus or parser.keyword("asc"):
                 return SortKey(subject, descending=has_minus)
             return SortKey(subject, descending=parser.keyword("desc"))
@@ -45,4 +48,30 @@ class Sort(TableStage, frozen=True):
         return [key.subject for key in self.keys]
 
     def apply(self, table: WholeTable) -> None:
+        first = self.keys[0]
+        if not table.schema.is_grouped and table.schema.type_of(first.subject).kind is Kind.TEXT:
+            table.warn(_hint_for(first, table.in_any_order()[first.column]))
         table.order_by(self.keys)
+
+
+def _hint_for(key: SortKey, cells: Column) -> str:
+    """A warning if a field looks like an amount, but its largest values will not be at either end; else ""."""
+    if key.subject == LEVEL:
+        return "Levels sort by their names. To get the severe ones, filter them, as in level>=error."
+    if not isinstance(key.subject, str):
+        return ""
+    for batch in columns.slices(pa.table([cells], names=["texts"])):
+        texts = batch[0].drop_null()
+        others = texts.filter(columns.spelled_numbers(texts).is_null())
+        if not len(others):
+            continue
+        name = key.subject
+        if quantities.seconds(others[0].as_py()) is not None:
+            return f"{name} has durations, which sort as texts. To sort by their length, write sort seconds({name})."
+        if quantities.size(others[0].as_py()) is not None:
+            return f"{name} has sizes, which sort as texts. To sort by their bytes, write sort bytes({name})."
+        if len(others) < len(texts):
+            return (
+                f"{name} also has values that are no numbers, which sort above all numbers. {name}>=0 leaves them out."
+            )
+    return ""

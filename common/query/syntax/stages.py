@@ -163,6 +163,13 @@ class StageParser(ConditionParser, ABC):
         formula = self._operand_of_formula(_NAME)
         return formula if isinstance(formula, Value) else Value(self.intermediate(formula, start))
 
+    def subject_or_call(self) -> Subject:
+        """Like `value`, for a stage that needs a name. The result of a function gets one."""
+        self.take(r"\s*")
+        start = self.position
+        value = self.value()
+        return self.intermediate(value, start) if value.function or value.source == NOW else value.source
+
     def named_value(self) -> Dimension:
         """Consume a value and its alias."""
         start = self.position

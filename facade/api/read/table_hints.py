@@ -25,11 +25,11 @@ def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answe
     caveats = answer.caveats
     if caveats.unreadable:
         return readability.explained(*caveats.unreadable)
-    if hint := _for_missing_field(services, wanted, plan, must_end) if answer.messages else "":
+    if hint := for_missing_field(services, wanted, plan, must_end) if answer.messages else "":
         return hint
     if caveats.skipped:
         return caveats.about_skipped(next(iter(caveats.skipped)))
-    return _for_stages(plan)
+    return caveats.hint or for_stages(plan)
 
 
 def with_conditions_of(plan: Plan, search: Search) -> Search:
@@ -50,7 +50,8 @@ def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
                     yield cast("Condition", term)
 
 
-def _for_missing_field(services: Services, wanted: query.Query, plan: Plan, must_end: Callable[[], bool]) -> str:
+def for_missing_field(services: Services, wanted: query.Query, plan: Plan, must_end: Callable[[], bool]) -> str:
+    """The hint for a field that a plan reads, and that no message in the range has; else ""."""
     searched = stages_of(wanted.search)
     read = hints.fields_behind(stored_subjects(list(on_messages(plan.stages))))
     hint = hints.for_missing_field(
@@ -63,7 +64,7 @@ def _for_missing_field(services: Services, wanted: query.Query, plan: Plan, must
     return hint
 
 
-def _for_stages(plan: Plan) -> str:
+def for_stages(plan: Plan) -> str:
     """The first hint that a stage has about its own use."""
     schema = Schema()
     for index, stage in enumerate(plan.stages):

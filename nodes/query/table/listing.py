@@ -1,6 +1,7 @@
 """Collects messages as the rows of a table, for a plan that sorts or lists them before any `stats`."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import cast
 
 import pyarrow as pa
@@ -30,6 +31,7 @@ class MessageList:
 
     Attributes:
         terms: those whose results it keeps for the later stages.
+        hint: the first one that a later stage has given for any of the rows, which may be dropped by now.
     """
 
     def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
@@ -42,6 +44,7 @@ class MessageList:
         self._rows = 0
         self._selected_rows = 0  # after the last selection
         self.nbytes = 0
+        self.hint = ""
 
     @property
     def subjects(self) -> list[Subject]:
@@ -90,8 +93,11 @@ class MessageList:
         if not self._selection:
             return rows
         trial = self._as_table(rows, limits)
-        if any(trial.run(stage) for stage in self._selection):
-            return rows  # the answer must report the caveats of the dropped rows too
+        for stage in self._selection:
+            caveats = trial.run(stage)
+            self.hint = self.hint or caveats.hint
+            if replace(caveats, hint=""):
+                return rows  # the answer must count the caveats of the dropped rows too
         return rows.filter(pc.is_in(rows[ID], trial.in_any_order()[ID].combine_chunks()))
 
 

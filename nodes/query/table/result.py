@@ -66,6 +66,9 @@ class ResultTable(WholeTable):
         self.schema = output_schema
         return self._caveats
 
+    def warn(self, hint: str) -> None:
+        self._caveats.hint = self._caveats.hint or hint
+
     def order_by(self, keys: Sequence[SortKey]) -> None:
         self.order = [*keys, *self.order]
 

@@ -294,3 +294,19 @@ def test_the_rate_of_the_present_step_is_not_diluted_by_its_future(rows, store, 
     store([{}] * 60, every_ms=1_000)
 
     assert [1] == [row[1] for row in rows("| stats rate()", step="month")]
+
+
+@pytest.mark.parametrize(
+    ("values", "hint", "mended", "slowest"),
+    [
+        ([900, "-", 20, "3.000, 0.020", 5000], "took>=0", "took>=0 | sort took desc", "5000"),
+        (["900ms", "2s", "15s", "95ms"], "sort seconds(took)", "| sort seconds(took) desc", "15s"),
+    ],
+)
+def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, values, hint, mended, slowest):
+    store({"took": value} for value in values)
+
+    assert hint in get("table", q="took=* | sort took desc | limit 1")["hint"]
+    answer = get("table", q=f"{mended} | limit 1 | fields took, len(took)")
+    assert [[slowest, len(slowest)]] == answer["rows"]
+    assert "no numbers" not in answer.get("hint", "")
