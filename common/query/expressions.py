@@ -35,6 +35,10 @@ class Constant(PlanNode, frozen=True):
     number: float
 
 
+class Milliseconds(Constant, frozen=True):
+    """A duration that has nothing beside it in a formula. It has the unit of times."""
+
+
 class Literal(PlanNode, frozen=True):
     """A text that a function takes as it is written."""
 
@@ -52,7 +56,7 @@ class Arithmetic(PlanNode, frozen=True):
             raise ValueError(f"{self.function} has a wrong number of operands")
 
 
-Formula = Value | Constant | Literal | Arithmetic
+Formula = Value | Constant | Milliseconds | Literal | Arithmetic
 
 
 class Aggregate(PlanNode, frozen=True):
@@ -126,12 +130,25 @@ def type_of(formula: Formula, schema: Schema) -> ColumnType:
     if function is None:
         if isinstance(formula, Value):
             return schema.type_of(formula.source)
+        if isinstance(formula, Milliseconds):
+            return ColumnType(Kind.NUMBER, Unit.MILLISECONDS)
         return TEXTS if isinstance(formula, Literal) else NUMBERS
     if isinstance(formula, Arithmetic) and function.keeps_unit:
         units = {type_of(operand, schema).unit for operand in formula.operands} - {Unit.NONE}
         if len(units) == 1:
             return function.result._replace(unit=units.pop())
     return function.result
+
+
+def mixes_units(formula: Formula, schema: Schema) -> bool:
+    """True if it adds seconds to milliseconds, or subtracts one from the other."""
+    for part in parts_of(formula):
+        function = function_of(part)
+        if isinstance(part, Arithmetic) and function and function.keeps_unit:
+            units = {type_of(operand, schema).unit for operand in part.operands}
+            if units >= {Unit.SECONDS, Unit.MILLISECONDS}:
+                return True
+    return False
 
 
 def unreadable_terms(formula: Formula, *, as_number: bool) -> Iterator[Unreadable]:

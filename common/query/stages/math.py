@@ -6,7 +6,7 @@ from common.query import expressions
 from common.query.expressions import Formula
 from common.query.rows import Rows
 from common.query.schema import TEXTS, ColumnType, Kind, Name, Schema
-from common.query.stages.base import RowStage
+from common.query.stages.base import RowStage, Stage
 from common.query.syntax.stages import StageParser
 from common.query.tree import Condition, Subject, Unreadable
 
@@ -45,6 +45,11 @@ class Math(RowStage, frozen=True):
 
     def unreadable_tests(self) -> dict[Unreadable, Condition]:
         return {term: term for term in expressions.unreadable_terms(self.formula, as_number=self._gives_number)}
+
+    def hint(self, schema: Schema, _earlier: Sequence[Stage]) -> str:
+        if expressions.mixes_units(self.formula, schema):
+            return f"{self.name} mixes seconds with times, which are in milliseconds. Multiply the seconds by 1000."
+        return ""
 
     def update(self, schema: Schema) -> None:
         unit = expressions.type_of(self.formula, schema).unit

@@ -48,6 +48,10 @@ class Stats(TableStage, frozen=True):
                 parser.repeats_for_steps = False
         elif parser.repeats_for_steps:
             name = parser.schema.step_column or TIME
+            if name not in parser.schema.columns:
+                parser.fail(
+                    f"with a step, the earlier stages must keep {TIME}", "| fields @time, took | stats max(took)", start
+                )
             by = (Dimension(name, Value(name)), *by)
         parser.add(cls(aggregates, by))
 

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from common import durations, times
 from common.errors import QueryError
 from common.query import dimensions, expressions, functions, quantities
-from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Value
+from common.query.expressions import Arithmetic, Constant, Dimension, Formula, Literal, Milliseconds, Value
 from common.query.functions.base import Input, ScalarFunction
 from common.query.schema import NAME_CHARACTERS, NOW, TIME, Kind, Schema, Unit
 from common.query.stages.base import Stage
@@ -180,7 +180,7 @@ class StageParser(ConditionParser, ABC):
     def formula(self) -> Formula:
         """Consume a formula. If it is only a duration, that is in milliseconds."""
         formula = self._sum()
-        return Constant(formula.seconds * 1_000) if isinstance(formula, _Duration) else formula
+        return Milliseconds(formula.seconds * 1_000) if isinstance(formula, _Duration) else formula
 
     def _sum(self) -> Formula | _Duration:
         self._depth += 1
@@ -396,6 +396,8 @@ class StageParser(ConditionParser, ABC):
         if "~" in relation or (is_column and isinstance(right, Constant | _Duration)):
             raise mistake
         difference = cast("Formula", self._operation("-", left, right))
+        if expressions.mixes_units(difference, self.schema):
+            self.fail("this compares seconds with milliseconds", "| where now() - last > 1000 * slowest", start)
         condition = _comparison(self.intermediate(difference, start), relation.removeprefix("!"), "0")
         return Not(condition) if relation == "!=" else condition
 

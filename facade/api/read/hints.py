@@ -98,6 +98,7 @@ _FOREIGN_CONDITIONS = (
         rf"{_NAME}([<>]=?[\d.]+) ([num]?s|sec|seconds|min|h|(?i:[kmgt]i?b))(?![^\s)])",
         r"Write a unit without a space: \1\2\3.",
     ),
+    (r"@shape\(([^()]*)\)!?=\(", r'A shape takes no list. Use OR: (@shape(\1)="/a/*" OR @shape(\1)="/b/*").'),
     (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \1=10.0.0.0/8."),
     (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1=\2*."),
     (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1="web "*.'),
@@ -152,9 +153,10 @@ def _for_stage_as_word(text: str) -> str:
 def _for_call_as_word(text: str) -> str:
     """The hint for a condition such as `len(path)>5`, which is a word."""
     names = {entry.name for entry in reference.scalars()}
-    for call in re.finditer(r"(?<![^\s(])((\w+)\([^()\s]*\))[<>=!~]", text):
-        if call[2] in names:
-            return f"A condition compares a name, so this searches the text. Compute it first: | math {call[1]} as x."
+    for call in re.finditer(r"(?<![^\s(])(\w+)\([^()\s]*\)[^\s<>=!~]*[<>=!~]", text):
+        if call[1] in names:
+            advice = f"Compute it first: | math {call[1]}(…) as x."
+            return f"On messages, a condition compares only a name, so this call is a word to search for. {advice}"
     return ""
 
 

@@ -249,7 +249,7 @@ def test_lower_case_and_length(get, rows, store):
     assert [["", 1], ["ann", 2], ["émil", 1], [None, 1]] == rows("| stats count() by lower(user)")
     assert [[4, 0, 3]] == rows("| stats max(len(lower(user))), min(len(user)), distinct(lower(user))")
     assert [["émil"]] == rows("| math len(user) as n, lower(user) as user | where n>3 | fields user")
-    assert "| math len(user) as x" in get("table", q="len(user)>3 | stats count()")["hint"]
+    assert "| math len(…) as x" in get("table", q="len(user)>3 | stats count()")["hint"]
 
 
 def test_a_field_in_a_list(get, rows, store):
@@ -310,3 +310,21 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
     answer = get("table", q=f"{mended} | limit 1 | fields took, len(took)")
     assert [[slowest, len(slowest)]] == answer["rows"]
     assert "no numbers" not in answer.get("hint", "")
+
+
+@pytest.mark.parametrize(
+    ("q", "advice"),
+    [
+        ("| stats max(seconds(dur)) as d, max(@time) as t | where now() - t > d", "seconds with milliseconds"),
+        ("| math 1s as lim, seconds(dur) - lim as d | fields d", "mixes seconds"),
+        ("| where now()-@time<1h | stats count()", "| math now(…)"),
+        ("@shape(dur)=(a,b) | stats count()", "takes no list"),
+        ("| fields dur | stats count()", "must keep @time"),
+    ],
+)
+def test_a_query_that_only_looks_right_is_explained(get, store, q, advice):
+    store([{"dur": "5s"}])
+
+    answer = get("table", q=q, step="1m" if "stats" in q else "all")
+
+    assert advice in answer.get("message", "") + answer.get("hint", "")
