@@ -20,7 +20,7 @@ from common.protocol.alert_rules import MOST_RULES, Group, GroupMute, Retirement
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
-from common.protocol.tables import Answer, Tabulated, decoded_plan
+from common.protocol.tables import Answer, Tabulated
 from common.telemetry.metrics import Timing
 from common.topics import is_within
 from facade.api import json_body, query, topics
@@ -35,14 +35,14 @@ from facade.api.alerts.schema import (
     MuteRequest,
     RetireRequest,
 )
-from facade.api.read import hints, table, table_hints, unreadable
+from facade.api.alerts.warnings import recent_warning
+from facade.api.read import hints, table, table_hints
 from facade.api.services import Services
 from facade.client import alerts, objects
 from facade.client.client import Client
 
 log = structlog.get_logger()
 
-RECENT_MS = 3_600_000  # in which a rule is checked for values that it cannot read
 RULE_BYTES = MESSAGE_BYTES // 2  # limit on a rule; the rest of its message is for its positions
 MOST_MUTES = 10_000  # limit on the muted groups of a rule
 _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
@@ -76,22 +76,12 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     report = alerts.report(services.client, name)
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
-    warning = f"{alert.warning or ''} {_unreadable_lately(services, request, rule)}".strip()
+    warning = (
+        f"{alert.warning or ''} {recent_warning(services.within(rule.topics), rule, request.context.must_end)}".strip()
+    )
     json_body.answer(
         response, replace(alert, retired_groups=retired or msgspec.UNSET, warning=warning or msgspec.UNSET)
     )
-
-
-def _unreadable_lately(services: Services, request: falcon.Request, rule: Rule) -> str:
-    """The warning for a recent value that a comparison of a rule cannot read; "" if there is none.
-
-    The evaluator cannot know of such messages, because they do not match. A rule without comparisons costs no request.
-    """
-    search = upgraded_search(rule.search)
-    if rule.plan:
-        search = table_hints.with_conditions_of(decoded_plan(rule.plan), search)
-    recent = query.Query(after=ids.last_id(ids.now_ms() - max(rule.window_ms, RECENT_MS)), search=search)
-    return unreadable.found_in(services.within(rule.topics).client, recent, request.context.must_end)
 
 
 def put(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:

@@ -436,3 +436,12 @@ def test_a_preview_warns_of_values_that_its_table_skips(api):
     preview = api("POST", "/a/preview", {"query": "| stats max(upstream_time) as m | where m>1", "window": "1m"}).json
 
     assert "The column m skips values" in preview["warning"]
+
+
+def test_a_rule_warns_of_a_field_that_no_recent_message_has(api):
+    api("PUT", "/a", {"query": "| stats max(upstram_time) as m | where m>1", "window": "1m", "notify": "ops"})
+    assert "warning" not in api("GET", "/a").json
+
+    api.system.store([Message(ids.first_id(ids.now_ms()), "served", '{"upstream_time":2}')])
+
+    assert "field upstram_time" in api("GET", "/a").json["warning"]
