@@ -23,6 +23,7 @@ _LANGUAGE_HEAD = """# Stages and functions
 
 [Tables](tables.md) explains how they work together. The stages for each row also work in
 [searches](search.md#stages-in-a-search). `make docs` generates this page from the code; do not edit it.
+[Your own stage or function](../common/query/DESIGN.md) takes one file.
 """
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
