@@ -71,7 +71,10 @@ class Rows(ABC):
 
     @abstractmethod
     def keep_present(self, cells: Cells) -> None:
-        """Drop the rows whose cell is absent, for a filter that is no condition. Cells that were read earlier no longer fit the rows."""
+        """Drop the rows whose cell is absent, for a filter that is no condition.
+
+        Cells that were read earlier no longer fit the rows.
+        """
 
     @abstractmethod
     def count_unmatched(self, cells: Cells) -> None:

@@ -165,4 +165,4 @@ def _exact(state: State) -> Column:
 def _has_lost_digits(state: State, shown: State) -> bool:
     """True if a sum has more digits than the float that shows it, although that float looks short."""
     has_fractions = state["fraction"].null_count < len(state["fraction"])
-    return has_fractions and pc.not_equal(_exact(state), _exact(shown)).true_count > 0
+    return bool(has_fractions and pc.not_equal(_exact(state), _exact(shown)).true_count)

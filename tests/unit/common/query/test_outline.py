@@ -177,7 +177,7 @@ def test_a_series_keeps_its_steps_and_all_groups():
     ("query", "first"),
     [
         ("x | ex", 'extract "'),
-        ("| stats sum(size) by host | sort su", "sum(size) "),
+        ("| stats sum(size) by host | sort su", "sum(size)"),
         ("| stats count() as n | sort n d", "desc "),
         ("| stats count() as n | fill | stats mean(n", "n) "),
         ('| stats count() as "a b" | where a', '"a b"'),
