@@ -1,6 +1,6 @@
 """The aggregate `mean`."""
 
-from common.query.arrow.lazy import Column, pc
+from common.query.arrow.lazy import Column
 from common.query.functions.base import Finishing, State, is_huge
 from common.query.functions.sum import ExactSum, Sum
 
@@ -24,10 +24,10 @@ class Mean(Sum):
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
         """A quotient is rounded anyway, so long numbers do not make it approximate."""
-        return pc.divide(self.totals(state), state["count"])
+        return self.totals(state, state["count"])
 
     def result_of(self, state: ExactSum) -> float:
-        return state.number / state.count
+        return state.divided_by(state.count)
 
     def is_approximate(self, state: ExactSum) -> bool:
         return is_huge(state.rest)  # only a huge number leaves such a rest

@@ -57,7 +57,10 @@ class ExactSum(Accumulator):
     @property
     def number(self) -> float:
         """The float that is nearest to the sum."""
-        return self.units / _ONE + self.rest  # Python rounds a quotient of integers only once
+        return self.divided_by(1)
+
+    def divided_by(self, count: int) -> float:
+        return self.units / (_ONE * count) + self.rest / count  # Python rounds a quotient of integers only once
 
 
 class Sum(StateAggregate):
@@ -106,17 +109,21 @@ class Sum(StateAggregate):
         return state.doubt >= 1 or _split_number(state.number) != (state.units, 0)
 
     @staticmethod
-    def totals(state: State) -> Column:
-        """The float that is nearest to each sum."""
+    def totals(state: State, counts: Column | None = None) -> Column:
+        """The float that is nearest to each sum, or to its quotient by a count. Rounding twice could miss that."""
         has_values = pc.or_(state["whole"].is_valid(), state["thousandths"].is_valid())
         whole = state["whole"].cast(pa.float64()).fill_null(0.0)
         thousandths = state["thousandths"].fill_null(0.0)
         has_fractions = state["fraction"].null_count < len(whole)
+        divisors = 1.0 if counts is None else pc.max_element_wise(counts.cast(pa.float64()), 1.0)
         if has_fractions or columns.reaches(whole, EXACT_FLOATS / 2 / THOUSAND):
-            totals = _exact(state).cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
-        else:  # only the division is rounded
-            totals = pc.divide(pc.add(pc.multiply(whole, THOUSAND), thousandths), THOUSAND)
-        return columns.only(pc.add(totals, state["rest"].fill_null(0.0)), has_values)
+            exact = _exact(state)
+            if counts is not None:
+                exact = pc.divide(exact.cast(pa.decimal256(50, DECIMALS)), divisors.cast(pa.decimal256(20, 0)))
+            totals = exact.cast(pa.string()).cast(pa.float64())  # Arrow's direct cast would round twice
+        else:
+            totals = pc.divide(pc.add(pc.multiply(whole, THOUSAND), thousandths), pc.multiply(divisors, THOUSAND))
+        return columns.only(pc.add(totals, pc.divide(state["rest"].fill_null(0.0), divisors)), has_values)
 
 
 def _split_number(number: float) -> tuple[int, float]:

@@ -328,3 +328,11 @@ def test_a_query_that_only_looks_right_is_explained(get, store, q, advice):
     answer = get("table", q=q, step="1m" if "stats" in q else "all")
 
     assert advice in answer.get("message", "") + answer.get("hint", "")
+
+
+@pytest.mark.parametrize("value", [0.1, 0.7, 0.0007, 1.23456789e-9, 123456789012.345])
+def test_the_mean_of_equal_numbers_is_that_number(get, rows, store, value):
+    store([{"x": value}] * 3 + [{"x": "none", "host": "b"}])
+
+    assert [[None], [value]] == rows("| stats mean(x) as m by host | fields m")
+    assert value == get("counts", step="all", stats="mean(x)")["steps"][0]["stats"]["mean(x)"]
