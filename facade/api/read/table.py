@@ -11,6 +11,7 @@ import falcon
 import msgspec
 from msgspec import UNSET
 
+from common import ids
 from common.errors import RequestError, TooLargeError
 from common.protocol.search import NO_SEARCH, TOO_LONG, TREE_CHARACTERS, Search, staged_of, stages_of
 from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated, encoded_plan
@@ -85,7 +86,9 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError(TOO_LONG)
     wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
-    return TableQuestion(wanted, table, Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan))
+    now_ms = ids.now_ms() if table.plan.reads_clock else 0  # a node that lacks now() refuses a request with it
+    request = Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan, now_ms=now_ms)
+    return TableQuestion(wanted, table, request)
 
 
 def _parameters_in(body: bytes) -> query.Parameters:

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from common import ids
+from facade.api.read import table
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 REQUESTS = [
@@ -336,3 +337,9 @@ def test_the_mean_of_equal_numbers_is_that_number(get, rows, store, value):
 
     assert [[None], [value]] == rows("| stats mean(x) as m by host | fields m")
     assert value == get("counts", step="all", stats="mean(x)")["steps"][0]["stats"]["mean(x)"]
+
+
+def test_a_request_carries_the_time_if_its_query_reads_it():
+    """A node of 0.4.0 would take the time for a missing field; it refuses a request with `now_ms`."""
+    assert table.parse({"q": "| math now() as t | stats count(t)"}, has_topics=False).request.now_ms
+    assert not table.parse({"q": "| stats count()"}, has_topics=False).request.now_ms
