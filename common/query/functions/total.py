@@ -6,7 +6,7 @@ from common.query import expressions
 from common.query.arrow.lazy import pa, pc
 from common.query.expressions import Aggregate, Dimension, Formula, Value
 from common.query.rows import WholeTable
-from common.query.schema import ColumnType, Kind, Name, Schema
+from common.query.schema import TIME, ColumnType, Kind, Name, Schema
 from common.query.stages.base import TableStage
 from common.query.syntax.stages import FunctionWithSyntax, StageParser
 from common.query.tree import Subject
@@ -25,6 +25,8 @@ class TotalFunction(FunctionWithSyntax):
         value = parser.value()
         name = parser.unused_name(f"total({parser.typed_since(start)})")
         step = parser.schema.step_column if parser.repeats_for_steps else None
+        if parser.repeats_for_steps and parser.schema.is_grouped and not step:
+            parser.fail(f"with a step, the stages before total must keep {TIME}", "| fields @time, host, n", start)
         parser.add(AddTotal(name, value, step))
         return Value(name)
 

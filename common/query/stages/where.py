@@ -1,5 +1,6 @@
 """The stage `where`."""
 
+import re
 from collections.abc import Sequence
 
 from common.query import tree
@@ -40,7 +41,10 @@ class Where(RowStage, frozen=True):
     def hint(self, schema: Schema, _earlier: Sequence[Stage]) -> str:
         texts = {folded(name) for name, column in schema.columns.items() if column.kind is Kind.TEXT}
         for term, _ in tree.terms(self.condition):
-            if isinstance(term, tree.Equals) and term.text in texts and not schema.is_open:
+            if schema.is_open or not isinstance(term, tree.Equals):
+                continue
+            call = re.fullmatch(r"\w+\((.+)\)", term.text)
+            if term.text in texts or (call and call[1] in texts):
                 return (
                     f'{term.subject} is compared with the text "{term.text}", not with that column. '
                     "To compare two numbers, write | math a - b as d | where d=0."

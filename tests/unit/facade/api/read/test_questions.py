@@ -319,6 +319,8 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
         ("| stats max(seconds(dur)) as d, max(@time) as t | where now() - t > d", "seconds with milliseconds"),
         ("| math 1s as lim, seconds(dur) - lim as d | fields d", "mixes seconds"),
         ("| where now()-@time<1h | stats count()", "| math now(…)"),
+        ("| stats count() by dur | where lower(dur) = lower(dur)", 'with the text "lower(dur)"'),
+        ("| stats count() as n | fields n | math n / total(n) as share", "must keep @time"),
         ("@shape(dur)=(a,b) | stats count()", "takes no list"),
         ("| fields dur | stats count()", "must keep @time"),
     ],
