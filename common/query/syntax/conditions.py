@@ -95,7 +95,7 @@ class ConditionParser:
             self.fail("expected a word or a condition", "timeout OR status>=500", start)
         if self.take(rf"NOT{KEYWORD_END}|-(?![\s>-])"):  # `a - b`, `->` and `--force` are words
             return Not(self._operand(depth + 1))
-        if self.take(r"\("):
+        if not self._is_at_formula() and self.take(r"\("):
             condition = self._any(depth + 1)
             if self.take(r"(?=\|)"):
                 self.fail("a stage cannot be inside parentheses", '(disk OR memory) | extract "took <ms>ms"')
@@ -106,6 +106,10 @@ class ConditionParser:
         if shaped := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
             return self._shape(shaped[1], shaped[2])
         return self._term()
+
+    def _is_at_formula(self) -> bool:
+        """True if a parenthesis here begins a formula instead of a group of conditions."""
+        return False
 
     def _count_term(self) -> None:
         self._terms += 1

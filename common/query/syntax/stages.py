@@ -366,6 +366,17 @@ class StageParser(ConditionParser, ABC):
             reason = "a condition compares a name, not a formula; to search for this text, quote it"
             self.fail(reason, "dur>1s size>10MB, or | math price * items as cost | where cost>100")
 
+    def _is_at_formula(self) -> bool:
+        """A condition on columns always has a comparison, so parentheses without one hold a formula."""
+        if self.schema.is_open or not self.take(r"(?=\()"):
+            return False
+        depth = 0
+        for character in self._query[self.position :]:
+            depth += {"(": 1, ")": -1}.get(character, 0)
+            if depth == 0 or character in '=~<>"':
+                break
+        return depth == 0
+
     def _term(self) -> Condition:
         if self.schema.is_open:
             return super()._term()

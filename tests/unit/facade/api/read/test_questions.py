@@ -271,6 +271,8 @@ def test_a_field_in_a_list(get, rows, store):
         "| where last < now() - 2 * 30m",
         "| math now() - last as silent | where silent>1h",
         "| math (now() - last) / 1h as hours | where hours>1",
+        "| where (now() - last) / 1h > 1",
+        "| where ((now() - last) > 1h) -(host=alive)",
         "| math now() - 1h as cutoff | where last<cutoff",
     ],
 )
