@@ -142,7 +142,7 @@ def _for_stage_as_word(text: str) -> str:
             continue
         as_word = f"Here, {found[1]} is a word to search for."
         if issubclass(stage, RowStage):
-            return f"{as_word} To make it a stage, begin the query with > and a space, or send it to /v1/table."
+            return f"{as_word} To make it a stage, begin the query with > and a space."
         return (
             f"{as_word} It is a stage only in /v1/table and on the command line: "
             "threefold query 'level>=error | stats count() by host'."

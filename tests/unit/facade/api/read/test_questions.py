@@ -49,6 +49,7 @@ def test_without_fields_a_list_shows_what_its_stages_name(get, store):
 @pytest.mark.parametrize(
     ("q", "expected"),
     [
+        ("> path=/y|fields took", [["900"]]),
         ("| limit 2 | fields took", [["20"], ["900"]]),
         ("| fields level, msg as text | where level>=warn", [["error", "ERROR failed"]]),
         ("| sort took desc | limit 3 | where get -slow | fields took", [["20"]]),
