@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from common.errors import TableLimitError
 from common.query import tree
 from common.query.arrow import columns
+from common.query.caveats import Caveats
 from common.query.dimensions import TEXT, shaped_field
 from common.query.schema import ID, NOW, Schema, SortKey, column_name, is_internal
 from common.query.stages.base import Stage, TableStage
@@ -31,7 +32,7 @@ class MessageList:
 
     Attributes:
         terms: those whose results it keeps for the later stages.
-        hint: the first one that a later stage has given for any of the rows, which may be dropped by now.
+        caveats: those of the later stages about the rows that `add` has dropped.
     """
 
     def __init__(self, schema: Schema, later: Sequence[Stage], context: TableContext) -> None:
@@ -44,7 +45,7 @@ class MessageList:
         self._rows = 0
         self._selected_rows = 0  # after the last selection
         self.nbytes = 0
-        self.hint = ""
+        self.caveats = Caveats()
 
     @property
     def subjects(self) -> list[Subject]:
@@ -52,10 +53,10 @@ class MessageList:
         return [*self._subjects, *(subject for term in self.terms for subject in tree.subjects(term))]
 
     def part_of(self, rows: BatchRows, limits: ScanLimits) -> pa.Table:
-        """The columns of at least one row, in any thread."""
+        """The columns of at least one row, in any thread. The caveats of dropped rows are added to those of `rows`."""
         cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
         results = {results_column(term): rows.meeting(term) for term in self.terms}
-        return self._selected(pa.table(cells | results), limits)
+        return self._selected(pa.table(cells | results), rows.caveats, limits)
 
     def add(self, part: pa.Table, limits: ScanLimits) -> None:
         """Raises TableLimitError."""
@@ -64,7 +65,7 @@ class MessageList:
         self.nbytes += part.nbytes
         limit_bytes = self._context.workspace.memory.answer_bytes
         if self._selection and (self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2):
-            selected = self._selected(pa.concat_tables(self._parts), limits)
+            selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
             self._parts = [selected]
             self._rows = self._selected_rows = len(selected)
             self.nbytes = selected.nbytes
@@ -88,17 +89,28 @@ class MessageList:
         table.order_by([SortKey(ID)])
         return table
 
-    def _selected(self, rows: pa.Table, limits: ScanLimits) -> pa.Table:
-        """Those of some rows that can be in the answer, whatever the other rows are."""
+    def _selected(self, rows: pa.Table, caveats: Caveats, limits: ScanLimits) -> pa.Table:
+        """Those of some rows that can be in the answer, whatever the other rows are.
+
+        The later stages will not see the others, so their caveats are added to `caveats` here.
+        """
         if not self._selection:
             return rows
-        trial = self._as_table(rows, limits)
+        kept, of_all = self._trial(rows, limits)
+        is_kept = pc.is_in(rows[ID], kept[ID].combine_chunks())
+        caveats.add(Caveats(hint=of_all.hint))
+        if of_all.skipped or of_all.unmatched or of_all.unreadable:
+            _, of_dropped = self._trial(rows.filter(pc.invert(is_kept)), limits)
+            caveats.add(replace(of_dropped, approximate=set()))  # only cells of the answer can be approximate
+        return rows.filter(is_kept)
+
+    def _trial(self, rows: pa.Table, limits: ScanLimits) -> tuple[pa.Table, Caveats]:
+        """What the stages of the selection make of some rows."""
+        table = self._as_table(rows, limits)
+        caveats = Caveats()
         for stage in self._selection:
-            caveats = trial.run(stage)
-            self.hint = self.hint or caveats.hint
-            if replace(caveats, hint=""):
-                return rows  # the answer must count the caveats of the dropped rows too
-        return rows.filter(pc.is_in(rows[ID], trial.in_any_order()[ID].combine_chunks()))
+            caveats.add(table.run(stage))
+        return table.in_any_order(), caveats
 
 
 def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list[Condition]]:

@@ -133,7 +133,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
     def result(self, limits: ScanLimits) -> ResultTable:
         """The table after a complete scan; raises TableLimitError."""
         if isinstance(self._collected, MessageList):
-            self.caveats.hint = self._collected.hint
+            self.caveats.add(self._collected.caveats)
             return self._collected.finish(limits)
         table = ResultTable(self._collected.finish(), schema_after(self.scanned), self._context, limits)
         table.order_by([SortKey(name) for name in table.schema.dimension_names()])

@@ -6,6 +6,7 @@ import pytest
 
 from common import ids
 from facade.api.read import table
+from nodes.query.table.listing import MessageList
 from tests.unit.facade.api.read.conftest import BEGIN_MS
 
 REQUESTS = [
@@ -348,3 +349,18 @@ def test_a_request_carries_the_time_if_its_query_reads_it():
     """A node of 0.4.0 would take the time for a missing field; it refuses a request with `now_ms`."""
     assert table.parse({"q": "| math now() as t | stats count(t)"}, has_topics=False).request.now_ms
     assert not table.parse({"q": "| stats count()"}, has_topics=False).request.now_ms
+
+
+def test_a_limit_keeps_few_rows_and_counts_what_the_dropped_ones_have_skipped(get, store, monkeypatch):
+    collected = []
+    finish = MessageList.finish
+    monkeypatch.setattr(
+        MessageList, "finish", lambda self, limits: collected.append(self.nbytes) or finish(self, limits)
+    )
+    store({"took": took, "upstream": "-" if took % 3 == 2 else 1} for took in range(300))
+
+    answer = get("table", q="| sort took desc | math upstream * 1000 as ms | limit 2 | fields took, ms")
+
+    assert [["299", None], ["298", 1_000]] == answer["rows"]
+    assert {"ms": 100} == answer["skipped"]
+    assert collected[0] < 2_000
