@@ -36,7 +36,7 @@ RELATIONS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operat
 OF_VALUES = {"first": lambda values: values[0], "last": lambda values: values[-1]}
 OF_NUMBERS = {
     "sum": lambda numbers: float(sum(Decimal(repr(number)) for number in numbers)),
-    "mean": lambda numbers: OF_NUMBERS["sum"](numbers) / len(numbers),
+    "mean": lambda numbers: float(sum(Decimal(repr(number)) for number in numbers) / len(numbers)),
     "min": min,
     "max": max,
     "p0": min,

@@ -115,7 +115,7 @@ class Sum(StateAggregate):
         whole = state["whole"].cast(pa.float64()).fill_null(0.0)
         thousandths = state["thousandths"].fill_null(0.0)
         has_fractions = state["fraction"].null_count < len(whole)
-        divisors = 1.0 if counts is None else pc.max_element_wise(counts.cast(pa.float64()), 1.0)
+        divisors = pa.scalar(1.0) if counts is None else pc.max_element_wise(counts.cast(pa.float64()), 1.0)
         if has_fractions or columns.reaches(whole, EXACT_FLOATS / 2 / THOUSAND):
             exact = _exact(state)
             if counts is not None:

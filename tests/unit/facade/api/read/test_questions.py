@@ -342,7 +342,7 @@ def test_the_mean_of_equal_numbers_is_that_number(get, rows, store, value):
     store([{"x": value}] * 3 + [{"x": "none", "host": "b"}])
 
     assert [[None], [value]] == rows("| stats mean(x) as m by host | fields m")
-    assert value == get("counts", step="all", stats="mean(x)")["steps"][0]["stats"]["mean(x)"]
+    assert value == get("counts", step="all", of="x")["counts"][0]["stats"]["mean"]
 
 
 def test_a_request_carries_the_time_if_its_query_reads_it():
