@@ -145,7 +145,7 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
         (COMPUTED | {"by": "host"}, "in the query"),
         (COMPUTED | {"every": "1h"}, "from 1s to 10m"),
         (COMPUTED | {"query": "| stats count() as n by a | math n as a"}, "names the group"),
-        (COMPUTED | {"query": "> x=* | sort x desc | limit 5"}, "group them with stats"),
+        (COMPUTED | {"query": "> x=* | sort x desc | limit 5"}, "needs stats"),
         (COMPUTED | {"query": "| stats count() as n by a | fields n"}, "names the group"),
         (COMPUTED | {"query": "| stats count() as n | where m>1"}, "column"),
         ({"every": "1m"}, "needs a window"),
