@@ -94,6 +94,17 @@ class Sum(StateAggregate):
             state["doubt"] = pc.add(pc.divide(pc.abs(state["whole"]), float(EXACT_FLOATS)), has_rest)
         return state
 
+    def add_repeated(self, values: Column, counts: Column) -> State:
+        """`add` for values that each stand for several rows. The products are as exact as sums would be."""
+        state = self.add(values)
+        for part, cells in state.items():
+            if part == "fraction":  # Arrow wants the digits of both factors to be fewer than those of the product
+                factors = counts.cast(pa.decimal128(19, 0)).cast(pa.decimal128(18, 0))
+                state[part] = pc.multiply(cells.cast(pa.decimal128(19, 0)), factors)
+            else:
+                state[part] = pc.multiply(cells, counts)
+        return state
+
     def finish(self, state: State, finishing: Finishing) -> Column:
         totals = self.totals(state)
         has_doubt = columns.reaches(state["doubt"], 1) or columns.has_huge(state["thousandths"])

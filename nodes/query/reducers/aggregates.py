@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.query import sketch
-from common.query.arrow import columns, quantities
+from common.query.arrow import quantities
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.functions.min import Minimum
 from common.query.functions.sum import Sum
@@ -80,12 +80,8 @@ def compact(column: pa.Array) -> pa.Array:
 
 
 def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:
-    """What a NumberTable takes for each message: its `number`, maybe its `group`, and the parts of its _MERGES."""
-    numbers = numbers_of(compact(texts.dictionary_encode()))
-    different = columns.finite(numbers.dictionary)
-    state = Sum().add(different) | Minimum().add(different)
-    rows = {part: cells.take(numbers.indices) for part, cells in state.items()}
-    rows["number"] = numbers
+    """What a NumberTable takes for each message: its `number` as `numbers_of` gives it, and maybe its `group`."""
+    rows = {"number": numbers_of(compact(texts.dictionary_encode()))}
     if groups is not None:
         rows["group"] = groups.dictionary_encode()
     return pa.record_batch(rows)
@@ -113,25 +109,22 @@ class NumberTable:
 
     def add(self, rows: pa.RecordBatch) -> None:
         """Add a slice of `rows_of`."""
-        lowest = rows["lowest"]
-        self._skipped += lowest.null_count - rows["number"].null_count
-        if lowest.null_count == len(rows):
+        numbers = rows["number"]
+        if numbers.null_count == len(rows):
             return
-        if lowest.null_count:
-            rows = rows.take(pc.indices_nonzero(lowest.is_valid()))
-        cells = dict(zip(rows.column_names, rows.columns, strict=True))
-        cells["number"] = compact(cells["number"])
-        cells["group"] = compact(cells["group"]) if "group" in cells else pa.nulls(len(rows), _GROUPS)
-        self._rows.append(pa.table(cells))
+        if numbers.null_count:
+            rows = rows.take(pc.indices_nonzero(numbers.indices.is_valid()))
+        groups = compact(rows["group"]) if "group" in rows.column_names else pa.nulls(len(rows), _GROUPS)
+        self._rows.append(pa.table({"number": compact(rows["number"]), "group": groups}))
         self._waiting += len(rows)
         if self._waiting > WAITING_NUMBERS:
             self._count_waiting()
 
     def add_to(self, summary: Summary, *, is_grouped: bool = False) -> None:
         """Add the distribution of all numbers to a summary, and those of its values and of the rest."""
-        summary.skipped += self._skipped
         if self._waiting:
             self._count_waiting()
+        summary.skipped += self._skipped
         if not self._points():
             return
         points = pa.concat_tables(self._tables)
@@ -164,22 +157,20 @@ class NumberTable:
 
     def _count_waiting(self) -> None:
         """Make one point of the equal numbers of each group. The more batches it covers, the fewer points remain."""
-        rows = _concatenated(self._rows)
+        points = _counted(pa.concat_tables(self._rows))
+        is_number = pc.is_finite(points["point"])
+        if is_number.false_count:
+            points = points.filter(is_number)
+            self._skipped += self._waiting - pc.sum(points["weight"], min_count=0).as_py()
         self._rows, self._waiting = [], 0
-        self._states.append(rows.drop_columns("number"))
+        if not len(points):
+            return
+
+        state = Sum().add_repeated(points["point"], points["weight"]) | Minimum().add(points["point"])
+        self._states.append(pa.table({"group": points["group"], **state}))
         if sum(map(len, self._states)) > WAITING_NUMBERS:
             self._states = [_merged_states(_concatenated(self._states))]
-
-        numbers, groups = rows["number"].combine_chunks(), rows["group"].combine_chunks()
-        size = pa.scalar(len(numbers.dictionary), pa.int64())
-        codes = groups.indices.fill_null(len(groups.dictionary)) if groups.null_count else groups.indices
-        pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).value_counts().flatten()
-        codes = pc.divide(pairs, size)
-        values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
-        if groups.null_count:
-            codes = pc.if_else(pc.less(codes, len(groups.dictionary)), codes, None)
-        groups = pa.DictionaryArray.from_arrays(codes.cast(pa.int32()), groups.dictionary, safe=False)
-        self._tables.append(pa.table([groups, values, counts], names=_POINTS))
+        self._tables.append(pa.Table.from_batches([points]))
         if self._points() > self._limit:
             self._merge()
 
@@ -187,6 +178,20 @@ class NumberTable:
         if len(self._tables) > 1 or self._points() > self._limit:
             self._tables = [_reduced(pa.concat_tables(self._tables), self._sketched)]
             self._limit = self._points() + WAITING_POINTS
+
+
+def _counted(rows: pa.Table) -> pa.RecordBatch:
+    """The _POINTS of some rows. A group and a number are coded as one integer, which Arrow counts fastest."""
+    numbers, groups = rows["number"].combine_chunks(), rows["group"].combine_chunks()
+    size = pa.scalar(len(numbers.dictionary), pa.int64())
+    codes = groups.indices.fill_null(len(groups.dictionary)) if groups.null_count else groups.indices
+    pairs, counts = pc.add(pc.multiply(codes, size), numbers.indices).value_counts().flatten()
+    codes = pc.divide(pairs, size)
+    values = numbers.dictionary.take(pc.subtract(pairs, pc.multiply(codes, size)))
+    if groups.null_count:
+        codes = pc.if_else(pc.less(codes, len(groups.dictionary)), codes, None)
+    groups = pa.DictionaryArray.from_arrays(codes.cast(pa.int32()), groups.dictionary, safe=False)
+    return pa.record_batch([groups, values, counts], names=_POINTS)
 
 
 def _add_points(distribution: Distribution, numbers: list[float], weights: list[int], *, is_sketched: bool) -> None:
