@@ -23,7 +23,7 @@ from common.query.tree import Condition, Subject
 from nodes.query import dimensions
 from nodes.query.filters import FOLDED_SLICES, Evaluator
 from nodes.query.parsing_terms import RELATIONS
-from nodes.query.staged import StagedBatch, WrittenField, spread
+from nodes.query.staged import StagedBatch, WrittenField
 from nodes.storage.batch import Batch, MessageBatch
 
 POSITION_CHARACTERS = 36  # those of an id
@@ -115,7 +115,7 @@ class BatchRows(Rows):
 
     def write_present(self, name: str, texts: pa.Array) -> None:
         batch = self.batch
-        is_found = spread(texts.is_valid(), batch.mask).fill_null(fill_value=False)
+        is_found = self._mask_of(texts.is_valid())
         extracted = pc.or_(is_found, batch.extracted[name]) if name in batch.extracted else is_found
         was_number = batch.numbers_in(name)
         if texts.null_count:
@@ -148,7 +148,7 @@ class BatchRows(Rows):
     def count_unmatched(self, cells: pa.Array) -> None:
         if cells.null_count:
             batch = self.batch
-            unmatched = pc.or_(batch.unmatched, spread(cells.is_null(), batch.mask).fill_null(fill_value=False))
+            unmatched = pc.or_(batch.unmatched, self._mask_of(cells.is_null()))
             self.caveats.unmatched += unmatched.true_count - batch.unmatched.true_count
             batch.unmatched = unmatched
 
@@ -220,10 +220,16 @@ class BatchRows(Rows):
     def _selected(self, column: pa.Array) -> pa.Array:
         return column.filter(self.batch.mask) if self.batch.mask.false_count else column
 
+    def _mask_of(self, is_wanted: pa.Array) -> pa.Array:
+        """The mask over the whole batch for some of the rows."""
+        mask = self.batch.mask
+        if not is_wanted.false_count:
+            return mask
+        return pc.replace_with_mask(mask, mask, is_wanted) if mask.false_count else is_wanted
+
     def _keep(self, is_kept: pa.Array) -> None:
         if is_kept.false_count:
-            mask = self.batch.mask
-            self.batch.mask = pc.replace_with_mask(mask, mask, is_kept) if mask.false_count else is_kept
+            self.batch.mask = self._mask_of(is_kept)
             self._read.clear()
             self._computed.clear()
 
