@@ -32,7 +32,7 @@ from common.query.parts import (
 )
 from common.query.plan import SEARCH_STAGES, schema_after
 from common.query.schema import TIME, ColumnType, Schema
-from common.query.stages.base import Stage
+from common.query.stages.base import Stage, TableStage
 from common.query.stages.fields import SelectFields
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
@@ -280,13 +280,18 @@ def _series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries | None:
     if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:  # its groups cannot be told apart
         return None
     parts = pipeline.parts[: groupings[0] + 1]
+    has_left_out = False
     for part in pipeline.parts[groupings[0] + 1 :]:
         stage = part.stages[-1]
+        if has_left_out and part.writes and not part.is_for_rows:  # a total would count the rows that were dropped
+            return None
         if isinstance(stage, SelectFields) and not pipeline.has_step:  # it would drop the steps
             columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
             parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
         elif part.writes or stage.uses_range():
             parts.append(part)
+        elif not (isinstance(stage, TableStage) and stage.only_orders):
+            has_left_out = True
     query = joined(parts)
     try:
         schema = parser.parse_table(query, step_ms=1, has_topics=has_topics).plan.schema()

@@ -199,3 +199,10 @@ def test_nothing_is_suggested_for_what_the_user_chooses(query):
     completions = complete(query)
 
     assert ([], None, False) == (completions.suggestions, completions.field_suffix, completions.is_filter)
+
+
+@pytest.mark.parametrize(("between", "has_series"), [("sort n", True), ("where host!=a", False), ("limit 2", False)])
+def test_a_share_of_chosen_groups_has_no_series(between, has_series):
+    table = outline(f"| stats count() as n by host | {between} | math n / total(n) as share").table
+
+    assert has_series == (table.series is not None)
