@@ -15,6 +15,7 @@ from common.query.reducers.histograms import CELLS_PER_BIN, HIGHEST_EXPONENT, LO
 from common.query.reducers.summaries import Summary
 from common.query.sketch import PERCENT
 from common.query.steps import TREND_STEPS
+from common.query.tree import EXACT_FLOATS
 
 SENT_VALUES = 2_000  # limit on the values of one summary
 SENT_BYTES = 400_000  # limit on the keys of one summary, which may be much longer than plain values
@@ -89,17 +90,20 @@ class SentCaveats(NamedTuple):
     Attributes:
         skipped: as in Summary.
         sketched, rounded: the values whose points are a sketch, and those whose total may not be exact.
+        too_large: those of the latter whose mean may not be exact either.
     """
 
     skipped: _Number = 0
     sketched: Annotated[tuple[_Value, ...], Meta(max_length=2 * SENT_VALUES)] = ()
     rounded: Annotated[tuple[_Value, ...], Meta(max_length=2 * SENT_VALUES)] = ()
+    too_large: Annotated[tuple[_Value, ...], Meta(max_length=2 * SENT_VALUES)] = ()
 
     @classmethod
     def of(cls, summary: Summary) -> "SentCaveats":
         sketched = tuple(value for value, numbers in summary.numbers.items() if numbers.points.is_sketched)
         rounded = tuple(value for value, numbers in summary.numbers.items() if numbers.is_rounded)
-        return cls(summary.skipped, sketched, rounded)
+        too_large = tuple(value for value in rounded if summary.numbers[value].total.is_too_large)
+        return cls(summary.skipped, sketched, rounded, too_large)
 
     def add_to(self, summary: Summary) -> None:
         """Note them in a summary, before the numbers are added."""
@@ -107,7 +111,9 @@ class SentCaveats(NamedTuple):
         for value in self.sketched:
             summary.numbers[value].points.is_sketched = True
         for value in self.rounded:
-            summary.numbers[value].total.doubt += 1
+            summary.numbers[value].total.long_numbers += 1
+        for value in self.too_large:
+            summary.numbers[value].total.magnitude += EXACT_FLOATS
 
 
 class FinalSteps(NamedTuple):

@@ -1,7 +1,7 @@
 """The aggregate `mean`."""
 
 from common.query.arrow.lazy import Column
-from common.query.functions.base import Finishing, State, is_huge
+from common.query.functions.base import Finishing, State
 from common.query.functions.sum import ExactSum, Sum
 
 
@@ -22,12 +22,14 @@ class Mean(Sum):
     def add(self, values: Column) -> State:
         return {**super().add(values), "count": values.is_valid()}
 
-    def finish(self, state: State, _finishing: Finishing) -> Column:
-        """A quotient is rounded anyway, so long numbers do not make it approximate."""
+    def finish(self, state: State, finishing: Finishing) -> Column:
+        """A quotient is rounded anyway, so long numbers do not make it approximate. Large ones can lose more digits."""
+        if self.is_too_large(state):
+            finishing.mark_approximate()
         return self.totals(state, state["count"])
 
     def result_of(self, state: ExactSum) -> float:
         return state.divided_by(state.count)
 
     def is_approximate(self, state: ExactSum) -> bool:
-        return is_huge(state.rest)  # only a huge number leaves such a rest
+        return state.is_too_large

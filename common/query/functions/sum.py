@@ -27,32 +27,41 @@ class ExactSum(Accumulator):
 
     Attributes:
         units: the whole parts and the fractions together, in units of 10**-DECIMALS.
-        rest, doubt: as in Sum.
+        rest, long_numbers, magnitude: as in Sum.
     """
 
     units = 0
     rest = 0.0
-    doubt = 0.0
+    long_numbers = 0.0
+    magnitude = 0.0
 
     def add(self, number: float, count: int = 1) -> None:
         self.count += count
         units, rest = _split_number(number)
         self.units += units
         self.rest += rest
-        self.doubt += 1 if rest else abs(number) / EXACT_FLOATS
+        self.long_numbers += bool(rest)
+        self.magnitude += abs(number)
 
     def add_state(self, state: Mapping[str, Any]) -> None:
         """Take in the state that Sum has for one group, with its cells as Python's numbers. It has no count."""
         self.units += int(state.get("whole") or 0) * _ONE + int(state.get("fraction") or 0)
         self.units += int(state.get("thousandths") or 0) * _ONE // int(THOUSAND)
         self.rest += state.get("rest") or 0.0
-        self.doubt += (state.get("doubt") or 0.0) + abs(state.get("thousandths") or 0.0) / EXACT_FLOATS
+        self.long_numbers += state.get("long_numbers") or 0.0
+        self.magnitude += (state.get("magnitude") or 0.0) + abs(state.get("thousandths") or 0.0)
 
     def merge(self, other: Self) -> None:
         self.count += other.count
         self.units += other.units
         self.rest += other.rest
-        self.doubt += other.doubt
+        self.long_numbers += other.long_numbers
+        self.magnitude += other.magnitude
+
+    @property
+    def is_too_large(self) -> bool:
+        """True if the sum of the whole parts may have been rounded."""
+        return not self.magnitude < EXACT_FLOATS
 
     @property
     def number(self) -> float:
@@ -66,9 +75,12 @@ class ExactSum(Accumulator):
 class Sum(StateAggregate):
     """Adds up numbers.
 
-    The parts of its state are the `whole` parts, the `fraction`s, the `rest` of long numbers, and the `doubt`. That
-    reaches 1 with any rest, or if the whole parts are so large that their sum may have been rounded. Prices and
-    most durations have up to three decimals. A batch of such numbers is added as `thousandths` alone, which is faster.
+    Its state has these parts:
+
+    - `whole` and `fraction`: the sums of the digits before and after the point.
+    - `thousandths`: instead of those, for a batch with up to three decimals, as prices have. That is faster.
+    - `rest` and `long_numbers`: the sum of the digits beyond DIGITS, and how many numbers have any.
+    - `magnitude`: the sum of large numbers without their signs. From EXACT_FLOATS on, `whole` may be rounded.
     """
 
     name = "sum"
@@ -77,7 +89,7 @@ class Sum(StateAggregate):
     example = "| stats sum(took) by host"
     when_quiet: ClassVar[float | None] = 0
     ignores_zeros = True
-    merges = dict.fromkeys(("whole", "fraction", "thousandths", "rest", "doubt"), "sum")
+    merges = dict.fromkeys(("whole", "fraction", "thousandths", "rest", "long_numbers", "magnitude"), "sum")
     accumulator: ClassVar[type[Accumulator]] = ExactSum
 
     def add(self, values: Column) -> State:
@@ -89,9 +101,10 @@ class Sum(StateAggregate):
         if not (has_further_decimals or columns.reaches(thousandths, SMALL)):
             return {"thousandths": thousandths}
         state = _split(values)
-        if is_large or "rest" in state:
-            has_rest = pc.not_equal(state.get("rest", 0.0), 0.0).cast(pa.float64())
-            state["doubt"] = pc.add(pc.divide(pc.abs(state["whole"]), float(EXACT_FLOATS)), has_rest)
+        if "rest" in state:
+            state["long_numbers"] = pc.not_equal(state["rest"], 0.0).cast(pa.float64())
+        if is_large:
+            state["magnitude"] = pc.abs(values)
         return state
 
     def add_repeated(self, values: Column, counts: Column) -> State:
@@ -107,9 +120,9 @@ class Sum(StateAggregate):
 
     def finish(self, state: State, finishing: Finishing) -> Column:
         totals = self.totals(state)
-        has_doubt = columns.reaches(state["doubt"], 1) or columns.has_huge(state["thousandths"])
         shown = self.add(columns.finite(totals))
-        if has_doubt or "rest" in shown or _has_lost_digits(state, shown):
+        has_long_numbers = columns.reaches(state["long_numbers"], 1) or "rest" in shown
+        if has_long_numbers or self.is_too_large(state) or _has_lost_digits(state, shown):
             finishing.mark_approximate()
         return totals
 
@@ -117,7 +130,12 @@ class Sum(StateAggregate):
         return state.number
 
     def is_approximate(self, state: ExactSum) -> bool:
-        return state.doubt >= 1 or _split_number(state.number) != (state.units, 0)
+        return state.long_numbers > 0 or state.is_too_large or _split_number(state.number) != (state.units, 0)
+
+    @staticmethod
+    def is_too_large(state: State) -> bool:
+        """`ExactSum.is_too_large` for any group."""
+        return columns.has_huge(state["magnitude"]) or columns.has_huge(state["thousandths"])
 
     @staticmethod
     def totals(state: State, counts: Column | None = None) -> Column:

@@ -364,3 +364,10 @@ def test_a_limit_keeps_few_rows_and_counts_what_the_dropped_ones_have_skipped(ge
     assert [["299", None], ["298", 1_000]] == answer["rows"]
     assert {"ms": 100} == answer["skipped"]
     assert collected[0] < 2_000
+
+
+def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
+    store([{"x": 999_999_999_999_999}] * 11 + [{"x": -999_999_999_999_999}] * 11)
+
+    assert ["m"] == get("table", q="| stats mean(x) as m")["approximate"]
+    assert "mean" in get("counts", step="all", of="x")["counts"][0]["approximate_stats"]
