@@ -34,6 +34,8 @@ _RESERVED_IN_SEARCH = (  # the stages of other tools, too; as words, they would 
     r"|eval|math|json|logfmt|unpack\w*|\w+_format|pattern|parse|rex|regexp?|extract\w*|grep|wc)(?![^\s(])|[=~|]"
 )
 _FIRST_KEYWORDS = ("stats", "math", "where", "sort", "limit", "extract", "regexp")  # of the first tables
+# In any other place, a `|` inside a word belongs to it, as in `msg~error|fields`.
+_ATTACHED_STAGE = re.compile(rf"\|\s*(?ai:{'|'.join(_FIRST_KEYWORDS)})\s+[^\s|]")
 _FILTER_WITHOUT_WHERE = r'(?=[-("]|NOT\b|[^\s|=~<>!]+\s*[=~<>!])'  # a plain word may be a mistyped stage
 
 
@@ -84,7 +86,6 @@ class PipelineParser(StageParser):
         super().__init__(query, has_topics=has_topics, has_step=has_step)
         self.example = EXAMPLE
         self._is_pipeline = False  # the strict rules of pipelines apply, not those of a plain search
-        self._attachable: tuple[str, ...] = _FIRST_KEYWORDS  # these stages need no blank before their `|`
         self._stage_start = 0
         self._filters: list[str] = []
 
@@ -126,16 +127,9 @@ class PipelineParser(StageParser):
         self._pipe = r"\|"
         self._word_end = r"(?![^\s)|])"
 
-    def _take_mark(self) -> bool:
-        """Consume the mark of a pipeline. No query of 0.4.0 has it, so after it no stage can be meant as a word."""
-        if not self.take(PIPELINE_MARK):
-            return False
-        self._attachable = tuple(stages.by_keyword())
-        return True
-
     def _whole_pipeline(self) -> None:
         self._check_length()
-        self._take_mark()
+        self.take(PIPELINE_MARK)
         if self.take(r"\s*(?=stats\s+[\w.]+\()"):
             self._stage()
         else:
@@ -194,11 +188,9 @@ class PipelineParser(StageParser):
         return super(StageParser, self)._single_condition(subject, relation)  # there, even `@time` is only a field
 
     def _word(self) -> str:
-        """A `|` inside a word belongs to it, as in `msg~error|warn`, unless a stage with an argument follows."""
         start = self.position
         super()._word()
-        attached_stage = re.compile(rf"\|\s*(?ai:{'|'.join(self._attachable)})\s+[^\s|]")
-        if self._is_pipeline and (stage := attached_stage.search(self._query, start)):
+        if self._is_pipeline and (stage := _ATTACHED_STAGE.search(self._query, start)):
             self.position = min(self.position, stage.start())
         return self._query[start : self.position]
 
@@ -214,7 +206,7 @@ class SearchParser(PipelineParser):
     def parse(self, *, is_marked: bool = False) -> Condition | StagedQuery:
         """With `is_marked`, the query is read as if it began with the mark of a pipeline."""
         self._check_length()
-        if self._take_mark() or is_marked:
+        if self.take(PIPELINE_MARK) or is_marked:
             self._begin_pipeline()
         else:
             self._pipe = _FIRST_STAGE_OF_SEARCH

@@ -15,6 +15,7 @@ from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
 from common.query import dialects, networks, parser, reference, stages
 from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
+from common.query.parts import joined, read_pipeline
 from common.query.plan import StagedQuery, is_changed
 from common.query.schema import TIME, is_internal
 from common.query.sources import FIELDS, SUBJECTS
@@ -87,8 +88,10 @@ _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
 _EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
 _TWO_VALUES = rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)"
 _USE_LIST = r"For any of several values, write a list: \1=(\2, \3)."
+_ADD_SPACE = "Put a space before each |, or it is a part of a word."
+_ATTACHED_PIPE = r"(?<![^\s(])[^\s~|]+\|"  # in a word that is no regular expression
 _FOREIGN_CONDITIONS = (
-    (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', "Put a space before each |, or it is a part of a word."),
+    (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', _ADD_SPACE),
     (r'(?<![^\s(-])\*"', 'A phrase matches any part of a text. Write it without *, such as "disk full".'),
     (r"(?<![^\s(])[^\s=~\\]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
@@ -132,9 +135,14 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
 
 
 def _for_stage_as_word(text: str) -> str:
-    """The hint for a plain search in which the name of a stage follows a `|`."""
+    """The hint for a search in which what follows a `|` is searched for, although it looks like a stage."""
     if parser.is_pipeline(text):
+        filters = (_unquoted(part.text) for part in read_pipeline(text, has_topics=False).parts if part.is_filter)
+        if any(re.search(_ATTACHED_PIPE, condition) for condition in filters):
+            return _ADD_SPACE
         return _for_call_as_word(_unquoted(text))
+    if re.search(r"(?<![^\s(])[\w.@]+=[^\s~|]+\|\s*\w+[=~<>!]", _unquoted(text)):  # as in a filter of a table
+        return _ADD_SPACE
     before_stages = re.split(r"\|\s+(?:extract|regexp)\b", _unquoted(text))[0]
     for found in re.finditer(r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(\w+)(?=\s+\S)", before_stages):
         stage = stages.by_keyword().get(found[1].lower())
@@ -142,7 +150,9 @@ def _for_stage_as_word(text: str) -> str:
             continue
         as_word = f"Here, {found[1]} is a word to search for."
         if issubclass(stage, RowStage):
-            return f"{as_word} To make it a stage, begin the query with > and a space."
+            return (
+                f"{as_word} To make it a stage, put a space before its |. A search must also begin with > and a space."
+            )
         return (
             f"{as_word} It is a stage only in /v1/table and on the command line: "
             "threefold query 'level>=error | stats count() by host'."
@@ -228,9 +238,14 @@ def _queries(wanted: query.Query) -> list[str]:
     return [queries] if isinstance(queries, str) else queries
 
 
+def _with_spaced_stages(text: str) -> str:
+    """A pipeline with spaces around each `|` that begins a stage, so that no hint takes one for a part of a value."""
+    return joined(read_pipeline(text, has_topics=False).parts) if parser.is_pipeline(text) else text
+
+
 def _typed(wanted: query.Query) -> str:
     """The queries as they were typed, without the patterns of stages, regular expressions and `@pattern`."""
-    typed = "\n".join(_queries(wanted))
+    typed = "\n".join(map(_with_spaced_stages, _queries(wanted)))
     return _QUOTED.sub(lambda quoted: f'{quoted["owner"]}""' if quoted["owner"] else quoted[0], typed)
 
 

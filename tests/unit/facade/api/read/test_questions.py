@@ -50,7 +50,6 @@ def test_without_fields_a_list_shows_what_its_stages_name(get, store):
 @pytest.mark.parametrize(
     ("q", "expected"),
     [
-        ("> path=/y|fields took", [["900"]]),
         ("| limit 2 | fields took", [["20"], ["900"]]),
         ("| fields level, msg as text | where level>=warn", [["error", "ERROR failed"]]),
         ("| sort took desc | limit 3 | where get -slow | fields took", [["20"]]),
@@ -371,3 +370,17 @@ def test_a_mean_of_large_numbers_that_cancel_is_marked(get, store):
 
     assert ["m"] == get("table", q="| stats mean(x) as m")["approximate"]
     assert "mean" in get("counts", step="all", of="x")["counts"][0]["approximate_stats"]
+
+
+@pytest.mark.parametrize("route", ["messages", "table"])
+@pytest.mark.parametrize("q", ["> host=b| took=100", "> host=b|took>1", "> host=b|fields host"])
+def test_a_pipe_without_a_space_before_it_is_explained(get, store, route, q):
+    store(REQUESTS)
+
+    assert "a space before" in get(route, q=f"{q} | fields host")["hint"]
+
+
+def test_a_stage_that_needs_no_space_gets_no_hint(get, store):
+    store(REQUESTS)
+
+    assert "hint" not in get("messages", q="> host=b|math took * 2 as twice")
