@@ -371,9 +371,9 @@ class StageParser(ConditionParser, ABC):
         if self.schema.is_open or not self.take(r"(?=\()"):
             return False
         depth = 0
-        for character in self._query[self.position :]:
+        for character in re.sub(r'"(?:\\.|[^"\\])*"', "", self._query[self.position :]):
             depth += {"(": 1, ")": -1}.get(character, 0)
-            if depth == 0 or character in '=~<>"':
+            if depth == 0 or character in "=~<>":
                 break
         return depth == 0
 
@@ -399,7 +399,8 @@ class StageParser(ConditionParser, ABC):
         relation = operator[1].replace("==", "=")
         if expressions.gives_text(left):
             return self._test(self.intermediate(left, start), relation)
-        is_column = isinstance(left, Value) and not left.function and left.source != NOW
+        is_name = isinstance(left, Value) and not left.function and left.source != NOW
+        is_column = is_name and self._query[start] != "("  # then the mistake of the plain term is the better message
         try:
             right = self._sum()
         except QueryError as error:
