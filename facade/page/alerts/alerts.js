@@ -12,6 +12,7 @@ import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
 const BADGES = { ok: "up", firing: "down", delivered: "up", pending: "suspect", failed: "down" };
+const CHECK_MS = 300_000; // each check searches an hour of messages
 const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
 
 /** A link to the search of a rule, or to the group and the time range of one of its notifications. */
@@ -62,6 +63,13 @@ function Deliveries({ deliveries }) {
     ${error && html` <bdi>${visible(error)}</bdi>`}${attempts > 1 && ` (${number(attempts)} attempts)`}
   </span>`,
   );
+}
+
+/** The list has the warning of the evaluator. Only the rule's own route also searches for what keeps it quiet. */
+function Warning({ rule }) {
+  const [checked] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
+  const warning = rule.warning ?? checked?.warning;
+  return warning ? html`<p class="notice"><bdi>${visible(warning)}</bdi></p>` : null;
 }
 
 function History({ rule }) {
@@ -167,7 +175,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     </p>
     <dl>${facts.map(([what, text, isWrong]) => html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`)}</dl>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    ${rule.warning && html`<p class="notice"><bdi>${visible(rule.warning)}</bdi></p>`}
+    <${Warning} key=${rule.changed} rule=${rule} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>

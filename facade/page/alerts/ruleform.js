@@ -143,6 +143,11 @@ function previewText({ notifications, matches, approximate, from, to, firings })
   return `${span} it would have fired ${times}; ${matched}.${when}`;
 }
 
+/** The hint of a table may repeat a sentence of its warning. */
+function caveatsOf({ warning = "", hint = "" }) {
+  return visible(warning.includes(hint) ? warning : `${warning} ${hint}`.trim());
+}
+
 /** Says when a rule would have fired, or what is wrong with it. */
 function Preview({ rule }) {
   const [text, setText] = useState("");
@@ -151,7 +156,7 @@ function Preview({ rule }) {
     const timer = setTimeout(
       () =>
         change("POST", "preview/preview", rule, abort.signal).then(
-          (preview) => setText(`${previewText(preview)} ${visible(preview.warning ?? "")}`.trim()),
+          (preview) => setText(`${previewText(preview)} ${caveatsOf(preview)}`.trim()),
           (error) => abort.signal.aborted || setText(`No preview: ${visible(error.message)}`),
         ),
       PREVIEW_MS,

@@ -182,6 +182,19 @@ def test_the_preview_and_the_list_warn_about_values_that_a_rule_skips(page, aler
     client.remove_alert("retries")
 
 
+def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_value(page, alerting):
+    cluster, client, _ = alerting
+    client.put_alert("compared", "repeated waited>1", notify="ops")
+    client.send("repeated", waited="3.000, 0.020")
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, "/alerts"))
+    rule = page.get_by_role("region", name="compared")
+    expect(rule.locator(".notice")).to_contain_text("3.000, 0.020")
+    rule.get_by_role("button", name="Edit").click()
+    expect(rule.locator(".preview")).to_contain_text("3.000, 0.020")
+    client.remove_alert("compared")
+
+
 @pytest.mark.parametrize(
     ("query", "condition"),
     [
