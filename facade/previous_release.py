@@ -48,7 +48,7 @@ def add_summary(sent: SentSummary, summary: Summary) -> None:
             numbers.add(part.total, part.lowest, part.points, part.weights)
             numbers.has_close_points = True
             if not all(map(float.is_integer, (part.total, *part.points))):
-                numbers.total.doubt += 1
+                numbers.total.long_numbers += 1
         else:  # it has sent every number, so they can be added exactly
             numbers.add(0.0, part.lowest, part.points, part.weights)
             for point, weight in zip(part.points, part.weights, strict=True):
