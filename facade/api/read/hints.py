@@ -85,29 +85,35 @@ _FOREIGN = (
 )
 # The same for whole conditions, which are valid, but rarely mean what they say.
 _NAME = r"(?<![^\s(])([^\W\d][\w.-]*)"
-_EQUALS = r"(?<![^\s(])-?([^\W\d][\w.-]*)!?="  # also negated
+_EQUALS = r"(?<![^\s(])(-?[^\W\d][\w.-]*!?=)"  # with its negation, which a hint must keep
 _TWO_VALUES = rf"{_NAME}=([\w.-]+) (?:AND )?\1=(?!\2(?!\S))([\w.-]+)"
 _USE_LIST = r"For any of several values, write a list: \1=(\2, \3)."
 _ADD_SPACE = "Put a space before each |, or it is a part of a word."
-_ATTACHED_PIPE = r"(?<![^\s(])[^\s~|]+\|"  # in a word that is no regular expression
 _FOREIGN_CONDITIONS = (
     (r'\| (?:extract|regexp) ?".*(?<!from) [^\s"|]+\| ', _ADD_SPACE),
     (r'(?<![^\s(-])\*"', 'A phrase matches any part of a text. Write it without *, such as "disk full".'),
     (r"(?<![^\s(])[^\s=~\\]*\\\*", 'A backslash does not escape *. In quotes, it is an ordinary character: "a*b".'),
     (rf'{_NAME}=[^\s"]*(?:[&;,] ?|&&)[\w.-]+[=<>~]', "Separate conditions by spaces, such as app=web env=production."),
-    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", _USE_LIST),
+    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)[,|]+[\w.-]", r"For any of several values, write a list: \1(\2, \3, …)."),
+    (rf"{_EQUALS}([\w.-]+)[,|]+([\w.-]+)", r"For any of several values, write a list: \1(\2, \3)."),
     (rf"{_NAME} (?i:in) ?[(\[]([\w.-]+), ?([\w.-]+)", _USE_LIST),
     (
         rf"{_NAME}([<>]=?[\d.]+) ([num]?s|sec|seconds|min|h|(?i:[kmgt]i?b))(?![^\s)])",
         r"Write a unit without a space: \1\2\3.",
     ),
     (r"@shape\(([^()]*)\)!?=\(", r'A shape takes no list. Use OR: (@shape(\1)="/a/*" OR @shape(\1)="/b/*").'),
-    (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \1=10.0.0.0/8."),
-    (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1=\2*."),
-    (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1="web "*.'),
-    (rf"{_EQUALS}[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1="web 1".'),
+    (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \110.0.0.0/8."),
+    (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1\2*."),
+    (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1"web "*.'),
+    (rf"{_EQUALS}[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1"web 1".'),
     (r"\w (-\d+)(?!\S)", r'A minus excludes a word. To search for the number, write "\1".'),
 )
+
+# Places where a `|` is searched for, although it looks like the start of a stage.
+_ATTACHED_PIPE = r"(?<![^\s(])[^\s~|]+\|"  # `a|`, but not `msg~a|b`
+_PIPE_BETWEEN_COMPARISONS = r"(?<![^\s(])[\w.@]+=[^\s~|]+\|\s*\w+[=~<>!]"  # `a=1|b>2`
+_WORD_AFTER_PIPE = r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(\w+)(?=\s+\S)"  # `| sort a`, or a leading `stats`
+_FIRST_EXTRACTION = r"\|\s+(?:extract|regexp)\b"  # from here on, each `|` begins a stage
 
 
 def for_text(wanted: query.Query) -> str:
@@ -141,10 +147,10 @@ def _for_stage_as_word(text: str) -> str:
         if any(re.search(_ATTACHED_PIPE, condition) for condition in filters):
             return _ADD_SPACE
         return _for_call_as_word(_unquoted(text))
-    if re.search(r"(?<![^\s(])[\w.@]+=[^\s~|]+\|\s*\w+[=~<>!]", _unquoted(text)):  # as in a filter of a table
+    if re.search(_PIPE_BETWEEN_COMPARISONS, _unquoted(text)):
         return _ADD_SPACE
-    before_stages = re.split(r"\|\s+(?:extract|regexp)\b", _unquoted(text))[0]
-    for found in re.finditer(r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(\w+)(?=\s+\S)", before_stages):
+    before_stages = re.split(_FIRST_EXTRACTION, _unquoted(text))[0]
+    for found in re.finditer(_WORD_AFTER_PIPE, before_stages):
         stage = stages.by_keyword().get(found[1].lower())
         if stage is None or issubclass(stage, Extract):
             continue
@@ -154,7 +160,7 @@ def _for_stage_as_word(text: str) -> str:
                 f"{as_word} To make it a stage, put a space before its |. A search must also begin with > and a space."
             )
         return (
-            f"{as_word} It is a stage only in /v1/table and on the command line: "
+            f"{as_word} It is a stage only in /v1/table, on the page and on the command line: "
             "threefold query 'level>=error | stats count() by host'."
         )
     return _for_call_as_word(before_stages)
