@@ -63,15 +63,15 @@ def complete(query: str, *, has_topics: bool = False) -> Completions:
 
     # What begins no stage is a filter, or else words of a plain search.
     is_unnamed = not listener.parts[-1].keyword and reading.schema.is_open
+    first, *others = reading.parts
+    complete_parts = [first, *(part for part in others if part.text)]
     return Completions(
         typed=typed,
         suggestions=list(dict.fromkeys(suggestions)),
         field_suffix=field_suffix,
         is_filter=listener.is_in_filter or (is_unnamed and not suggestions),
         fields=made_fields(reading.schema) if reading.schema.is_open else [],
-        unfiltered=unfiltered_place(
-            [part for part in reading.parts if part.text or not part.start], has_topics=has_topics
-        ),
+        unfiltered=unfiltered_place(complete_parts, has_topics=has_topics),
     )
 
 
@@ -150,7 +150,7 @@ class _Listener(PipelineReader):
 
 
 def _names(reading: SplitQuery) -> list[str]:
-    """The columns. On messages only those that are no fields, because the caller ranks all fields together."""
+    """The columns to suggest, without the fields that stages made. The caller ranks those with the stored fields."""
     made = made_fields(reading.schema) if reading.schema.is_open else []
     return [name for name in reading.schema.shown if name not in made]
 
@@ -167,4 +167,5 @@ def _closes_call(head: str, reading: SplitQuery, *, has_topics: bool) -> bool:
     name = "x" if reading.schema.is_open else next(reversed(reading.schema.shown))
     closed = f"{head}{_written(name)})"
     mistake = read_pipeline(closed, has_topics=has_topics).mistake
+    # An error at the ")" means that the function needs more arguments.
     return mistake is None or mistake.position != len(closed) - 1

@@ -206,3 +206,7 @@ def test_a_share_of_chosen_groups_has_no_series(between, has_series):
     table = outline(f"| stats count() as n by host | {between} | math n / total(n) as share").table
 
     assert has_series == (table.series is not None)
+
+
+def test_values_can_be_looked_up_inside_a_leading_stats():
+    assert "" == complete("stats sum(abs(x)) if (host=w").unfiltered.before
