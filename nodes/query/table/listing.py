@@ -39,11 +39,11 @@ class MessageList:
         self._schema = schema
         self._context = context
         self._subjects, self.terms = _needed(schema, later)
-        self._selection = _selection(later)
+        self._up_to_limit = _stages_up_to_limit(later)
         types = {column_name(subject): columns.type_of(schema.type_of(subject).kind) for subject in self._subjects}
         self._parts = [pa.schema(types | dict.fromkeys(map(results_column, self.terms), pa.bool_())).empty_table()]
         self._rows = 0
-        self._selected_rows = 0  # after the last selection
+        self._selected_rows = 0  # after the limit was last applied
         self.nbytes = 0
         self.caveats = Caveats()
 
@@ -53,7 +53,7 @@ class MessageList:
         return [*self._subjects, *(subject for term in self.terms for subject in tree.subjects(term))]
 
     def part_of(self, rows: BatchRows, limits: ScanLimits) -> pa.Table:
-        """The columns of at least one row, in any thread. The caveats of dropped rows are added to those of `rows`."""
+        """The needed columns of a non-empty batch, in any thread. It adds the caveats of dropped rows to `rows`."""
         cells = {column_name(subject): columns.plain(rows.read(subject)) for subject in self._subjects}
         results = {results_column(term): rows.meeting(term) for term in self.terms}
         return self._selected(pa.table(cells | results), rows.caveats, limits)
@@ -64,15 +64,19 @@ class MessageList:
         self._rows += len(part)
         self.nbytes += part.nbytes
         limit_bytes = self._context.workspace.memory.answer_bytes
-        if self._selection and (self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2):
+        if self._up_to_limit and (
+            self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
+        ):
             selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
             self._parts = [selected]
             self._rows = self._selected_rows = len(selected)
             self.nbytes = selected.nbytes
-        if self.nbytes > limit_bytes // (2 if self._selection else 1):
+        if self._up_to_limit:
+            limit_bytes //= 2  # beyond that, each further part would sort all rows again
+        if self.nbytes > limit_bytes:
             raise TableLimitError(
-                f"the listed messages have over {limit_bytes // 2 // 10**6} MB; "
-                "add a filter or a stage such as | limit 1000, or raise [memory] budget_mb"
+                f"the listed messages have over {limit_bytes // 10**6} MB; "
+                "add a filter, keep fewer rows as with | limit 1000, or raise [memory] budget_mb"
             )
 
     def spill(self) -> None:
@@ -90,25 +94,25 @@ class MessageList:
         return table
 
     def _selected(self, rows: pa.Table, caveats: Caveats, limits: ScanLimits) -> pa.Table:
-        """Those of some rows that can be in the answer, whatever the other rows are.
+        """Drop the rows that cannot be in the answer, whatever rows follow.
 
         The later stages will not see the others, so their caveats are added to `caveats` here.
         """
-        if not self._selection:
+        if not self._up_to_limit:
             return rows
-        kept, of_all = self._trial(rows, limits)
+        kept, all_caveats = self._trial(rows, limits)
         is_kept = pc.is_in(rows[ID], kept[ID].combine_chunks())
-        caveats.add(Caveats(hint=of_all.hint))
-        if of_all.skipped or of_all.unmatched or of_all.unreadable:
-            _, of_dropped = self._trial(rows.filter(pc.invert(is_kept)), limits)
-            caveats.add(replace(of_dropped, approximate=set()))  # only cells of the answer can be approximate
+        caveats.add(Caveats(hint=all_caveats.hint))
+        if all_caveats.skipped or all_caveats.unmatched or all_caveats.unreadable:
+            _, dropped_caveats = self._trial(rows.filter(pc.invert(is_kept)), limits)
+            caveats.add(replace(dropped_caveats, approximate=set()))  # only cells of the answer can be approximate
         return rows.filter(is_kept)
 
     def _trial(self, rows: pa.Table, limits: ScanLimits) -> tuple[pa.Table, Caveats]:
-        """What the stages of the selection make of some rows."""
+        """What the stages up to the limit make of some rows."""
         table = self._as_table(rows, limits)
         caveats = Caveats()
-        for stage in self._selection:
+        for stage in self._up_to_limit:
             caveats.add(table.run(stage))
         return table.in_any_order(), caveats
 
@@ -130,9 +134,8 @@ def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list
         if not schema.is_open:
             break
         subjects += stage.writes()
-    return list(dict.fromkeys(_stored_for(subject) for subject in subjects if subject != NOW)), list(
-        dict.fromkeys(terms)
-    )
+    stored = (_stored_for(subject) for subject in subjects if subject != NOW)
+    return list(dict.fromkeys(stored)), list(dict.fromkeys(terms))
 
 
 def _stored_for(subject: Subject) -> Subject:
@@ -141,7 +144,7 @@ def _stored_for(subject: Subject) -> Subject:
     return shaped if shaped and shaped != TEXT else subject
 
 
-def _selection(later: Sequence[Stage]) -> Sequence[Stage]:
+def _stages_up_to_limit(later: Sequence[Stage]) -> Sequence[Stage]:
     """The first stages, up to one that keeps only the first rows; none if a stage before that needs all rows."""
     for number, stage in enumerate(later, 1):
         if isinstance(stage, TableStage) and not stage.only_orders:
