@@ -39,7 +39,7 @@ from common.query.stages.where import Where
 
 MARK = "> "
 
-# These never change, because they decide what the searches and rules of earlier releases mean.
+# These regular expressions never change, because they decide what the searches and rules of earlier releases mean.
 _QUOTED = r'"(?:\\.|[^"\\])*"'
 _STATS = r"(?i)(?:^|\|)\s*stats\s+"
 _CALL = r"[\w.]+\("
@@ -118,41 +118,44 @@ def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
     pipeline = read_pipeline(query, has_topics=has_topics)
     search = read_search(query, has_topics=has_topics)
     is_marked = parser.is_pipeline(query)
-    has_stats = _has_stats(query) or any(part.keyword == Stats.keyword for part in pipeline.parts)
-    has_further_stage = bool(pipeline.keyword_positions - search.keyword_positions)
-    if pipeline.mistake and (has_stats or is_marked or (search.mistake and has_further_stage)):
+    has_stats = _is_table_without_mark(query) or any(part.keyword == Stats.keyword for part in pipeline.parts)
+    has_stage_only_as_pipeline = bool(pipeline.keyword_positions - search.keyword_positions)
+    # The pipeline's mistake is reported only if the text cannot be meant as a plain search.
+    if pipeline.mistake and (has_stats or is_marked or (search.mistake and has_stage_only_as_pipeline)):
         raise pipeline.mistake
 
     is_table = has_stats or (not pipeline.mistake and (pipeline.needs_all_rows or not pipeline.schema.is_open))
-    is_pipeline = is_table or (not pipeline.mistake and has_further_stage)
+    is_pipeline = is_table or (not pipeline.mistake and has_stage_only_as_pipeline)
     if search.mistake and not is_pipeline:
         raise pipeline.mistake if pipeline.mistake and search.keyword_positions else search.mistake
     parts = pipeline.parts if is_pipeline else search.parts
     selection = _searchable(selection_of(parts))
-    selecting = merged_filters(selection)
+    search_parts = merged_filters(selection)
 
     stored = typed = query
-    if is_pipeline and not is_marked and not _has_stats(query):
+    if is_pipeline and not is_marked and not _is_table_without_mark(query):
         stored = MARK + query
-        if has_further_stage and not search.mistake and not has_stats:  # the page has always shown `stats` as a table
+        if (
+            has_stage_only_as_pipeline and not search.mistake and not has_stats
+        ):  # the page has always shown `stats` as a table
             typed = _as_words(search.parts)
     if is_pipeline and not is_table:
         parser.SearchParser(query, has_topics=has_topics).parse(is_marked=True)  # for the limits of searches
 
     mark = MARK if is_marked else ""
     if is_pipeline:
-        mark = _mark_for(selecting, has_topics=has_topics)
+        mark = _mark_for(search_parts, has_topics=has_topics)
     hint = ""
-    if pipeline.mistake and has_further_stage:
+    if pipeline.mistake and has_stage_only_as_pipeline:
         hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
     return QueryOutline(
-        search=mark + joined(selecting) if is_pipeline else query,
+        search=mark + joined(search_parts) if is_pipeline else query,
         table=_table(query, pipeline, selection, has_topics=has_topics) if is_table else None,
         stages=[_outlined(part) for part in parts[1:]],
         fields=made_fields(schema_after(_stages_of(selection))),
         places=FilterPlaces(
             query=_place(MARK if is_marked else "", selection, parts[len(selection) :]),
-            search=_place(mark, selecting),
+            search=_place(mark, search_parts),
             unfiltered=unfiltered_place(selection, has_topics=has_topics),
         ),
         stored=stored,
@@ -165,9 +168,9 @@ def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
 def is_stored_table(query: str, *, is_expected: bool = False, has_topics: bool = False) -> bool:
     """True if the text of a saved search or a rule is a table query, whether it is valid or not.
 
-    Without the mark of a pipeline, only `stats` makes it one, and needs a function unless a table `is_expected`.
+    Without a leading `>`, it must have `stats` followed by a call. With `is_expected`, `stats` alone is enough.
     """
-    if _has_stats(query, is_expected=is_expected):
+    if _is_table_without_mark(query, is_expected=is_expected):
         return True
     if not parser.is_pipeline(query):
         return False
@@ -186,7 +189,7 @@ def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
     return _place(_mark_for(makers, has_topics=has_topics), makers)
 
 
-def _has_stats(query: str, *, is_expected: bool = False) -> bool:
+def _is_table_without_mark(query: str, *, is_expected: bool = False) -> bool:
     pattern = _STATS if is_expected else _STATS + _CALL
     return bool(re.search(pattern, re.sub(_QUOTED, "", query)))
 
@@ -232,7 +235,7 @@ def _place(mark: str, selection: Sequence[Part], rest: Sequence[Part] = ()) -> F
 def _outlined(part: Part) -> OutlinedStage:
     if part.is_filter:
         return OutlinedStage(Where.keyword, part.written, "filter")
-    return OutlinedStage(part.keyword, part.text, "row" if part.is_for_rows else "table")
+    return OutlinedStage(part.keyword, part.text, "row" if part.has_only_row_stages else "table")
 
 
 def _table(query: str, pipeline: SplitQuery, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
@@ -274,24 +277,27 @@ def _column(name: str, column: ColumnType) -> OutlinedColumn:
 
 
 def _series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries | None:
+    """The query that computes the same columns for each step, without the stages that drop or order groups."""
     groupings = [index for index, part in enumerate(pipeline.parts) if part.keyword == Stats.keyword]
     if len(groupings) != 1:  # a second `stats` would mean something else for each step than for the whole range
         return None
     if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:  # its groups cannot be told apart
         return None
     parts = pipeline.parts[: groupings[0] + 1]
-    has_left_out = False
+    has_omitted_filter = False
     for part in pipeline.parts[groupings[0] + 1 :]:
         stage = part.stages[-1]
-        if has_left_out and part.writes and not part.is_for_rows:  # a total would count the rows that were dropped
+        if (
+            has_omitted_filter and part.writes_columns and not part.has_only_row_stages
+        ):  # a total would count the rows that were dropped
             return None
         if isinstance(stage, SelectFields) and not pipeline.has_step:  # it would drop the steps
             columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)
             parts.append(dataclasses.replace(part, text=f"fields {TIME}, {', '.join(columns)}"))
-        elif part.writes or stage.uses_range():
+        elif part.writes_columns or stage.uses_range():
             parts.append(part)
         elif not (isinstance(stage, TableStage) and stage.only_orders):
-            has_left_out = True
+            has_omitted_filter = True
     query = joined(parts)
     try:
         schema = parser.parse_table(query, step_ms=1, has_topics=has_topics).plan.schema()

@@ -35,7 +35,7 @@ class Part:
         return self.keyword in ("", Where.keyword)
 
     @property
-    def is_for_rows(self) -> bool:
+    def has_only_row_stages(self) -> bool:
         return all(isinstance(stage, RowStage) for stage in self.stages)
 
     @property
@@ -44,7 +44,7 @@ class Part:
         return f"{Where.keyword} {self.text}" if self.is_filter else self.text
 
     @property
-    def writes(self) -> bool:
+    def writes_columns(self) -> bool:
         """False if it only selects or orders rows."""
         return bool(self.stages and self.stages[-1].writes())
 
@@ -67,7 +67,7 @@ class SplitQuery:
 
     @property
     def needs_all_rows(self) -> bool:
-        return not all(part.is_for_rows for part in self.parts)
+        return not all(part.has_only_row_stages for part in self.parts)
 
     @property
     def keyword_positions(self) -> set[int]:
@@ -82,6 +82,7 @@ def read_pipeline(query: str, *, has_topics: bool) -> SplitQuery:
     with_step = PipelineReader(query, has_topics=has_topics, has_step=True).read()
     if with_step.mistake is None or len(with_step.parts) > len(reading.parts):
         return with_step
+    # Both readings fail, so the one that got further has the more useful mistake.
     return with_step if with_step.mistake.position > reading.mistake.position else reading
 
 
@@ -94,15 +95,15 @@ def selection_of(parts: Sequence[Part]) -> list[Part]:
     """The first parts, which a search can run and which keep all fields."""
     selection = []
     for part in parts:
-        if not (part.is_for_rows and part.is_on_messages):
+        if not (part.has_only_row_stages and part.is_on_messages):
             break
         selection.append(part)
     return selection
 
 
 def without_filters(parts: Sequence[Part]) -> list[Part]:
-    """The parts that make the same fields for all messages."""
-    return [Part(0), *(part for part in parts if part.writes)]
+    """The parts that write fields, after an empty filter."""
+    return [Part(0), *(part for part in parts if part.writes_columns)]
 
 
 def merged_filters(parts: Sequence[Part]) -> list[Part]:
@@ -115,7 +116,7 @@ def merged_filters(parts: Sequence[Part]) -> list[Part]:
 
 
 def joined(parts: Sequence[Part]) -> str:
-    """The query that has some parts."""
+    """The text of the query that consists of these parts."""
     first, *others = parts
     return " | ".join([first.text, *(part.written for part in others)]).strip()
 

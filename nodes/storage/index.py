@@ -5,7 +5,7 @@ meets an index twice: its `Shortcuts` decide whether the part is read at all, an
 
 - **Pruning.** The `may_…` methods return False only if no message of the part matches. True promises nothing.
 - **Exact answers.** `values` has the frequent values of a field, and `cube` has counts by time, level and fields. Both
-  include removed messages, so they describe only a batch that `is_whole_part`.
+  also count removed messages. Use them only if `Batch.is_whole_part`, which means that no row is hidden.
 - **Shapes.** The shape of a text is its folded form with "0" for each number and hexadecimal id. Logs have few shapes,
   so a word is tested once for each shape, not for each text.
 
@@ -123,7 +123,7 @@ class PartIndex:
         return self._may_have_digits(value[: number_filter.NUMBER_PREFIX])
 
     def candidates_for_word(self, columns: Iterable[str], word: str) -> list[str]:
-        """The text columns that may contain a word. It is faster than `may_contain` for each, and rules out fewer."""
+        """The text columns that may contain a word. Faster than `may_contain` for each, but it may keep more."""
         if not _word_keys(word) and not self._may_be_in_texts(word):
             return []
         core, known = _forms(word).core, self._all_shapes()

@@ -101,7 +101,7 @@ class Snapshot:
             usual_cost: a lower estimate, up to which the windows of segments grow while the caller asks for more.
             reads_texts: the scan reads most columns, so archived segments are fetched whole.
             likely_end: up to this id an ascending scan needs all, so windows start large, and one ends soon after it.
-            shortcuts: what indexes spare the scan.
+            shortcuts: tests on a part's index, by which the scan skips that part.
         """
         from nodes.storage.log.windows import windows  # noqa: PLC0415 (imports pyarrow)
 

@@ -36,6 +36,7 @@ class ExactSum(Accumulator):
     magnitude = 0.0
 
     def add(self, number: float, count: int = 1) -> None:
+        """`number` is the sum of `count` numbers."""
         self.count += count
         units, rest = _split_number(number)
         self.units += units
@@ -49,6 +50,7 @@ class ExactSum(Accumulator):
         self.units += int(state.get("thousandths") or 0) * _ONE // int(THOUSAND)
         self.rest += state.get("rest") or 0.0
         self.long_numbers += state.get("long_numbers") or 0.0
+        # Thousandths are not divided here, because it is their own sum as floats that may have been rounded.
         self.magnitude += (state.get("magnitude") or 0.0) + abs(state.get("thousandths") or 0.0)
 
     def merge(self, other: Self) -> None:
@@ -120,9 +122,9 @@ class Sum(StateAggregate):
 
     def finish(self, state: State, finishing: Finishing) -> Column:
         totals = self.totals(state)
-        shown = self.add(columns.finite(totals))
-        has_long_numbers = columns.reaches(state["long_numbers"], 1) or "rest" in shown
-        if has_long_numbers or self.is_too_large(state) or _has_lost_digits(state, shown):
+        state_of_totals = self.add(columns.finite(totals))
+        has_long_numbers = columns.reaches(state["long_numbers"], 1) or "rest" in state_of_totals
+        if has_long_numbers or self.is_too_large(state) or _has_lost_digits(state, state_of_totals):
             finishing.mark_approximate()
         return totals
 
@@ -130,7 +132,8 @@ class Sum(StateAggregate):
         return state.number
 
     def is_approximate(self, state: ExactSum) -> bool:
-        return state.long_numbers > 0 or state.is_too_large or _split_number(state.number) != (state.units, 0)
+        has_lost_digits = _split_number(state.number) != (state.units, 0)
+        return state.long_numbers > 0 or state.is_too_large or has_lost_digits
 
     @staticmethod
     def is_too_large(state: State) -> bool:
@@ -198,7 +201,7 @@ def _exact(state: State) -> Column:
     return total
 
 
-def _has_lost_digits(state: State, shown: State) -> bool:
+def _has_lost_digits(state: State, state_of_totals: State) -> bool:
     """True if a sum has more digits than the float that shows it, although that float looks short."""
     has_fractions = state["fraction"].null_count < len(state["fraction"])
-    return bool(has_fractions and pc.not_equal(_exact(state), _exact(shown)).true_count)
+    return bool(has_fractions and pc.not_equal(_exact(state), _exact(state_of_totals)).true_count)

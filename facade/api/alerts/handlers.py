@@ -76,12 +76,10 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     report = alerts.report(services.client, name)
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
-    warning = (
-        f"{alert.warning or ''} {recent_warning(services.within(rule.topics), rule, request.context.must_end)}".strip()
-    )
-    json_body.answer(
-        response, replace(alert, retired_groups=retired or msgspec.UNSET, warning=warning or msgspec.UNSET)
-    )
+    found = recent_warning(services.within(rule.topics), rule, request.context.must_end)
+    warning = f"{alert.warning or ''} {found}".strip()
+    alert = replace(alert, retired_groups=retired or msgspec.UNSET, warning=warning or msgspec.UNSET)
+    json_body.answer(response, alert)
 
 
 def put(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:

@@ -65,7 +65,7 @@ function Deliveries({ deliveries }) {
   );
 }
 
-/** The list has the warning of the evaluator. Only the rule's own route also searches for what keeps it quiet. */
+/** The list has only the evaluator's warning. GET /v1/alerts/NAME also searches for values that a rule cannot read. */
 function Warning({ rule }) {
   const [checked] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
   const warning = rule.warning ?? checked?.warning;

@@ -4,7 +4,7 @@ import { isFinal, jsonOf } from "./access.js";
 
 const REMEMBERED = 200; // outlines
 const RETRY_MS = 2000;
-const MAY_HAVE_STAGES = /\||^\s*(?:>|stats)\s/i; // the one stage that may begin a query needs no bar
+const MAY_HAVE_STAGES = /\||^\s*(?:>|stats)\s/i; // the one stage that may begin a query needs no pipe
 
 const requests = new Map(); // by the text of the query
 const answers = new Map();
@@ -73,7 +73,7 @@ export function useOutline(text, delayMs = 0) {
   return outline;
 }
 
-/** The outline of the text of a saved search or a rule, in which a bar may be a word; `text` is what to type for it. */
+/** The outline of the text of a saved search or a rule, in which a pipe may be a word; `text` is what to type for it. */
 export function useStoredOutline(stored) {
   const text = useOutline(stored).typed;
   return { text, outline: useOutline(text) };

@@ -69,7 +69,7 @@ export function withTerm(place, term, exclude) {
   return withTerms({ ...place, filter: narrowed(place.filter, term, exclude) }, []);
 }
 
-/** The query that also requires some terms. The filter of `place` must not be empty without any. */
+/** The query that also requires some terms. If there are none, `filter` must not be empty. */
 export function withTerms({ before, filter, after }, terms) {
   const condition = terms.reduce((text, term) => narrowed(text, term), filter);
   return `${before}${condition}${after}`.trim();

@@ -88,7 +88,10 @@ def rows_of(texts: pa.Array, groups: pa.Array | None) -> pa.RecordBatch:
 
 
 class NumberTable:
-    """The numbers of one step with their groups, in Arrow: Python would need long for each of their many points."""
+    """The numbers of one step, by group. They stay in Arrow, because Python would be too slow.
+
+    A *point* is a distinct number, or a bucket of close ones, with its count as `weight`.
+    """
 
     def __init__(self) -> None:
         self._skipped = 0
@@ -148,9 +151,11 @@ class NumberTable:
             self._sketched |= sketched
         else:
             _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
-        together: set[str | None] = {None} if self._sketched else set()
-        numbers, weights = _reduced(points, together).select(["point", "weight"]).sort_by("point").to_pydict().values()
-        _add_points(everything, numbers, weights, is_sketched=bool(together))
+        sketched_overall: set[str | None] = {None} if self._sketched else set()
+        numbers, weights = (
+            _reduced(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict().values()
+        )
+        _add_points(everything, numbers, weights, is_sketched=bool(sketched_overall))
 
     def _points(self) -> int:
         return sum(map(len, self._tables))
