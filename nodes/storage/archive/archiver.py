@@ -110,7 +110,7 @@ class Archiver:
         clock: Callable[[], float] = time.monotonic,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
-        self._journal, self._bucket, self._limits, self._role = journal.engine, bucket, limits, role
+        self._engine, self._bucket, self._limits, self._role = journal.engine, bucket, limits, role
         self._clock, self._now_ms = clock, now_ms
         journal.engine.local_bytes = limits.local_bytes
         self._uploader = Uploader(journal.engine, bucket, limits.grace_s, clock, role.has_all_peers)
@@ -136,48 +136,48 @@ class Archiver:
             tasks.create_task(self._publish_erasures())
             tasks.create_task(self._make_checkpoints())
             while True:
-                erased, is_busy = len(self._journal.erased), False
+                erased, is_busy = len(self._engine.erased), False
                 with contextlib.suppress(StoreError):
                     is_busy = await self.step()
                 ends_s = self._clock() + (0 if is_busy else POLL_S)
-                while self._clock() < ends_s and erased == len(self._journal.erased):
-                    seen = self._journal.changes.count
+                while self._clock() < ends_s and erased == len(self._engine.erased):
+                    seen = self._engine.changes.count
                     await asyncio.sleep(ERASURE_S)
-                    if erased == len(self._journal.erased):
-                        await self._journal.changes.wait(seen, ends_s - self._clock())
+                    if erased == len(self._engine.erased):
+                        await self._engine.changes.wait(seen, ends_s - self._clock())
 
     async def _make_checkpoints(self) -> None:
         """Checkpoint the manifests periodically while this node is the uploader, without blocking its rounds."""
         last: int | None = None
         while True:
-            seen = self._journal.changes.count
+            seen = self._engine.changes.count
             await asyncio.sleep(POLL_S)
             try:
                 last = await self.checkpoint(last) if self._is_uploader else last
             except StoreError as error:
                 logger.warning("the manifests could not be summed up in a checkpoint", reason=str(error))
                 await asyncio.sleep(CHECKPOINT_S)
-            await self._journal.changes.wait(seen)
+            await self._engine.changes.wait(seen)
 
     async def checkpoint(self, last: int | None = None) -> int | None:
         """Make a checkpoint if one is due; takes and returns the number of the last one, if that is known."""
-        journal, bucket, number = self._journal, self._bucket, self._uploader.head.number
-        objects = await journal.in_background(lambda log: catalog.totals(log.sql, Tier.OBJECT).segments)
+        engine, bucket, number = self._engine, self._bucket, self._uploader.head.number
+        objects = await engine.in_background(lambda log: catalog.totals(log.sql, Tier.OBJECT).segments)
         if number - (last or 0) < checkpoints.interval(objects):
             return last
-        last = max((n for n in await journal.request(partial(checkpoints.numbers, bucket)) if n <= number), default=0)
+        last = max((n for n in await engine.request(partial(checkpoints.numbers, bucket)) if n <= number), default=0)
         if number - last < checkpoints.interval(objects):
             return last
-        await journal.request(partial(checkpoints.store, bucket, await copies.read_sum(journal, bucket, number)))
+        await engine.request(partial(checkpoints.store, bucket, await copies.read_sum(engine, bucket, number)))
         return number
 
     async def _publish_erasures(self) -> None:
         """Publish erasures while a round is under way, however long its upload takes."""
         while True:
-            if len(self._journal.erased) == self._erased:
-                await self._journal.changes.wait(self._journal.changes.count)
+            if len(self._engine.erased) == self._erased:
+                await self._engine.changes.wait(self._engine.changes.count)
             await asyncio.sleep(ERASURE_S)
-            erased = len(self._journal.erased)
+            erased = len(self._engine.erased)
             if erased != self._erased and self._round.locked() and self._is_uploader:
                 with contextlib.suppress(StoreError):  # the next round tries again, and reports the failure
                     self._erased = erased
@@ -187,14 +187,14 @@ class Archiver:
         """Archive the present messages now if this node leads, adopt all uploads, and trim; raises StoreError."""
         sample = await self._sample()
         with contextlib.suppress(StoreError):  # the rounds report a failed bucket
-            await self._journal.compactor.settle()  # unresolved messages cannot be uploaded
+            await self._engine.compactor.settle()  # unresolved messages cannot be uploaded
         self._flushed_at, self._recheck_at_s = None, -math.inf
         while await self.step(flushed=sample.vector):
             pass
         if damage := self._damage():  # all else is done, but the caller must not take that for everything
             raise DamagedError(damage)
-        for name in self._journal.segments.damaged if self._is_uploader else ():
-            self._journal.segments.require_intact(name)
+        for name in self._engine.segments.damaged if self._is_uploader else ():
+            self._engine.segments.require_intact(name)
 
     async def step(self, *, flushed: Mapping[int, int] | None = None) -> bool:
         """Do one round of work; True if there may be more at once. Raises StoreError."""
@@ -216,18 +216,18 @@ class Archiver:
         return ArchiveReport(
             messages=size.archived_messages,
             size_bytes=size.archived_bytes,
-            copied_bytes=self._journal.segments.history_bytes,
+            copied_bytes=self._engine.segments.history_bytes,
             waiting=waiting,
             lag_s=max(lag_s, self._unpublished_s()),
             requests=self._bucket.requests,
             received_bytes=self._bucket.received_bytes,
             problem=self._problem(lag_s)[:REASON_CHARACTERS],
-            damaged_objects=len(self._journal.segments.lost),
+            damaged_objects=len(self._engine.segments.lost),
         )
 
     def _damage(self) -> str:
         """A sentence about one of the damaged objects; "" if none is known."""
-        lost = self._journal.segments.lost
+        lost = self._engine.segments.lost
         return lost[min(lost)] if lost else ""
 
     def _unpublished_s(self) -> float:
@@ -245,7 +245,7 @@ class Archiver:
                 "run `threefold restore` with this URL, or use another prefix"
             )
         if lag_s > self._limits.interval_s + LATE_S or self._unpublished_s() > BEHIND_S:
-            return "the first listed node does not upload" if self._journal.sealing else "this node does not seal"
+            return "the first listed node does not upload" if self._engine.sealing else "this node does not seal"
         return ""
 
     async def _work(self, flushed: Mapping[int, int] | None) -> bool:
@@ -260,13 +260,13 @@ class Archiver:
         if flushed is not None and self._flushed_at is None:
             self._flushed_at = head.number
         if not self._is_probed:
-            await self._journal.request(self._bucket.probe)
+            await self._engine.request(self._bucket.probe)
             self._is_probed = True
         if not await self._role.leads(sample.vector):
             self._uploader.step_down()
         else:
-            self._is_uploader = covers(sample.vector, head.vector) and self._journal.sealing
-        self._erased = len(self._journal.erased)
+            self._is_uploader = covers(sample.vector, head.vector) and self._engine.sealing
+        self._erased = len(self._engine.erased)
         has_published = self._is_uploader and await self._uploader.publish()
         settled = self._settled() if flushed is None else flushed
         await self._recheck_lost()
@@ -284,28 +284,28 @@ class Archiver:
 
     async def _recheck_lost(self) -> None:
         """Forget the damage of objects that are no longer listed, or that were put back. They are tried in turn."""
-        journal, segments = self._journal, self._journal.segments
+        engine, segments = self._engine, self._engine.segments
 
         def unneeded(log: Log) -> set[str]:
             return {name for name in slots.unlisted(log.sql, segments.lost) if not catalog.find(log.sql, name)}
 
         if segments.lost:
-            segments.clear_damage(await journal.in_background(unneeded))
+            segments.clear_damage(await engine.in_background(unneeded))
         if self._clock() >= self._recheck_at_s:
             try:
                 for name in itertools.islice(segments.lost, copies.AT_ONCE):
-                    await journal.request(partial(copies.download, journal, self._bucket, name))
+                    await engine.request(partial(copies.download, engine, self._bucket, name))
             except DamagedError:
                 self._recheck_at_s = self._clock() + RECHECK_S
 
     async def _trim(self, *, is_flush: bool) -> None:
         """Trim the copies if they exceed the limit, or if objects have changed; otherwise only from time to time."""
-        journal, limit_bytes, tiers = self._journal, self._limits.local_bytes, (Tier.FILE, Tier.OBJECT)
-        files, objects = await journal.in_background(lambda log: [catalog.totals(log.sql, tier) for tier in tiers])
-        is_full = journal.segments.history_bytes > max(limit_bytes - files.size_bytes, 0)
+        engine, limit_bytes, tiers = self._engine, self._limits.local_bytes, (Tier.FILE, Tier.OBJECT)
+        files, objects = await engine.in_background(lambda log: [catalog.totals(log.sql, tier) for tier in tiers])
+        is_full = engine.segments.history_bytes > max(limit_bytes - files.size_bytes, 0)
         if is_flush or is_full or objects != self._trimmed[0] or self._clock() >= self._trimmed[1]:
-            await copies.trim(journal, self._bucket, limit_bytes)
-            count = objects.segments * journal.segments.history_bytes // max(objects.size_bytes, 1)
+            await copies.trim(engine, self._bucket, limit_bytes)
+            count = objects.segments * engine.segments.history_bytes // max(objects.size_bytes, 1)
             self._trimmed = objects, self._clock() + count * COPY_S
 
     async def _do_next_job(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
@@ -330,18 +330,18 @@ class Archiver:
 
     async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
         """Upload if the files of a topic would fill an object, or all half of the disk, or if messages are overdue."""
-        journal, limits = self._journal, self._limits
+        engine, limits = self._engine, self._limits
         upload = partial(self._uploader.upload, settled, self._time_of)
         if is_flush or abs(self._now_ms() - self._uploader.head.uploaded_ms) >= 1_000 * limits.interval_s:
-            await journal.sealer.seal_all()
+            await engine.sealer.seal_all()
             return await upload(only_full=False)
-        files, unarchived = await journal.in_background(
-            lambda log: (catalog.totals(log.sql, Tier.FILE), Unarchived.of(log, journal.sizes))
+        files, unarchived = await engine.in_background(
+            lambda log: (catalog.totals(log.sql, Tier.FILE), Unarchived.of(log, engine.sizes))
         )
         is_urgent = 2 * files.visible_bytes > max(limits.local_bytes, SMALL_BYTES)
         if not (is_urgent or unarchived.is_full):
             return False
-        await journal.sealer.seal_all(unarchived.lagging)  # an upload ends at their first unsealed message
+        await engine.sealer.seal_all(unarchived.lagging)  # an upload ends at their first unsealed message
         quiet = () if is_urgent and unarchived.is_mostly_quiet else unarchived.quiet
         return await upload(only_full=not is_urgent, quiet=quiet)
 
@@ -349,7 +349,7 @@ class Archiver:
 
     async def _sample(self) -> _Sample:
         taken_s, taken_ms, was_in_sync = self._clock(), self._now_ms(), self._role.is_in_sync()
-        vector = await self._journal.in_background(lambda log: log.vector)
+        vector = await self._engine.in_background(lambda log: log.vector)
         sample = _Sample(taken_s, taken_ms if was_in_sync and self._role.is_in_sync() else 0, vector)
         if self._samples and vector == self._samples[-1].vector:  # keep its age, and note that it still holds
             last = self._samples.pop()
@@ -359,8 +359,8 @@ class Archiver:
 
     async def _note_progress(self, sample: _Sample) -> None:
         """Compare the journal with the last known manifest, for the report."""
-        head = await self._journal.in_background(lambda log: slots.head(log.sql))
-        if not head.number or not await self._journal.in_background(partial(uploads.has_erasures, after=head.removals)):
+        head = await self._engine.in_background(lambda log: slots.head(log.sql))
+        if not head.number or not await self._engine.in_background(partial(uploads.has_erasures, after=head.removals)):
             self._unpublished_since_s = None
         elif self._unpublished_since_s is None:
             self._unpublished_since_s = self._clock()
@@ -386,20 +386,20 @@ class Archiver:
         """Store the new manifests, after checking that the bucket still has the last known one."""
 
         async def read(number: int) -> ArchiveManifest | None:
-            return await self._journal.request(partial(manifest.read, self._bucket, self._journal.cluster_name, number))
+            return await self._engine.request(partial(manifest.read, self._bucket, self._engine.cluster_name, number))
 
-        head = await self._journal.in_background(lambda log: slots.head(log.sql))
+        head = await self._engine.in_background(lambda log: slots.head(log.sql))
         if head.number and not ((known := await read(head.number)) and known.head == head):
-            if not await self._journal.in_transaction(lambda log: slots.forget(log.sql)):
+            if not await self._engine.in_transaction(lambda log: slots.forget(log.sql)):
                 self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
                 raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
             head = Head()
         while new := await read(head.number + 1):
             if not head.number:
-                latest = partial(checkpoints.latest, self._bucket, self._journal.cluster_name)
-                new = await self._journal.request(latest) or new
-            manifest.check_owner(self._bucket, new, self._journal.cluster_id.text, vector)
-            self._uploader.replaced(await self._journal.in_transaction(partial(slots.note, manifest=new)))
+                latest = partial(checkpoints.latest, self._bucket, self._engine.cluster_name)
+                new = await self._engine.request(latest) or new
+            manifest.check_owner(self._bucket, new, self._engine.cluster_id.text, vector)
+            self._uploader.replaced(await self._engine.in_transaction(partial(slots.note, manifest=new)))
             head = new.head
         return head
 
@@ -410,10 +410,10 @@ class Archiver:
 
         Returns: whether they agree except for the slots that damage holds up, and the first error.
         """
-        journal, is_in_step = self._journal, True
+        engine, is_in_step = self._engine, True
         failure: StoreError | None = None
         self._uploader.held_up = []
-        changes, vector = await journal.in_background(lambda log: (slots.pending(log), log.vector))
+        changes, vector = await engine.in_background(lambda log: (slots.pending(log), log.vector))
         if covers(vector, head.removals) or not any(change.listed for change in changes):
             self._behind_since_s = None
         for group in slots.in_groups(changes):
@@ -422,7 +422,7 @@ class Archiver:
             has_all = all(present.get(span.origin, 0) >= span.upto for change in group for span in change.slot.spans)
             try:
                 is_due = (
-                    has_all and journal.sealing and (not replaces or await self._may_drop(replaces[0], head, vector))
+                    has_all and engine.sealing and (not replaces or await self._may_drop(replaces[0], head, vector))
                 )
                 is_in_step &= is_due and await self._adopt(group)
             except DamagedError as error:
@@ -431,7 +431,7 @@ class Archiver:
             except StoreError as error:
                 is_in_step, failure = False, failure or error
         if changes:
-            await journal.compactor.sweep()
+            await engine.compactor.sweep()
         return is_in_step, failure
 
     async def _may_drop(self, name: str, head: Head, vector: Mapping[int, int]) -> bool:
@@ -444,7 +444,7 @@ class Archiver:
         if self._behind_since_s is None:
             self._behind_since_s = self._clock()
         may_wait = self._clock() - self._behind_since_s < self._limits.grace_s
-        if may_wait and await self._journal.request(partial(self._bucket.size, name)) is not None:
+        if may_wait and await self._engine.request(partial(self._bucket.size, name)) is not None:
             return False
         logger.warning("the archive has removed messages before this node learned why", name=name)
         self._unexplained = head.removals
@@ -452,42 +452,42 @@ class Archiver:
 
     async def _adopt(self, group: list[PendingSlot]) -> bool:
         """Switch to the objects of a group; False if messages that they have keep changing here."""
-        journal = self._journal
+        engine = self._engine
         # Of two objects with one message, the later upload is shown.
         added = [(change.slot, change.slot.segment) for change in group if change.slot.segment]
         added.sort(key=lambda pair: pair[1].last_arrival, reverse=True)
         old = [change.listed for change in group if change.listed]
-        keeps_copies = not old or not all(map(journal.segments.is_remote, old))
-        downloaded = {segment.name for _, segment in added if journal.segments.is_remote(segment)}
+        keeps_copies = not old or not all(map(engine.segments.is_remote, old))
+        downloaded = {segment.name for _, segment in added if engine.segments.is_remote(segment)}
         waves = list(batched(added, lambda pair: pair[1].size_bytes, max_bytes=WAVE_BYTES, max_items=FAN_IN))
-        fetched = await copies.read(journal, self._bucket, [segment for wave in waves[:1] for _, segment in wave])
+        fetched = await copies.read(engine, self._bucket, [segment for wave in waves[:1] for _, segment in wave])
 
         async def switch() -> bool:
             adoption = Adoption(group)
             for number, wave in enumerate(waves):
                 content = (
-                    await copies.read(journal, self._bucket, [segment for _, segment in wave]) if number else fetched
+                    await copies.read(engine, self._bucket, [segment for _, segment in wave]) if number else fetched
                 )
                 if keeps_copies:
-                    await copies.keep(journal, content)
+                    await copies.keep(engine, content)
                 for slot, segment in wave:
-                    if not await journal.in_background(partial(adoption.add, slot=slot, segment=segment), content):
+                    if not await engine.in_background(partial(adoption.add, slot=slot, segment=segment), content):
                         return False
-            await journal.in_transaction(adoption.apply)
+            await engine.in_transaction(adoption.apply)
             return True
 
         for _ in range(2):
             with contextlib.suppress(ChangedError):
-                async with journal.compactor.lock:
+                async with engine.compactor.lock:
                     if await switch():
                         break
-            await journal.sealer.seal_all({segment.topic for _, segment in added})
+            await engine.sealer.seal_all({segment.topic for _, segment in added})
         else:
             return False
-        journal.segments.clear_damage([segment.name for segment in old])  # a node that was away has missed them
+        engine.segments.clear_damage([segment.name for segment in old])  # a node that was away has missed them
         with contextlib.suppress(StoreError):  # the compactor and the round repeat these, and report failures
-            await journal.compactor.expire()  # while the disk has the copies
+            await engine.compactor.expire()  # while the disk has the copies
             if keeps_copies and added:
-                await journal.compactor.sweep()
-                await copies.trim(journal, self._bucket, self._limits.local_bytes, downloaded)
+                await engine.compactor.sweep()
+                await copies.trim(engine, self._bucket, self._limits.local_bytes, downloaded)
         return True

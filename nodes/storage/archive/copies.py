@@ -31,72 +31,70 @@ HELD_MANIFESTS = 1_000  # are added up before more are read
 T = TypeVar("T")
 
 
-async def all_of(journal: StorageEngine, calls: Iterable[Callable[[], T]]) -> list[T]:
+async def all_of(engine: StorageEngine, calls: Iterable[Callable[[], T]]) -> list[T]:
     """Make calls to the bucket in parallel. If one fails, raise its error when all have ended."""
-    futures = list(map(journal.request, calls))
+    futures = list(map(engine.request, calls))
     await asyncio.gather(*futures, return_exceptions=True)
     return [future.result() for future in futures]
 
 
-async def read_sum(journal: StorageEngine, bucket: Bucket, last: int) -> ArchiveManifest:
+async def read_sum(engine: StorageEngine, bucket: Bucket, last: int) -> ArchiveManifest:
     """Combine the latest checkpoint with the manifests after it, at least up to `last`; raises StoreError."""
-    checkpoint = await journal.request(partial(checkpoints.latest, bucket, journal.cluster_name))
+    checkpoint = await engine.request(partial(checkpoints.latest, bucket, engine.cluster_name))
     manifests = [checkpoint] if checkpoint else []
     for start in range(checkpoint.head.number + 1 if checkpoint else 1, last + 1, AT_ONCE):
         numbers = range(start, min(start + AT_ONCE, last + 1))
-        manifests += await all_of(
-            journal, (partial(manifest.require, bucket, journal.cluster_name, n) for n in numbers)
-        )
+        manifests += await all_of(engine, (partial(manifest.require, bucket, engine.cluster_name, n) for n in numbers))
         if len(manifests) >= HELD_MANIFESTS:
-            manifests = [await journal.in_thread(partial(checkpoints.combined, manifests))]
-    return await journal.in_thread(partial(checkpoints.combined, manifests))
+            manifests = [await engine.in_thread(partial(checkpoints.combined, manifests))]
+    return await engine.in_thread(partial(checkpoints.combined, manifests))
 
 
-async def read(journal: StorageEngine, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
+async def read(engine: StorageEngine, bucket: Bucket, objects: Sequence[Segment]) -> Fetched:
     """The verified content of some objects, from their copies or from the bucket; raises StoreError."""
 
     def content(name: str) -> bytes:
         with contextlib.suppress(OSError):
-            if catalog.is_intact(name, data := journal.segments.folder.read(name)):
+            if catalog.is_intact(name, data := engine.segments.folder.read(name)):
                 return data
-            journal.segments.report(name, "its checksum is wrong")
-        if sentence := journal.segments.lost.get(name):
+            engine.segments.report(name, "its checksum is wrong")
+        if sentence := engine.segments.lost.get(name):
             raise DamagedError(sentence)
-        return download(journal, bucket, name)
+        return download(engine, bucket, name)
 
     fetched: Fetched = {}
     for start in range(0, len(objects), AT_ONCE):
         some = objects[start : start + AT_ONCE]
         for segment, data in zip(
-            some, await all_of(journal, (partial(content, segment.name) for segment in some)), strict=True
+            some, await all_of(engine, (partial(content, segment.name) for segment in some)), strict=True
         ):
             fetched[segment.name, (0, segment.size_bytes)] = data
     return fetched
 
 
-def download(journal: StorageEngine, bucket: Bucket, name: str) -> bytes:
+def download(engine: StorageEngine, bucket: Bucket, name: str) -> bytes:
     """A verified object. It blocks, notes the result in `Segments.lost`, and raises StoreError."""
     try:
         data = manifest.download(bucket, name)
     except DamagedError as error:
-        raise journal.segments.report_lost(name, str(error)) from error
-    journal.segments.clear_damage([name])
+        raise engine.segments.report_lost(name, str(error)) from error
+    engine.segments.clear_damage([name])
     return data
 
 
-async def keep(journal: StorageEngine, fetched: Fetched) -> None:
+async def keep(engine: StorageEngine, fetched: Fetched) -> None:
     """Store copies of whole objects. A full disk is no reason to stop, because adopting frees space."""
 
     def write() -> None:
         for (name, _), data in fetched.items():
             with contextlib.suppress(OSError):
-                if not journal.segments.folder.has(name):
-                    journal.segments.folder.write(name, data)
+                if not engine.segments.folder.has(name):
+                    engine.segments.folder.write(name, data)
 
-    await journal.in_thread(write)
+    await engine.in_thread(write)
 
 
-async def trim(journal: StorageEngine, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
+async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified: Collection[str] = ()) -> None:
     """Delete the copies that are not listed, and the oldest ones while all segment files exceed a size.
 
     Only topics that take more than their share lose copies, so a flood does not push out those of a small topic.
@@ -105,7 +103,7 @@ async def trim(journal: StorageEngine, bucket: Bucket, limit_bytes: int, verifie
     Raises:
         StoreError: the bucket cannot be used, or an object and its copy are both damaged, which holds up no other.
     """
-    segments = journal.segments
+    segments = engine.segments
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
         entries = {name: catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")}
@@ -120,25 +118,23 @@ async def trim(journal: StorageEngine, bucket: Bucket, limit_bytes: int, verifie
             used[segment.topic] += segment.size_bytes
         return listed, newest, used
 
-    copies, newest, used = await journal.in_background(survey)
+    copies, newest, used = await engine.in_background(survey)
     segments.history_bytes = sum(segment.size_bytes for segment in copies)
     surplus, share = [], _fair_share(used.values(), limit_bytes)
     for segment in copies:
         if used[segment.topic] > share and used.total() > limit_bytes:
             surplus.append(segment)
             used[segment.topic] -= segment.size_bytes
-    await _delete(journal, bucket, surplus, verified)
+    await _delete(engine, bucket, surplus, verified)
     # A new node has no copies. With the newest one it can show some messages without the bucket.
     if newest and newest not in copies and used.total() + newest.size_bytes <= limit_bytes:
-        await keep(journal, await read(journal, bucket, [newest]))
+        await keep(engine, await read(engine, bucket, [newest]))
         segments.history_bytes += newest.size_bytes
 
 
-async def _delete(
-    journal: StorageEngine, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]
-) -> None:
+async def _delete(engine: StorageEngine, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]) -> None:
     """Delete copies, and first repair their objects if necessary; raises DamagedError at the end if that fails."""
-    segments, failure = journal.segments, None
+    segments, failure = engine.segments, None
 
     def is_stored(segment: Segment) -> bool:
         if segment.name in verified:
@@ -147,11 +143,11 @@ async def _delete(
 
     for some in batched(surplus, lambda segment: segment.size_bytes, max_bytes=VERIFIED_BYTES, max_items=AT_ONCE):
         for segment, is_safe in zip(
-            some, await all_of(journal, (partial(is_stored, segment) for segment in some)), strict=True
+            some, await all_of(engine, (partial(is_stored, segment) for segment in some)), strict=True
         ):
             try:
-                if is_safe or await _put_back(journal, bucket, segment):
-                    await journal.in_thread(partial(segments.folder.remove, segment.name))
+                if is_safe or await _put_back(engine, bucket, segment):
+                    await engine.in_thread(partial(segments.folder.remove, segment.name))
                     segments.history_bytes -= segment.size_bytes
             except DamagedError as error:
                 failure = error
@@ -168,17 +164,17 @@ def _fair_share(sizes: Collection[int], limit_bytes: int) -> float:
     return math.inf
 
 
-async def _put_back(journal: StorageEngine, bucket: Bucket, segment: Segment) -> bool:
+async def _put_back(engine: StorageEngine, bucket: Bucket, segment: Segment) -> bool:
     """Upload the copy of a damaged or missing object; False if a later manifest may have erased messages from it."""
     name = segment.name
-    head, is_replaced = await journal.in_background(lambda log: (slots.head(log.sql), slots.unlisted(log.sql, [name])))
-    following = await journal.request(partial(manifest.read, bucket, journal.cluster_name, head.number + 1))
+    head, is_replaced = await engine.in_background(lambda log: (slots.head(log.sql), slots.unlisted(log.sql, [name])))
+    following = await engine.request(partial(manifest.read, bucket, engine.cluster_name, head.number + 1))
     if following or is_replaced:
         return False
-    (data,) = (await read(journal, bucket, [segment])).values()
-    if not await journal.request(partial(bucket.create, name, data)):  # it is True if another node was faster
-        await journal.request(partial(bucket.delete, name))
-        await journal.request(partial(bucket.create, name, data))
-    await journal.request(partial(download, journal, bucket, name))
+    (data,) = (await read(engine, bucket, [segment])).values()
+    if not await engine.request(partial(bucket.create, name, data)):  # it is True if another node was faster
+        await engine.request(partial(bucket.delete, name))
+        await engine.request(partial(bucket.create, name, data))
+    await engine.request(partial(download, engine, bucket, name))
     logger.warning("an object of the archive was damaged or missing, and was uploaded again", name=name)
     return True

@@ -82,27 +82,27 @@ def _list_all(log: LogWriter, archive: ArchiveManifest, present: set[str]) -> No
         slots.mark_followed(log.sql, slot)
 
 
-async def _hide_repeated(journal: StorageEngine, spooled: Sequence[Record]) -> None:
+async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> None:
     """Show only the later copy of a message that was uploaded or spooled again because it had changed."""
 
     def hide(log: LogWriter, repeated: Sequence[tuple[str, list[int], list[Sums]]]) -> None:
         for name, rows, sums in repeated:
             log.hide(name, rows, sums)
 
-    objects = await journal.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
+    objects = await engine.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
     for start in range(0, len(objects), AT_ONCE):
         checks = (
-            journal.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
+            engine.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
         )
         if repeated := [entry for entry in await asyncio.gather(*checks) if entry[1]]:
-            await journal.in_transaction(partial(hide, repeated=repeated))
+            await engine.in_transaction(partial(hide, repeated=repeated))
     for topic in sorted({record.topic for record in spooled}):
         message_ids = [record.id for record in spooled if record.topic == topic]
         try:
-            if repeated := await journal.in_background(partial(_with_ids, topic=topic, message_ids=message_ids)):
-                await journal.in_transaction(partial(hide, repeated=repeated))
+            if repeated := await engine.in_background(partial(_with_ids, topic=topic, message_ids=message_ids)):
+                await engine.in_transaction(partial(hide, repeated=repeated))
         except DamagedError:
-            await journal.in_transaction(partial(LogWriter.defer, entries=list(map(Unresolved, message_ids))))
+            await engine.in_transaction(partial(LogWriter.defer, entries=list(map(Unresolved, message_ids))))
 
 
 def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[str, list[int], list[Sums]]]:
@@ -134,21 +134,21 @@ def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
     return segment.name, rows, reader.sums(rows)
 
 
-async def _merge_twins(journal: StorageEngine, twin_ids: Iterable[str]) -> None:
+async def _merge_twins(engine: StorageEngine, twin_ids: Iterable[str]) -> None:
     """Merge the messages again that the cluster merged after their upload."""
     for some in batched(sorted(twin_ids), len, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
-        stored = await journal.in_background(partial(Log.get, message_ids=some))
+        stored = await engine.in_background(partial(Log.get, message_ids=some))
         entries = [Unresolved(record.id, record.key, key_time_ms(record)) for record, *_ in stored.values()]
-        await journal.in_transaction(partial(LogWriter.defer, entries=entries))
-    await _settle(journal)
+        await engine.in_transaction(partial(LogWriter.defer, entries=entries))
+    await _settle(engine)
 
 
-async def _settle(journal: StorageEngine) -> None:
+async def _settle(engine: StorageEngine) -> None:
     """Apply the pending removals. Those within a damaged object stay pending, so the node hides their messages."""
     try:
-        await journal.compactor.settle()
-        while await journal.in_background(lambda log: log.pending.has_unresolved):  # an erasure has revealed a key
-            await journal.compactor.settle()
+        await engine.compactor.settle()
+        while await engine.in_background(lambda log: log.pending.has_unresolved):  # an erasure has revealed a key
+            await engine.compactor.settle()
     except StoreError:
-        if not journal.segments.lost:
+        if not engine.segments.lost:
             raise

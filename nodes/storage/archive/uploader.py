@@ -57,7 +57,7 @@ class Uploader:
     """Creates manifests. All jobs raise StoreError; all but `publish` need a catalog that matches the manifests.
 
     Args:
-        journal, bucket: where the messages are, and where they go.
+        engine, bucket: where the messages are, and where they go.
         grace_s: how long an object stays after a manifest has replaced it, for nodes that still read it.
         clock: returns seconds from any start.
         has_all_peers: returns whether every node of the cluster is in sync.
@@ -70,17 +70,17 @@ class Uploader:
 
     def __init__(
         self,
-        journal: StorageEngine,
+        engine: StorageEngine,
         bucket: Bucket,
         grace_s: float,
         clock: Callable[[], float],
         has_all_peers: Callable[[], bool],
     ) -> None:
         self._has_all_peers = has_all_peers
-        self._journal, self._bucket, self._grace_s, self._clock = journal, bucket, grace_s, clock
-        self._rest = Pace(journal.last_arrival, journal.sleep).rest
-        self._urgent_rest = Pace(journal.last_arrival, journal.sleep, factor=URGENT_REST).rest
-        self._rewrite_pace = RewritePace(lambda: len(journal.erased))
+        self._engine, self._bucket, self._grace_s, self._clock = engine, bucket, grace_s, clock
+        self._rest = Pace(engine.last_arrival, engine.sleep).rest
+        self._urgent_rest = Pace(engine.last_arrival, engine.sleep, factor=URGENT_REST).rest
+        self._rewrite_pace = RewritePace(lambda: len(engine.erased))
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
         self._list_at_s, self._purged_s = -math.inf, clock()
         self._listing: Iterator[list[str]] | None = None
@@ -88,9 +88,9 @@ class Uploader:
         self._examined_spool: object = None  # its name, and the removals that it is known to lack
         self._cached_spool: tuple[str, spool.Spooled] = "", {}  # the name and records of the last one read or written
         self._completed_without: set[str] | None = None  # the damaged files at `_complete_spool`; None if it is due
-        self._planner = MergePlanner(journal, Tier.OBJECT, self._may_merge)
-        self._unindexed = UnindexedSegments(journal, Tier.OBJECT)
-        self._large_pace = LargeMergePace(journal.last_arrival, clock)
+        self._planner = MergePlanner(engine, Tier.OBJECT, self._may_merge)
+        self._unindexed = UnindexedSegments(engine, Tier.OBJECT)
+        self._large_pace = LargeMergePace(engine.last_arrival, clock)
         self._unlisted: set[str] = set()  # objects of failed jobs, and of the listing, that may be orphans
         self._sent_twins: dict[str, str] = {}
         self._damaged_since_s: dict[str, float] = {}  # by the name of a local file
@@ -122,9 +122,9 @@ class Uploader:
             only_full: wait for more if the objects would not fill half a segment.
             quiet: the topics whose messages go into the spool.
         """
-        journal, limits, head = self._journal, self._journal.sizes, self.head
+        engine, limits, head = self._engine, self._engine.sizes, self.head
         left_out, spooled = self._unrepaired(), await self._read_spool()
-        with journal.segments.pinned():  # the readers outlive their snapshot
+        with engine.segments.pinned():  # the readers outlive their snapshot
             choose = partial(
                 uploads.oldest,
                 head=head,
@@ -134,10 +134,10 @@ class Uploader:
                 spooled=spooled,
                 only_full=only_full,
                 left_out=left_out,
-                spools_unresolved=bool(left_out or journal.segments.lost),
+                spools_unresolved=bool(left_out or engine.segments.lost),
                 unadopted=[change.slot for change in self.held_up],
             )
-            if not (upload := await journal.in_background(choose)):
+            if not (upload := await engine.in_background(choose)):
                 return False
             added = await self._put(uploads.encode_upload(upload, head.number + 1, limits, self._rest))
         await self._commit(
@@ -154,7 +154,7 @@ class Uploader:
 
         It may run beside another job.
         """
-        if self.head.number and await self._journal.in_background(
+        if self.head.number and await self._engine.in_background(
             partial(uploads.has_erasures, after=self.head.removals)
         ):
             await self._commit([])
@@ -167,7 +167,7 @@ class Uploader:
         It waits for the end of a bulk erasure. A flush does not, but leaves out the objects that were added after
         `flushed_at`, the number of the manifest at its start. So it ends while erasures go on.
         """
-        is_purge, erased = self._clock() - self._purged_s >= EXPIRED_S, len(self._journal.erased)
+        is_purge, erased = self._clock() - self._purged_s >= EXPIRED_S, len(self._engine.erased)
 
         if await self._rewrite_spool(erased) or await self._complete_spool():
             return True
@@ -182,9 +182,9 @@ class Uploader:
                 ]
             return due, [Slot(slots.number_of(log.sql, segment.name), None) for segment in expired]
 
-        due, emptied = await self._journal.in_background(find)
+        due, emptied = await self._engine.in_background(find)
         if due:
-            await self._journal.require_checked_catalog()
+            await self._engine.require_checked_catalog()
         if emptied:
             await self._commit(emptied)
             return True
@@ -195,7 +195,7 @@ class Uploader:
             if segment.urgent and flushed_at is None and self._rewrite_pace.must_wait(self._clock()):
                 continue
             if self._examined.get(segment.name) != (segment.messages, erased):
-                if await self._replace(merge_policy.rewrite_of(segment, self._journal.sizes)):
+                if await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes)):
                     return True
                 self._examined[segment.name] = segment.messages, erased
         self._purged_s = self._clock() if is_purge else self._purged_s
@@ -212,17 +212,17 @@ class Uploader:
     async def add_index(self) -> bool:
         """Rewrite an object of an earlier version, which gives it a search index; False if none is left."""
         if (segment := await self._unindexed.next()) and self._is_replaceable(segment):
-            return await self._replace(merge_policy.rewrite_of(segment, self._journal.sizes), only_wasteful=False)
+            return await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes), only_wasteful=False)
         return False
 
     async def sweep(self) -> bool:
         """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
-        journal = self._journal
+        engine = self._engine
         if self.head.number and self._clock() >= self._list_at_s:
             await self._list_next_page()
         if self.head.number and self._unlisted:
             names = set(self._unlisted)
-            orphans = await journal.in_background(lambda log: slots.unlisted(log.sql, names))
+            orphans = await engine.in_background(lambda log: slots.unlisted(log.sql, names))
             orphans -= self._garbage.keys()
             if not orphans or await self._commit([]):
                 self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may have listed it in this round
@@ -237,7 +237,7 @@ class Uploader:
         ]
         for start in range(0, len(due), AT_ONCE):
             some = due[start : start + AT_ONCE]
-            await copies.all_of(journal, [partial(self._bucket.delete, name) for name in some])
+            await copies.all_of(engine, [partial(self._bucket.delete, name) for name in some])
             for name in some:
                 del self._garbage[name]
         return False
@@ -248,7 +248,7 @@ class Uploader:
         return segment.topic not in topics and self._is_replaceable(segment)
 
     def _is_replaceable(self, segment: Segment) -> bool:
-        return not (self._journal.segments.is_damaged(segment.name) or self._must_stay(segment))
+        return not (self._engine.segments.is_damaged(segment.name) or self._must_stay(segment))
 
     def _must_stay(self, segment: Segment) -> bool:
         """True if an object may not be replaced or removed now.
@@ -267,9 +267,7 @@ class Uploader:
     def _unrepaired(self) -> set[str]:
         """The local files that have been damaged for REPAIR_S."""
         now_s = self._clock()
-        self._damaged_since_s = {
-            name: self._damaged_since_s.get(name, now_s) for name in self._journal.segments.damaged
-        }
+        self._damaged_since_s = {name: self._damaged_since_s.get(name, now_s) for name in self._engine.segments.damaged}
         return {name for name, since_s in self._damaged_since_s.items() if now_s - since_s >= REPAIR_S}
 
     async def _rewrite_spool(self, erased: int) -> bool:
@@ -277,14 +275,14 @@ class Uploader:
         head, state = self.head, (self.head.spool, erased, self._clock() // EXPIRED_S)
         if not head.spool or state == self._examined_spool:
             return False
-        damaged, present = self._journal.segments.damaged, await self._read_spool()
+        damaged, present = self._engine.segments.damaged, await self._read_spool()
 
         def examine(log: Log) -> tuple[spool.Spooled, bool]:
             spooled = spool.collect(log, head.vector, lambda _topic: True, present, damaged)
             ahead = set(spool.collect_ahead(log, head.vector, present, damaged))
             return spooled, spooled == spool.up_to_vector(present) and ahead.issuperset(present.get(spool.AHEAD, ()))
 
-        spooled, is_current = await self._journal.in_background(examine)
+        spooled, is_current = await self._engine.in_background(examine)
         if present and is_current:
             self._examined_spool = state
             return False
@@ -296,11 +294,11 @@ class Uploader:
 
         The cut-off of a compaction is archived without its copies by 0.3.0, and while they are in a damaged file.
         """
-        head, damaged = self.head, set(self._journal.segments.damaged)
+        head, damaged = self.head, set(self._engine.segments.damaged)
         if not head.number or damaged == self._completed_without:
             return False
         present = await self._read_spool()
-        ahead = await self._journal.in_background(lambda log: spool.collect_ahead(log, head.vector, present, damaged))
+        ahead = await self._engine.in_background(lambda log: spool.collect_ahead(log, head.vector, present, damaged))
         is_complete = set(ahead).issubset(present.get(spool.AHEAD, ()))
         if is_complete or await self._commit([], spooled=spool.up_to_vector(present)):
             self._completed_without = damaged
@@ -311,7 +309,7 @@ class Uploader:
         if not (name := self.head.spool):
             return {}
         if name != self._cached_spool[0]:
-            self._cached_spool = name, await self._journal.request(partial(spool.read_if_intact, self._bucket, name))
+            self._cached_spool = name, await self._engine.request(partial(spool.read_if_intact, self._bucket, name))
         return self._cached_spool[1]
 
     async def _put_spool(self, spooled: spool.Spooled) -> str | UnsetType:
@@ -320,17 +318,17 @@ class Uploader:
             return UNSET
         if spooled == await self._read_spool():
             return self.head.spool
-        data = await self._journal.in_thread(partial(spool.encode, spooled))
+        data = await self._engine.in_thread(partial(spool.encode, spooled))
         self._unlisted.add(name := spool.new_name(self.head.number + 1, data))
-        await self._journal.request(partial(self._bucket.create, name, data))
-        await self._journal.request(partial(spool.download, self._bucket, name))
+        await self._engine.request(partial(self._bucket.create, name, data))
+        await self._engine.request(partial(spool.download, self._bucket, name))
         self._cached_spool = name, spooled
         return name
 
     async def _list_next_page(self) -> None:
         pages = (page for folder in (SPOOL, HISTORY) for page in self._bucket.pages(folder) if page)
         listing, self._listing = self._listing or pages, None  # after an error it begins again
-        while names := await self._journal.request(partial(next, listing, list[str]())):
+        while names := await self._engine.request(partial(next, listing, list[str]())):
             self._unlisted.update(filter(manifest.is_object_name, names))
             if len(names) >= PAGE_NAMES:
                 self._listing, self._list_at_s = listing, self._clock() + PAGE_S
@@ -339,13 +337,13 @@ class Uploader:
 
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
         """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
-        journal, old = self._journal, merge.sources
-        await journal.require_checked_catalog()
+        engine, old = self._engine, merge.sources
+        await engine.require_checked_catalog()
         try:
-            fetched = await copies.read(journal, self._bucket, old)
+            fetched = await copies.read(engine, self._bucket, old)
         except DamagedError:
             return True  # the damage is noted, so the next round takes other objects
-        readers = await journal.in_background(
+        readers = await engine.in_background(
             lambda log: [uploads.without_removed(log, segment) for segment in old], fetched
         )
         if only_wasteful and len(old) == 1 and not readers[0].segment.mask:
@@ -353,8 +351,8 @@ class Uploader:
         readers = [reader for reader in readers if reader.segment.messages]
         number = self.head.number + 1
         rest = self._urgent_rest if any(segment.urgent for segment in old) else self._rest
-        added = await self._put(uploads.encode_merge(readers, number, journal.sizes, rest, is_large=merge.is_large))
-        numbers = await journal.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
+        added = await self._put(uploads.encode_merge(readers, number, engine.sizes, rest, is_large=merge.is_large))
+        numbers = await engine.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
         await self._commit([*added, *(Slot(number, None) for number in numbers)], is_merge=bool(added))
         return True
 
@@ -367,10 +365,10 @@ class Uploader:
             return new.slot
 
         added = list[Slot]()
-        while steps := await self._journal.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
+        while steps := await self._engine.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
             some = list(filter(None, steps))
             self._unlisted.update(new.slot.name for new in some)
-            added += await copies.all_of(self._journal, [partial(put, new) for new in some])
+            added += await copies.all_of(self._engine, [partial(put, new) for new in some])
         return added
 
     async def _commit(
@@ -386,7 +384,7 @@ class Uploader:
         """
         async with self.lock:
             head, present = replace(self.head, **progress), await self._read_spool()
-            if (damaged := set(self._journal.segments.damaged)) != self._completed_without:
+            if (damaged := set(self._engine.segments.damaged)) != self._completed_without:
                 self._completed_without = None
 
             def read(log: Log) -> tuple[dict[int, int], list[Record], dict[str, str], spool.Spooled | None]:
@@ -400,12 +398,12 @@ class Uploader:
                     records = records | {spool.AHEAD: ahead} if ahead else records
                 return log.vector, removals, uploads.twins(log.sql), records
 
-            vector, removals, twins, new_spool = await self._journal.in_background(read)
+            vector, removals, twins, new_spool = await self._engine.in_background(read)
             spool_name = head.spool if new_spool is None else await self._put_spool(new_spool)
             new = ArchiveManifest(
                 format=MERGE_FORMAT if is_merge else FORMAT,
-                cluster=self._journal.cluster_name,
-                family=self._journal.cluster_id.family,
+                cluster=self._engine.cluster_name,
+                family=self._engine.cluster_id.family,
                 head=replace(
                     head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, spool=spool_name
                 ),
@@ -414,7 +412,7 @@ class Uploader:
                 twins=dict(twins.items() - self._sent_twins.items()),
             )
             new = replace(new, format=TOPICS_FORMAT) if new.has_topics else new
-            if not await self._journal.request(partial(manifest.commit, self._bucket, new)):
+            if not await self._engine.request(partial(manifest.commit, self._bucket, new)):
                 return False
             self.head, self._sent_twins = new.head, twins
         self._unlisted.difference_update([new.head.spool, *(slot.name for slot in changed)])
