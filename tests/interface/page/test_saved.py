@@ -76,7 +76,7 @@ def test_stages_are_completed_and_valid_queries_are_remembered(page, shared_host
         box.press_sequentially(typed)
         expect(options.first.locator("bdi")).to_have_text(suggested)
         box.press("Tab")
-    expect(box).to_have_value("crate | stats distinct(depot) as n | sort n ")
+    expect(box).to_have_value("crate | stats distinct(depot) as n | sort n")
 
     search(page, "(crate")
     expect(box).to_have_attribute("aria-invalid", "true")
