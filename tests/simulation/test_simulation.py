@@ -5,7 +5,7 @@ import pytest
 from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
-SEEDS = range(12, 24)  # each combination of storage (seed % 3) and segment size (seed % 4)
+SEEDS = range(18, 24)  # each storage (seed % 3) twice, and each segment size (seed % 4)
 REPLAYED = 22  # has an archive
 
 

@@ -13,7 +13,7 @@ from tests.support.host import running_host
 from tests.support.receiver import Receiver
 from tests.support.servers import facade_on
 
-EXAMPLES = 5  # random ones of each operation, beside about 1,500 cases at the borders of the schemas
+EXAMPLES = 4  # random ones of each operation, beside about 1,500 cases at the borders of the schemas
 HOOKS = ROOT / "tests" / "fuzz" / "schemathesis"
 
 

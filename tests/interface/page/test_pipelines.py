@@ -114,10 +114,11 @@ def test_the_outline_is_requested_again_after_a_failure(page, log):
     expect(page.locator(".numbers dd")).to_have_text("12")
 
 
-def test_the_example_of_every_stage_and_function_gives_a_result(strict_page, log):
+def test_the_example_of_every_stage_gives_a_result(strict_page, log):
+    """The page treats all functions alike, and test_contracts.py runs their examples."""
     page = strict_page
     page.goto(url(log))
-    for example in dict.fromkeys(entry.example for entry in ENTRIES):
+    for example in dict.fromkeys(entry.example for entry in reference.row_stages() + reference.table_stages()):
         with page.expect_response(lambda response: "v1/table" in response.url and "limit+1001" in response.url):
             search(page, example)
         expect(page.locator(".grid, .numbers")).to_be_visible()

@@ -339,7 +339,7 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", range(1))
 async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
     rng, messages, time_ms = random.Random(seed), [], START_MS

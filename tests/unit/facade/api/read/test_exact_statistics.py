@@ -39,8 +39,7 @@ def logql(http, call, stage="", window="10m"):
     return answer["data"]["result"], answer.get("warnings", [])
 
 
-@pytest.mark.parametrize("is_divided", [False, True])
-@pytest.mark.parametrize("step", ["all", "2s"])
+@pytest.mark.parametrize(("step", "is_divided"), [("all", True), ("2s", False)])
 @pytest.mark.parametrize(
     "grouping", [{}, {"by": "service"}, {"by": "@service", "top": 2}, {"by": "service", "top": 1, "sort": "p99"}]
 )

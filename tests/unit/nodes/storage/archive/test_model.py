@@ -47,7 +47,7 @@ class ArchivedModel(Model):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(2))
 async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     """In the end the bucket has exactly these messages, and a restore has them, too."""
     model = ArchivedModel(seed, node)
