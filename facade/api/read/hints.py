@@ -101,8 +101,9 @@ _FOREIGN_CONDITIONS = (
         rf"{_NAME}([<>]=?[\d.]+) ([num]?s|sec|seconds|min|h|(?i:[kmgt]i?b))(?![^\s)])",
         r"Write a unit without a space: \1\2\3.",
     ),
-    (r"@shape\(([^()]*)\)!?=\(", r'A shape takes no list. Use OR: (@shape(\1)="/a/*" OR @shape(\1)="/b/*").'),
-    (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \110.0.0.0/8."),
+    (r"@shape\(([^()]*)\)!=\(", r'A shape takes no list. Write @shape(\1)!="/a/*" @shape(\1)!="/b/*".'),
+    (r"@shape\(([^()]*)\)=\(", r'A shape takes no list. Use OR: (@shape(\1)="/a/*" OR @shape(\1)="/b/*").'),
+    (rf"{_EQUALS}ip\(", r"For the addresses of a network, write \g<1>10.0.0.0/8."),
     (rf"{_EQUALS}(\d)[xX]{{2}}(?!\S)", r"For a class of numbers, write \1\2*."),
     (rf'{_EQUALS}"[^"]*\*', r'Inside quotes, * is an ordinary character. Put it outside, such as \1"web "*.'),
     (rf"{_EQUALS}[\u2018-\u201f«]", r'Put a value in straight double quotes, such as \1"web 1".'),
@@ -110,7 +111,7 @@ _FOREIGN_CONDITIONS = (
 )
 
 # Places where a `|` is searched for, although it looks like the start of a stage.
-_ATTACHED_PIPE = r"(?<![^\s(])[^\s~|]+\|"  # `a|`, but not `msg~a|b`
+_ATTACHED_PIPE = r"(?<!\S)[^\s~|]+\|"  # `a|`, but not `msg~a|b`
 _PIPE_BETWEEN_COMPARISONS = r"(?<![^\s(])[\w.@]+=[^\s~|]+\|\s*\w+[=~<>!]"  # `a=1|b>2`
 _WORD_AFTER_PIPE = r"(?i)(?:(?<!\S)[^\s~|]*\|\s*|\A(?=stats\s+\w+\())(\w+)(?=\s+\S)"  # `| sort a`, or a leading `stats`
 _FIRST_EXTRACTION = r"\|\s+(?:extract|regexp)\b"  # from here on, each `|` begins a stage

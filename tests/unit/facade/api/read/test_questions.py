@@ -381,7 +381,8 @@ def test_a_pipe_without_a_space_before_it_is_explained(get, store, route, q):
     assert "a space before" in get(route, q=f"{q} | fields host")["hint"]
 
 
-def test_a_stage_that_needs_no_space_gets_no_hint(get, store):
+@pytest.mark.parametrize("q", ["> host=b|math took * 2 as twice", "> msg~(slow|failed)"])
+def test_a_pipe_that_needs_no_space_gets_no_hint(get, store, q):
     store(REQUESTS)
 
-    assert "hint" not in get("messages", q="> host=b|math took * 2 as twice")
+    assert "hint" not in get("messages", q=q)

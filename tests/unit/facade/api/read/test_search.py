@@ -75,6 +75,7 @@ def test_the_documented_mistakes_and_questions_are_answered(http, get):
         *(("status=500,503", "status=(500, 503)"), ("status in (500, 503)", "status=(500, 503)")),
         *(("host=web-1 host=web-2", "host=(web-1, web-2)"), ("host=web-1&level=error", "by spaces")),
         *(("status!=2xx", "status!=2*"), ("-host=a,b", "-host=(a, b)"), ("host=a,b,c", "host=(a, b, …)")),
+        *(('ip!=ip("10.0.0.0/8")', "write ip!=10.0.0.0/8"), ("@shape(p)!=(a,b)", '@shape(p)!="/a/*"')),
         *(("status=5xx", "status=5*"), ('host="web-*"', "outside"), ("“disk full”", "straight")),
         *((r'"C:\temp"', "backslash"), ("exit code -9", '"-9"'), ("Host=web-1", "mean host?")),
         *(("disk.*full", "regular"), ('a|extract "<b>"', "spaces around"), ("a | extract <b>", "double quotes")),
