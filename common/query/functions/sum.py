@@ -18,6 +18,7 @@ DIGITS = 15  # significant ones that every float keeps
 DECIMALS = 18  # that are added exactly
 SMALL = 2**32  # millions of whole numbers below this add up to less than EXACT_FLOATS
 THOUSAND = 1_000.0
+LOG_ERROR = 1e-13  # log10 rounds 9999999.99999999 up to 7, which would cost a digit; one more does no harm
 
 _ONE: int = 10**DECIMALS
 
@@ -164,7 +165,7 @@ def _split_number(number: float) -> tuple[int, float]:
         return 0, number
     if number == int(number):
         return int(number) * _ONE, 0.0
-    whole_digits = math.floor(math.log10(abs(number))) + 1
+    whole_digits = math.floor(math.log10(abs(number)) - LOG_ERROR) + 1
     scale: int = 10 ** min(max(DIGITS - whole_digits, 0), DECIMALS)
     scaled = round(number * scale)
     return scaled * (_ONE // scale), number - scaled / scale
@@ -174,7 +175,8 @@ def _split(values: Column) -> State:
     """The parts of some numbers, each rounded to DIGITS. `rest` is left out if that changes none of them."""
     magnitudes = pc.abs(values)
     fitting = pc.if_else(pc.less(magnitudes, float(EXACT_FLOATS)), values, 0.0)
-    exponents = pc.floor(pc.log10(pc.add(magnitudes, sys.float_info.min)))  # 0 has no logarithm
+    logarithms = pc.log10(pc.add(magnitudes, sys.float_info.min))  # 0 has no logarithm
+    exponents = pc.floor(pc.subtract(logarithms, LOG_ERROR))
     wanted = pc.subtract(DIGITS - 1.0, exponents).cast(pa.int64(), safe=False)
     decimals = pc.if_else(pc.less(wanted, 0), 0, pc.if_else(pc.greater(wanted, DECIMALS), DECIMALS, wanted))
     scale = pa.array([10.0**power for power in range(DECIMALS + 1)]).take(decimals)

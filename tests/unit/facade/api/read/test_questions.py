@@ -386,3 +386,13 @@ def test_a_pipe_that_needs_no_space_gets_no_hint(get, store, q):
     store(REQUESTS)
 
     assert "hint" not in get("messages", q=q)
+
+
+@pytest.mark.parametrize("values", [[9999999999999.99, -9999999999999.98], [9999999.99999999, -9999999.98999999]])
+def test_a_sum_is_exact_just_below_a_power_of_ten(get, store, values):
+    store({"x": value} for value in values)
+
+    answer = get("table", q="| stats sum(x)")
+
+    assert [[0.01]] == answer["rows"]
+    assert "approximate" not in answer
