@@ -396,6 +396,9 @@ class StageParser(ConditionParser, ABC):
         operator = self.take(r"\s*(!=|!~|<=|>=|==|[=~<>])\s*")
         if not operator:
             raise mistake
+        if self._query.endswith("-", 0, start) and isinstance(left, Arithmetic):
+            reason = "a minus here would negate the whole comparison; write NOT for that, or else subtract from 0"
+            self.fail(reason, "| where 0 - (a + b) < -2", start - 1)
         relation = operator[1].replace("==", "=")
         if expressions.gives_text(left):
             return self._test(self.intermediate(left, start), relation)

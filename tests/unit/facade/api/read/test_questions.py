@@ -325,6 +325,7 @@ def test_a_sort_that_cannot_find_the_slowest_says_how_it_could(get, store, value
         ("| where now()-@time<1h | stats count()", "| math now(…)"),
         ("| stats count() by dur | where lower(dur) = lower(dur)", 'with the text "lower(dur)"'),
         ("| stats count() as n | fields n | math n / total(n) as share", "must keep @time"),
+        ("| stats count() as n | where -(n+1)<-2", "negate the whole comparison"),
         ("@shape(dur)=(a,b) | stats count()", "takes no list"),
         ("| fields dur | stats count()", "must keep @time"),
     ],
