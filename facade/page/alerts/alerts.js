@@ -175,7 +175,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     </p>
     <dl>${facts.map(([what, text, isWrong]) => html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`)}</dl>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    <${Warning} key=${rule.changed} rule=${rule} />
+    <${Warning} key=${`${rule.window} ${rule.topic} ${rule.query}`} rule=${rule} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>

@@ -192,6 +192,8 @@ def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_val
     expect(rule.locator(".notice")).to_contain_text("3.000, 0.020")
     rule.get_by_role("button", name="Edit").click()
     expect(rule.locator(".preview")).to_contain_text("3.000, 0.020")
+    client.put_alert("compared", "repeated", notify="ops")
+    expect(rule.locator("p.notice")).to_have_count(0)
     client.remove_alert("compared")
 
 
