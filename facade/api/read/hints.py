@@ -347,4 +347,6 @@ def _for_syntax(term: Term, typed: str) -> str:
     if not found or re.search(f'"{spelling}"', typed, re.IGNORECASE):  # a phrase is meant as it is
         return ""
     word = (found[0] if ":" in found[0] else found[0].lower())[:100]  # field names are case-sensitive
-    return _expanded((re.fullmatch(pattern, word), template) for pattern, template in _FOREIGN)
+    hint = _expanded((re.fullmatch(pattern, word), template) for pattern, template in _FOREIGN)
+    is_negated_field = ":" in word and typed.endswith("-", 0, found.start())
+    return f"{hint} Keep the minus before it." if hint and is_negated_field else hint
