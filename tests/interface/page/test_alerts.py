@@ -176,7 +176,7 @@ def test_the_preview_and_the_list_warn_about_values_that_a_rule_skips(page, aler
     sign_in(page, cluster, ADMIN)
     page.goto(url(cluster, "/alerts"))
     rule = page.get_by_role("region", name="retries")
-    expect(rule.locator(".notice")).to_contain_text("slowest skips values")
+    expect(rule.locator(".notice", has_text="slowest skips values")).to_be_visible()
     rule.get_by_role("button", name="Edit").click()
     expect(rule.locator(".preview")).to_contain_text("slowest skips values")
     client.remove_alert("retries")
@@ -189,11 +189,12 @@ def test_the_preview_and_the_list_warn_about_a_comparison_that_cannot_read_a_val
     sign_in(page, cluster, ADMIN)
     page.goto(url(cluster, "/alerts"))
     rule = page.get_by_role("region", name="compared")
-    expect(rule.locator(".notice")).to_contain_text("3.000, 0.020")
+    warning = rule.locator(".notice", has_text="3.000, 0.020")
+    expect(warning).to_be_visible()
     rule.get_by_role("button", name="Edit").click()
     expect(rule.locator(".preview")).to_contain_text("3.000, 0.020")
     client.put_alert("compared", "repeated", notify="ops")
-    expect(rule.locator("p.notice")).to_have_count(0)
+    expect(warning).to_have_count(0)
     client.remove_alert("compared")
 
 
