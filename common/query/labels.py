@@ -9,7 +9,7 @@ import re
 from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
-from common.query.text import SPELLINGS, FieldValue, as_text, composed
+from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
@@ -53,7 +53,7 @@ class Label(NamedTuple):
         if self.name == DETECTED_LEVEL:
             return [Builtin.LEVEL]
         names = SERVICE_LABELS if self.name == SERVICE_NAME else (self.name, self.or_label or self.name)
-        candidates = {field for field in fields if label_name(field) in names and field != SPELLINGS}
+        candidates = {field for field in fields if label_name(field) in names and field not in NOTES}
         ordered = sorted(candidates, key=lambda field: (names.index(label_name(field)), _precedence(field)))
         return [*ordered, Builtin.TEXT] if self.or_text else [*ordered]
 
@@ -91,7 +91,7 @@ def labels_of(fields: Mapping[str, FieldValue], level: str) -> dict[str, str]:
     """All labels of a message with some stored fields and a normalised level, which may be ""."""
     labels: dict[str, str] = {}
     for field in sorted(fields, key=_precedence):
-        if field != SPELLINGS and (value := as_text(fields[field])):
+        if field not in NOTES and (value := as_text(fields[field])):
             labels.setdefault(label_name(field), value)
     labels[SERVICE_NAME] = next(filter(None, map(labels.get, SERVICE_LABELS)), DEFAULTS[SERVICE_NAME])
     labels[DETECTED_LEVEL] = level or DEFAULTS[DETECTED_LEVEL]

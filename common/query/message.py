@@ -13,7 +13,7 @@ from common.query import sources, tree
 from common.query.labels import is_in_line, label_of, labels_of
 from common.query.levels import level_of
 from common.query.masking import error_of, form_of, with_error
-from common.query.text import SPELLINGS, FieldValue, as_text, composed, fields_of, folded
+from common.query.text import NOTES, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
     Builtin,
     Condition,
@@ -169,7 +169,7 @@ class DecodedMessage:
     @cached_property
     def _texts(self) -> dict[Subject, str]:
         values: Iterable[tuple[Subject, FieldValue]] = [(Builtin.TEXT, self._text), *self.fields.items()]
-        return {name: value for name, value in values if isinstance(value, str) and name != SPELLINGS}
+        return {name: value for name, value in values if isinstance(value, str) and name not in NOTES}
 
     @cached_property
     def _all_text(self) -> str:

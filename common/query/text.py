@@ -8,7 +8,10 @@ import json
 import re
 import unicodedata
 
-SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`; words are not searched in it
+SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`
+LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.loki.notes`
+# Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
+NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER))
 
 FieldValue = str | int | float | bool
 
