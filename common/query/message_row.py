@@ -15,7 +15,7 @@ from common.query.rows import Cells, Rows
 from common.query.schema import ID, NOW, TIME, Cell, as_shown, is_internal
 from common.query.stages.base import RowStage
 from common.query.stages.where import Where
-from common.query.text import SPELLINGS, FieldValue, as_text, composed
+from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 from common.query.value_shapes import shape_of
 
@@ -214,6 +214,6 @@ class MessageRow(Rows):
         """The stored field whose value a subject has, if there is one."""
         if not isinstance(subject, str) or self._is_changed(subject):
             return self.copied.get(str(subject)) if subject in self.written else None
-        if not dimensions.is_field(subject) or subject in (*sources.DERIVED, TIME, ID, NOW, SPELLINGS):
+        if not dimensions.is_field(subject) or subject in (*sources.DERIVED, TIME, ID, NOW, *NOTES):
             return None
         return next((name for name in self._message.fields if composed(name) == subject), None)

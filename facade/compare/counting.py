@@ -25,7 +25,7 @@ from common.query.schema import TIME
 from common.query.stages.extract import Extract
 from common.query.stages.stats import Stats
 from common.query.stages.where import Where
-from common.query.text import SPELLINGS, folded
+from common.query.text import NOTES, folded
 from common.query.tree import EVERYTHING, Builtin, terms
 from common.telemetry.metrics import Timing
 from facade.client.client import Client
@@ -211,7 +211,7 @@ class ClusterSource:
             values = summary.values.counts
             is_restated = name in subjects and against is Against.OTHERS
             is_restated |= Builtin.LEVEL in subjects and states_level(name)
-            if name == SPELLINGS or is_restated or summary.messages < FEWEST_MATCHES:
+            if name in NOTES or is_restated or summary.messages < FEWEST_MATCHES:
                 continue
             if name in (LEVEL, PATTERN, TOPIC, TIME) or name.startswith("@shape(") or not name:
                 self._left_out["their names are reserved"].append(name)

@@ -7,6 +7,25 @@ import lark
 from lark import Token
 
 from common.errors import RequestError
+from common.loki.stages import (
+    Comparison,
+    Decolorize,
+    Drop,
+    FieldParser,
+    FilterGroup,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    LogQuery,
+    NumberFilter,
+    PipelineStage,
+    Placeholder,
+    Template,
+    TextParser,
+)
 from common.query import quantities
 from facade.logql import literals, syntax
 from facade.logql.syntax import LabelGrouping, MetricQuery, Scalar, UnsupportedError, Unwrap
@@ -27,7 +46,7 @@ _UNITS: dict[str, Literal["seconds", "bytes"]] = {
 
 
 class _LogRange(NamedTuple):
-    log: syntax.LogQuery
+    log: LogQuery
     range_ms: int
     offset_ms: int
     unwrap: Unwrap | None
@@ -37,9 +56,9 @@ class _LogRange(NamedTuple):
 class TreeBuilder(lark.Transformer[Token, syntax.Query]):
     """Has a method for each rule of `logql.lark`. Any of them may raise RequestError."""
 
-    log = syntax.LogQuery
-    line_format = syntax.LineFormat
-    decolorize = syntax.Decolorize
+    log = LogQuery
+    line_format = LineFormat
+    decolorize = Decolorize
     unwrap = Unwrap
 
     def name(self, token: str) -> str:
@@ -50,68 +69,68 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
     def string(self, token: Token) -> str:
         return literals.unquoted(token)
 
-    def template(self, text: str) -> syntax.Template:
+    def template(self, text: str) -> Template:
         return literals.template_of(text)
 
     def duration(self, sign: Token | None, text: Token) -> int:
         return literals.duration_ms(str(text)) * (-1 if sign == "-" else 1)
 
-    def selector(self, *matchers: syntax.LabelMatcher) -> tuple[syntax.LabelMatcher, ...]:
+    def selector(self, *matchers: LabelMatcher) -> tuple[LabelMatcher, ...]:
         return matchers
 
-    def matcher(self, label: str, operator: Token, value: str) -> syntax.LabelMatcher:
-        return syntax.LabelMatcher(label, operator.value, value)
+    def matcher(self, label: str, operator: Token, value: str) -> LabelMatcher:
+        return LabelMatcher(label, operator.value, value)
 
-    def stages(self, *stages: syntax.PipelineStage | Unwrap) -> tuple[syntax.PipelineStage | Unwrap, ...]:
+    def stages(self, *stages: PipelineStage | Unwrap) -> tuple[PipelineStage | Unwrap, ...]:
         return stages
 
-    def line_filter(self, operator: Token, *values: str) -> syntax.LineFilter:
-        return syntax.LineFilter(operator.value, values)
+    def line_filter(self, operator: Token, *values: str) -> LineFilter:
+        return LineFilter(operator.value, values)
 
-    def any_filter(self, *operands: syntax.LabelFilter) -> syntax.FilterGroup:
-        return syntax.FilterGroup("or", operands)
+    def any_filter(self, *operands: LabelFilter) -> FilterGroup:
+        return FilterGroup("or", operands)
 
-    def all_filters(self, *operands: syntax.LabelFilter) -> syntax.FilterGroup:
-        return syntax.FilterGroup("and", operands)
+    def all_filters(self, *operands: LabelFilter) -> FilterGroup:
+        return FilterGroup("and", operands)
 
-    def number_filter(self, label: str, operator: Token, sign: Token | None, amount: Token) -> syntax.NumberFilter:
+    def number_filter(self, label: str, operator: Token, sign: Token | None, amount: Token) -> NumberFilter:
         text = f"{sign or ''}{amount}"
         for kind in ("number", "duration", "size"):
             if (value := quantities.READERS[kind](text)) is not None and math.isfinite(value):
-                return syntax.NumberFilter(label, "==" if operator == "=" else operator.value, kind, text)
+                return NumberFilter(label, "==" if operator == "=" else operator.value, kind, text)
         raise RequestError(f'compare {label} with a value such as 500, 1.5s, 10MB or "text", not {text[:100]}')
 
     def path(self, label: str, path: str | None = None) -> tuple[str, str]:
         return label, label if path is None else self.name(path)
 
-    def json(self, *paths: tuple[str, str]) -> syntax.FieldParser:
-        return syntax.FieldParser("json", tuple((label, literals.field_of_path(path)) for label, path in paths))
+    def json(self, *paths: tuple[str, str]) -> FieldParser:
+        return FieldParser("json", tuple((label, literals.field_of_path(path)) for label, path in paths))
 
-    def logfmt(self, *paths: tuple[str, str]) -> syntax.FieldParser:
-        return syntax.FieldParser("logfmt", paths)
+    def logfmt(self, *paths: tuple[str, str]) -> FieldParser:
+        return FieldParser("logfmt", paths)
 
-    def text_parser(self, kind: Token, expression: str) -> syntax.TextParser:
-        return syntax.TextParser(kind.value.lower(), expression)
+    def text_parser(self, kind: Token, expression: str) -> TextParser:
+        return TextParser(kind.value.lower(), expression)
 
-    def assignment(self, label: str, source: str | syntax.Template) -> tuple[str, str | syntax.Template]:
+    def assignment(self, label: str, source: str | Template) -> tuple[str, str | Template]:
         return label, source
 
-    def label_format(self, *assignments: tuple[str, str | syntax.Template]) -> syntax.LabelFormat:
+    def label_format(self, *assignments: tuple[str, str | Template]) -> LabelFormat:
         if len(dict(assignments)) < len(assignments):
             raise RequestError("label_format sets a label twice; use two stages: | label_format a=b | label_format a=c")
         changed: set[str] = set()  # from the first template on, LogQL does not define which value a template sees
         for label, source in assignments:
-            if not isinstance(source, str) and any(syntax.Placeholder(name) in source for name in changed):
+            if not isinstance(source, str) and any(Placeholder(name) in source for name in changed):
                 raise UnsupportedError("a template that reads a label which its label_format sets", "use two stages")
             if changed or not isinstance(source, str):
                 changed.add(label)
-        return syntax.LabelFormat(assignments)
+        return LabelFormat(assignments)
 
-    def drop(self, *labels: str | syntax.LabelMatcher) -> syntax.Drop:
-        return syntax.Drop(labels)
+    def drop(self, *labels: str | LabelMatcher) -> Drop:
+        return Drop(labels)
 
-    def keep(self, *labels: str | syntax.LabelMatcher) -> syntax.Keep:
-        return syntax.Keep(labels)
+    def keep(self, *labels: str | LabelMatcher) -> Keep:
+        return Keep(labels)
 
     def converting_unwrap(self, conversion: str, label: str) -> Unwrap:
         if conversion.lower() not in _UNITS:
@@ -119,20 +138,20 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return Unwrap(label, _UNITS[conversion.lower()])
 
     def log_range(
-        self, log: syntax.LogQuery, range_ms: int, offset_ms: int | None, later: tuple[syntax.PipelineStage, ...]
+        self, log: LogQuery, range_ms: int, offset_ms: int | None, later: tuple[PipelineStage, ...]
     ) -> _LogRange:
         if range_ms <= 0:
             raise RequestError("a range must be positive, such as [5m]")
-        written: tuple[syntax.PipelineStage | Unwrap, ...] = (*log.stages, *later)
+        written: tuple[PipelineStage | Unwrap, ...] = (*log.stages, *later)
         stages, unwrap = [], None
         for stage in written:
-            if unwrap and not isinstance(stage, syntax.LabelFilter):
+            if unwrap and not isinstance(stage, LabelFilter):
                 raise RequestError('only label filters may follow unwrap, as in | unwrap size | __error__=""')
             if isinstance(stage, Unwrap):
                 unwrap = stage
             else:
                 stages.append(stage)
-        return _LogRange(syntax.LogQuery(log.selector, tuple(stages)), range_ms, offset_ms or 0, unwrap)
+        return _LogRange(LogQuery(log.selector, tuple(stages)), range_ms, offset_ms or 0, unwrap)
 
     def scalar(self, sign: Token | None, text: Token) -> Scalar:
         if (value := quantities.number(f"{sign or ''}{text}")) is None:
@@ -146,7 +165,7 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return keyword is not None
 
     def binary(self, left: MetricQuery, operator: Token, is_bool: bool, right: MetricQuery) -> MetricQuery:
-        if is_bool and operator not in get_args(syntax.Comparison):
+        if is_bool and operator not in get_args(Comparison):
             raise RequestError(f"bool may follow a comparison, as in > bool 10, but not {operator}")
         return syntax.BinaryOperation(operator.value.lower(), left, right, is_bool)
 

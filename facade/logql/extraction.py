@@ -5,12 +5,12 @@ import re
 import re2
 
 from common.errors import RequestError
+from common.loki.stages import TextParser
 from common.query.labels import LABEL_NAME
 from common.query.stages.extract import Extract
 from common.query.stages.regexp import from_regexp
 from common.query.text import composed
 from common.query.tree import Subject, compiled
-from facade.logql.syntax import TextParser
 
 _EXAMPLES = {"regexp": "took (?P<ms>[0-9]+)ms", "pattern": "<method> <_> took <ms>ms"}
 

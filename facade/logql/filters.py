@@ -7,10 +7,10 @@ from typing import Literal
 import re2
 
 from common.errors import RequestError
+from common.loki.stages import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
 from common.query import quantities, tree
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Regex, Subject
-from facade.logql.syntax import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
 
 NOTHING = Not(EVERYTHING)
 

@@ -4,6 +4,7 @@ import sys
 from collections.abc import Iterable, Sequence
 
 from common.errors import RequestError, TableLimitError
+from common.loki.stages import FilterGroup, LabelMatcher, LogQuery
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.labels import Label
 from common.query.plan import Plan
@@ -12,7 +13,6 @@ from common.query.stages.stats import Stats
 from facade.logql.lines import LABEL_BYTES, LineScanner
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.syntax import FilterGroup, LabelMatcher, LogQuery
 from facade.logql.translation import Translation
 
 COMBINATIONS = 100_000

@@ -9,11 +9,12 @@ from itertools import islice
 from typing import NamedTuple
 
 from common.errors import RequestError
+from common.loki.stages import Drop, FilterGroup, Keep, LabelMatcher, LineFilter, PipelineStage, TextParser
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.query.cost import cost_of
 from common.query.tree import Builtin
-from facade.logql import extraction, filters, syntax
+from facade.logql import extraction, filters
 from facade.logql.pipeline import LabelledLine, LogPipeline
 from facade.logql.source import LogSource
 from facade.offload import offloaded
@@ -88,15 +89,15 @@ def check_formatted(messages: int) -> None:
         )
 
 
-def _cost(stage: syntax.PipelineStage) -> int:
+def _cost(stage: PipelineStage) -> int:
     """The worst-case work of a stage for one byte; see `common.query.cost`."""
     match stage:
-        case syntax.TextParser():
+        case TextParser():
             return extraction.stage_of(stage, "line").cost()
-        case syntax.LineFilter():
+        case LineFilter():
             return cost_of(filters.line_condition(stage, Builtin.TEXT))
-        case syntax.LabelMatcher() | syntax.FilterGroup():
+        case LabelMatcher() | FilterGroup():
             return cost_of(filters.label_condition(stage, str))
-        case syntax.Drop(choices) | syntax.Keep(choices):
+        case Drop(choices) | Keep(choices):
             return sum(_cost(choice) for choice in choices if not isinstance(choice, str))
     return 1

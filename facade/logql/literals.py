@@ -4,7 +4,8 @@ import re
 
 from common import durations
 from common.errors import RequestError
-from facade.logql.syntax import Placeholder, Template, UnsupportedError
+from common.loki.stages import Placeholder, Template
+from facade.logql.syntax import UnsupportedError
 
 PLACEHOLDERS = 200  # limit for one template
 

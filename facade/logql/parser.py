@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import astuple
 
 from common.errors import QueryError, RequestError
-from facade.logql.syntax import LogQuery, Node, Query, UnsupportedError, Unwrap
+from common.loki.stages import LogQuery, Node
+from facade.logql.syntax import Query, UnsupportedError, Unwrap
 
 if TYPE_CHECKING:
     import lark

@@ -6,6 +6,22 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from common.errors import CostlyQueryError, RequestError
+from common.loki.stages import (
+    SAME_LINE,
+    Decolorize,
+    Drop,
+    FieldParser,
+    Keep,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    LogQuery,
+    PipelineStage,
+    Placeholder,
+    Template,
+    TextParser,
+)
 from common.query.labels import label_name
 from common.query.message import DecodedMessage
 from common.query.stages.extract import Extract
@@ -51,7 +67,7 @@ class LabelledLine:
         """Test a condition whose subjects are the names of labels, and Builtin.TEXT for the line."""
         return filters.holds(condition, self._values)
 
-    def parse_fields(self, parser: syntax.FieldParser) -> None:
+    def parse_fields(self, parser: FieldParser) -> None:
         self._parsers.add(parser.kind)
         for label, field in parser.paths:
             if label_name(field) not in self._message.labels and self._message.has_object(field):
@@ -64,14 +80,14 @@ class LabelledLine:
         for label, value in stage.fields(self.text).items():
             self._set(label, value)
 
-    def format(self, template: syntax.Template) -> None:
+    def format(self, template: Template) -> None:
         self.text = self._rendered(template)
-        self._is_formatted |= template != syntax.SAME_LINE
+        self._is_formatted |= template != SAME_LINE
 
     def decolorize(self) -> None:
         self.text = _COLOUR.sub("", self.text)
 
-    def assign(self, assignments: tuple[tuple[str, str | syntax.Template], ...]) -> None:
+    def assign(self, assignments: tuple[tuple[str, str | Template], ...]) -> None:
         for label, source in assignments:
             if isinstance(source, str):
                 value = self.value(source) or self.value(label)
@@ -104,7 +120,7 @@ class LabelledLine:
         subject = stored_subject(label, self._parsers)
         return self._message.values_of(subject).get(subject, "")
 
-    def _rendered(self, template: syntax.Template) -> str:
+    def _rendered(self, template: Template) -> str:
         parts = [part if isinstance(part, str) else self._filled(part) for part in template]
         self._room -= sum(map(len, parts))
         if self._room < 0:
@@ -113,7 +129,7 @@ class LabelledLine:
             )
         return "".join(parts)
 
-    def _filled(self, placeholder: syntax.Placeholder) -> str:
+    def _filled(self, placeholder: Placeholder) -> str:
         return self.text if placeholder.label is None else self.value(placeholder.label)
 
     def _set(self, label: str, value: str) -> None:
@@ -131,7 +147,7 @@ class LabelledLine:
 class LogPipeline:
     """The work of the facade for a log query. The constructor raises RequestError."""
 
-    def __init__(self, log: syntax.LogQuery, stream_labels: Iterable[str] = ()) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
         self.translation = Translation(log, stream_labels)
         self._steps = [_step(stage) for stage in self.translation.remaining]
 
@@ -151,32 +167,32 @@ class LogPipeline:
         return line
 
 
-def _step(stage: syntax.PipelineStage) -> Callable[[LabelledLine], bool | None]:
+def _step(stage: PipelineStage) -> Callable[[LabelledLine], bool | None]:
     """A function that changes a line, or returns whether it passes a filter."""
     step: Callable[[LabelledLine], bool | None]
     match stage:
-        case syntax.FieldParser():
+        case FieldParser():
             step = partial(LabelledLine.parse_fields, parser=stage)
-        case syntax.TextParser():
+        case TextParser():
             step = partial(LabelledLine.extract, stage=extraction.stage_of(stage, WHOLE_LINE))
-        case syntax.LineFormat(template):
+        case LineFormat(template):
             step = partial(LabelledLine.format, template=template)
-        case syntax.Decolorize():
+        case Decolorize():
             step = LabelledLine.decolorize
-        case syntax.LabelFormat(assignments):
+        case LabelFormat(assignments):
             step = partial(LabelledLine.assign, assignments=assignments)
-        case syntax.Drop(labels):
+        case Drop(labels):
             step = partial(LabelledLine.drop, choices=_choices(labels))
-        case syntax.Keep(labels):
+        case Keep(labels):
             step = partial(LabelledLine.keep, choices=_choices(labels))
-        case syntax.LineFilter():
+        case LineFilter():
             step = partial(LabelledLine.satisfies, condition=filters.line_condition(stage, Builtin.TEXT))
         case _:
             step = partial(LabelledLine.satisfies, condition=filters.label_condition(stage, str))
     return step
 
 
-def _choices(labels: tuple[str | syntax.LabelMatcher, ...]) -> Choices:
+def _choices(labels: tuple[str | LabelMatcher, ...]) -> Choices:
     return [
         (choice, EVERYTHING) if isinstance(choice, str) else (choice.label, filters.label_condition(choice, str))
         for choice in labels

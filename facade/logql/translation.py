@@ -12,6 +12,24 @@ from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.formats.wrappers import TEXT_NAMES
+from common.loki.stages import (
+    SAME_LINE,
+    Decolorize,
+    Drop,
+    FieldParser,
+    FilterGroup,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    LogQuery,
+    PipelineStage,
+    Placeholder,
+    Template,
+    TextParser,
+)
 from common.protocol.search import TREE_CHARACTERS, Search
 from common.query.labels import Label, extracted_name, label_name, label_of, may_read_text
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
@@ -20,8 +38,8 @@ from common.query.stages.extract import Extract
 from common.query.stages.where import Where
 from common.query.syntax.conditions import TERMS
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Subject
-from facade.logql import extraction, filters, syntax
-from facade.logql.syntax import FilterGroup, UnsupportedError
+from facade.logql import extraction, filters
+from facade.logql.syntax import UnsupportedError
 
 MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # after a parser, the text replaces a missing one
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
@@ -62,10 +80,10 @@ class Translation:
         remaining: the stages without the filters that the search applies.
     """
 
-    def __init__(self, log: syntax.LogQuery, stream_labels: Iterable[str] = ()) -> None:
+    def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
         self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
         self.line: Source = Builtin.TEXT
-        self.remaining: list[syntax.PipelineStage] = []
+        self.remaining: list[PipelineStage] = []
         self._sources: dict[str, Source] = dict.fromkeys(ERROR_LABELS, Derived.ABSENT)  # of the changed labels
         self._kept: set[str] | None = None  # after `keep`, the unchanged labels that still exist
         self._named: list[str] = []
@@ -78,9 +96,9 @@ class Translation:
         if sum(map(_size, (*log.selector, *log.stages))) > TERMS:
             raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
         for stage in (*log.selector, *log.stages):
-            if isinstance(stage, syntax.LineFilter):
+            if isinstance(stage, LineFilter):
                 self._filter(stage)
-            elif isinstance(stage, syntax.LabelFilter):
+            elif isinstance(stage, LabelFilter):
                 self._filter(self._with_text_fallback(stage))
             else:
                 self._transform(stage)
@@ -96,7 +114,7 @@ class Translation:
     @property
     def is_exact(self) -> bool:
         """True if the search applies all filters."""
-        return not any(isinstance(stage, syntax.LineFilter | syntax.LabelFilter) for stage in self.remaining)
+        return not any(isinstance(stage, LineFilter | LabelFilter) for stage in self.remaining)
 
     @property
     def created(self) -> list[str]:
@@ -115,12 +133,12 @@ class Translation:
     def _is_unchanged(self, label: str) -> bool:
         return self.source(label) == self._subject(label)
 
-    def _with_text_fallback(self, stage: syntax.LabelFilter) -> syntax.LabelFilter:
+    def _with_text_fallback(self, stage: LabelFilter) -> LabelFilter:
         """Ingestion may have made `event` the text, so `| json | event="login"` tests `msg` in lines without it."""
         match stage:
             case FilterGroup(operator, operands):
                 return FilterGroup(operator, tuple(map(self._with_text_fallback, operands)))
-            case syntax.LabelMatcher(label, "=" | "!=", value) if value and label in _OTHER_TEXT_LABELS:
+            case LabelMatcher(label, "=" | "!=", value) if value and label in _OTHER_TEXT_LABELS:
                 if "json" in self._parsers and self._is_unchanged(label) and self._is_unchanged("msg"):
                     fallback = (replace(stage, value=""), replace(stage, label="msg"))
                     if stage.operator == "=":
@@ -128,11 +146,11 @@ class Translation:
                     return FilterGroup("and", (stage, FilterGroup("or", fallback)))
         return stage
 
-    def _filter(self, stage: syntax.LineFilter | syntax.LabelFilter) -> None:
+    def _filter(self, stage: LineFilter | LabelFilter) -> None:
         def subject_of(label: str) -> Subject | None:
             return None if isinstance(source := self.source(label), Derived) else source
 
-        if isinstance(stage, syntax.LineFilter):
+        if isinstance(stage, LineFilter):
             if not isinstance(self.line, Derived):
                 subject = Builtin.ANY_TEXT if self.line is Builtin.TEXT else self.line
                 self._conditions[-1].append(filters.line_condition(stage, subject, self.stream_labels))
@@ -143,27 +161,27 @@ class Translation:
         else:
             self._conditions[-1].append(filters.label_condition(stage, subject_of))
 
-    def _transform(self, stage: syntax.PipelineStage) -> None:
+    def _transform(self, stage: PipelineStage) -> None:
         self.remaining.append(stage)
         match stage:
-            case syntax.FieldParser():
+            case FieldParser():
                 self._parse_fields(stage)
-            case syntax.TextParser():
+            case TextParser():
                 self._extract(stage)
-            case syntax.LineFormat(template) if template != syntax.SAME_LINE:
+            case LineFormat(template) if template != SAME_LINE:
                 self.line = self._source_of_template(template)
                 self._is_line_ingested = self._is_stored_message(self.line)
-            case syntax.Decolorize():
+            case Decolorize():
                 self.line = Derived.FORMATTED
-            case syntax.LabelFormat(assignments):
+            case LabelFormat(assignments):
                 for label, value in assignments:
                     self._assign(label, value)
-            case syntax.Drop(choices):
+            case Drop(choices):
                 self._drop(choices)
-            case syntax.Keep(choices):
+            case Keep(choices):
                 self._keep(choices)
 
-    def _parse_fields(self, parser: syntax.FieldParser) -> None:
+    def _parse_fields(self, parser: FieldParser) -> None:
         if not self._is_line_ingested:
             raise UnsupportedError(
                 f"`{parser.kind}` after `line_format`", "lines are parsed when they are stored; use regexp or pattern"
@@ -184,7 +202,7 @@ class Translation:
     def _is_extracted(self, subject: str) -> bool:
         return any(extracted_name(subject) in stage.names for stage in self._stages)
 
-    def _extract(self, parser: syntax.TextParser) -> None:
+    def _extract(self, parser: TextParser) -> None:
         """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
         stage = extraction.stage_of(parser, self.line if isinstance(self.line, str) else WHOLE_LINE)
         self._named += stage.names
@@ -205,7 +223,7 @@ class Translation:
         if is_overwritten(self.line):
             self.line = Derived.FORMATTED
 
-    def _assign(self, label: str, value: str | syntax.Template) -> None:
+    def _assign(self, label: str, value: str | Template) -> None:
         if isinstance(value, str):
             self._sources |= {value: Derived.ABSENT, label: self._first_of(self.source(value), self.source(label))}
         else:
@@ -225,23 +243,23 @@ class Translation:
             return Derived.FORMATTED
         return Label(first.name, or_label=second.name).subject
 
-    def _source_of_template(self, template: syntax.Template) -> Source:
+    def _source_of_template(self, template: Template) -> Source:
         match template:
             case ():
                 return Derived.ABSENT
-            case (syntax.Placeholder(str(label)),):
+            case (Placeholder(str(label)),):
                 return self.source(label)
-            case syntax.SAME_LINE:
+            case (Placeholder(None),):
                 return WHOLE_LINE if self.line is Builtin.TEXT else self.line
         return Derived.FORMATTED
 
-    def _drop(self, choices: tuple[str | syntax.LabelMatcher, ...]) -> None:
+    def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         self._choose_by_value(choices)
         self._sources |= {label: Derived.ABSENT for label in choices if isinstance(label, str)}
         if any(choice not in ERROR_LABELS for choice in choices):
             self._remover = "drop"
 
-    def _keep(self, choices: tuple[str | syntax.LabelMatcher, ...]) -> None:
+    def _keep(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         self._choose_by_value(choices)
         labels = [choice if isinstance(choice, str) else choice.label for choice in choices]
         self._kept = set(labels) if self._kept is None else self._kept.intersection(labels)
@@ -249,20 +267,20 @@ class Translation:
         self._named += labels
         self._remover = "keep"
 
-    def _choose_by_value(self, choices: tuple[str | syntax.LabelMatcher, ...]) -> None:
+    def _choose_by_value(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         """A label that `drop` or `keep` chooses by its value stays only in some lines."""
         for choice in choices:
-            if isinstance(choice, syntax.LabelMatcher) and self.source(choice.label) is not Derived.ABSENT:
+            if isinstance(choice, LabelMatcher) and self.source(choice.label) is not Derived.ABSENT:
                 self._sources[choice.label] = Derived.FORMATTED
 
 
-def _size(stage: syntax.PipelineStage) -> int:
+def _size(stage: PipelineStage) -> int:
     """What a stage counts towards the limit on terms, which is that of any search."""
     match stage:
-        case syntax.LineFilter(values=values):
+        case LineFilter(values=values):
             return len(values)
         case FilterGroup(operands=operands):
             return sum(map(_size, operands))
-        case syntax.Drop(choices) | syntax.Keep(choices):
-            return 1 + sum(isinstance(choice, syntax.LabelMatcher) for choice in choices)
+        case Drop(choices) | Keep(choices):
+            return 1 + sum(isinstance(choice, LabelMatcher) for choice in choices)
     return 1

@@ -18,7 +18,7 @@ from common.query.arrow import strings
 from common.query.arrow.columns import constant
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.labels import is_in_line, label_of
-from common.query.text import SPELLINGS, composed
+from common.query.text import NOTES, composed
 from common.query.tree import Builtin
 from nodes.query import masking, parsing_terms, pruning, sources, substrings
 from nodes.storage.batch import Batch, spellings_of
@@ -282,7 +282,7 @@ def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition
 
 def _searches_field(term: tree.Term, name: str) -> bool:
     """True if a term on ANY_TEXT tests the strings of a field."""
-    return name != SPELLINGS and (not isinstance(term, tree.LineRegex) or is_in_line(name, term.stream_labels))
+    return name not in NOTES and (not isinstance(term, tree.LineRegex) or is_in_line(name, term.stream_labels))
 
 
 def _is_verbatim(term: tree.Term) -> TypeGuard[tree.Contains]:

@@ -10,6 +10,7 @@ from msgspec.json import encode
 
 from common.durations import NS_PER_MS
 from common.errors import RequestError
+from common.loki.stages import LogQuery
 from common.query.labels import LABEL_NAME
 from facade.api.loki import encoding
 from facade.api.loki.context import for_tenants, reading
@@ -24,7 +25,7 @@ from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.syntax import LogQuery, UnsupportedError
+from facade.logql.syntax import UnsupportedError
 
 FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
 

@@ -8,7 +8,7 @@ from msgspec import UNSET
 from common.protocol.messages import Survey, Surveyed
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.reducers.summaries import FIELD_NAMES, Summary, most_common
-from common.query.text import SPELLINGS
+from common.query.text import NOTES
 from common.telemetry.metrics import Timing
 from facade.api import query
 from facade.api.responses import SEARCH_S
@@ -49,7 +49,7 @@ def survey(
     listed = [
         _field(name, summary, top, is_partial=is_sample or any(name not in names for names in merger.truncated))
         for name, summary in most_common(merger.fields).items()
-        if name != SPELLINGS or request.name
+        if name not in NOTES or request.name
     ]
     is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
     return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())

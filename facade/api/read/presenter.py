@@ -30,7 +30,7 @@ from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
-from common.query.text import SPELLINGS, fields_of
+from common.query.text import NOTES, SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
 from facade.auth.seal import NO_SEAL, Seal
@@ -146,7 +146,7 @@ class Highlighter:
         for step in filter(None, done.copy()):  # the thread may still add one
             for subject, found in step.items():
                 spans.setdefault(subject, []).extend(found)
-        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name != SPELLINGS}
+        in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name not in NOTES}
         return Highlights(merged(spans.get(Builtin.TEXT, ())), in_fields, incomplete=not is_complete or UNSET)
 
     def _run_for_a_turn(self, steps: Iterator[_Step], done: list[_Step]) -> bool:

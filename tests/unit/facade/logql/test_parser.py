@@ -5,6 +5,7 @@ import re
 import pytest
 
 from common.errors import RequestError
+from common.loki.stages import LabelMatcher, LogQuery, NumberFilter
 from facade import problem
 from facade.logql import syntax
 from facade.logql.parser import parse
@@ -29,7 +30,7 @@ def test_spellings_of_one_query(query, equivalent):
 
 
 def test_a_range_function_has_all_its_parts():
-    log = syntax.LogQuery((syntax.LabelMatcher("a", "=~", "b"),), (syntax.NumberFilter("took", ">", "duration", "1m"),))
+    log = LogQuery((LabelMatcher("a", "=~", "b"),), (NumberFilter("took", ">", "duration", "1m"),))
     expected = syntax.RangeAggregation(
         "quantile_over_time", log, 7_855, 86_400_000, syntax.Unwrap("took", "seconds"), 0.5, syntax.LabelGrouping(())
     )
