@@ -1,6 +1,7 @@
 """What syslog, Docker Compose, Heroku and container runtimes put before a line, and the fields that it gives."""
 
 import re
+from collections.abc import Container
 from functools import lru_cache
 
 from common.formats.plain import LINE_CHARACTERS
@@ -21,12 +22,19 @@ _RFC_3164 = (  # also in the files of syslog daemons, and from journalctl
     r"|(?:(?P<host>[\w.:-]*[\w.-]) )?(?:(?P<program>[\w./()@+-]+)(?:(?P<pid>\[\d+\])[: ]|: |:$)"
     r"|(?P<title>[A-Z][a-z]\w*(?: [A-Z\d][\w.]*)+)\[\d+\]: ))"  # macOS has programs such as Google Chrome
 )
+_CEE = r"(?:@cee: ?)?"  # announces JSON to rsyslog
 # Scans use this expression, too, so it must be valid for RE2. Rsyslog leaves the blank after a tag in the message.
 PREFIX = lazy_regex(
     rf"(?:<(?P<priority>\d{{1,3}})>(?:{_RFC_5424}|(?P<tag>[\w./-]+)\[\d+\]: |)|)"
-    rf"(?:{_RFC_3164}|(?P<container>[\w.-]+) +\| |)[ \t]{{0,4}}"
+    rf"(?:{_RFC_3164}|(?P<container>[\w.-]+) +\| |)[ \t]{{0,4}}{_CEE}"
     rf"(?:(?P<time>{_TIME}) (?:(?P<stream>stdout|stderr) [FP] |)"  # by CRI runtimes, or `logs --timestamps`
     r"|\d{4}[-/]\d\d[-/]\d\d \d\d:\d\d:\d\d(?:[.,]\d+)? |)",  # by simple loggers, such as Go's
+    re.ASCII,
+)
+# How rsyslog writes and forwards a message of RFC 5424 without a process id. Many sentences have this form, too.
+WITHOUT_COLON = lazy_regex(
+    rf"(?:<(?P<bare_priority>\d{{1,3}})>)?(?P<bare_stamp>{_SYSLOG_TIME}) (?P<bare_host>[\w.:-]{{0,252}}[\w.-]) "
+    rf"(?P<bare_program>[A-Za-z][\w./@+-]{{0,47}}) [ \t]{{0,4}}{_CEE}",
     re.ASCII,
 )
 # RE2 patterns that find at least the lines to which `names_in` gives a host, or any name; also the shapes of these.
@@ -52,12 +60,34 @@ _SENTENCE = lazy_regex(
     r"|size|count|time|duration|result|code|name|id|path|file|dir|target|version|value|space|average|[\d.]+)",
     re.IGNORECASE,
 )
+# Without a colon, a first word counts as a host only if nothing else is named so. A file or a logger has dots, too.
+_USUAL_HOST = lazy_regex(
+    r"(?!(?:worker|thread|pool|process|job|task|step|req|request|order|user|item|batch|run|port|eth|http|ipv|[sv])"
+    r"[-_]?\d)[a-z][a-z-]*\d[a-z\d-]*"
+    r"|[a-z][a-z\d.-]*\.(?:com|org|net|io|dev|cloud|lan|local|localdomain|internal|home|corp|example|test|de|uk|fr|nl)"
+    r"|[a-z-]*host|debian|ubuntu|raspberrypi"
+)
+# Further words that start a sentence, or stand second in one.
+_PROSE = lazy_regex(
+    r"(?:the|an?|all|this|power|link|fan|port|interface|system|service|login|session|config\w*|[a-z]{3,}(?:ed|ing)) .+"
+    r"|\S+ (?:an?|the|of|at|by|as|and|not|has|was|are|will|up|down|ready|last|message|get|post|put|delete|head"
+    r"|(?!named)[a-z]{3,}ed|(?:start|stopp|runn|listen|load|connect|process|wait|retry|send)ing)",
+    re.IGNORECASE,
+)
 _REPLICA = lazy_regex(r"[a-z][\w.-]*[-_]\d{1,3}")
 
 
-def split_prefix(line: str) -> tuple[str, dict[str, str]]:
-    """A line without its PREFIX, and the fields of that. A level, as in `ERROR | x`, is part of no prefix."""
-    if line[:1] == "{" or not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not match.end():
+def split_prefix(line: str, hosts: Container[str] = ()) -> tuple[str, dict[str, str]]:
+    """A line without its prefix, and the fields of that. A level, as in `ERROR | x`, is part of no prefix.
+
+    `hosts` are names that are known to be those of machines.
+    """
+    if line[:1] == "{":
+        return line, {}
+    if bare := _without_colon(line, hosts):
+        fields = {"host": bare["bare_host"], "program": bare["bare_program"]}
+        return line[bare.end() :], fields | _of_priority(bare["bare_priority"], has_program=True)
+    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not match.end():
         return line, {}
     priority, hostname, app, msgid, data, tag, _, process, host, program, pid, title, container, time, stream = (
         match.groups()
@@ -67,10 +97,7 @@ def split_prefix(line: str) -> tuple[str, dict[str, str]]:
     parts = (hostname or host, app or tag or program or title, process, container, time, stream, msgid)
     fields = {name: part for name, part in zip(_FIELDS, parts, strict=True) if part and part != "-"}
     if priority:
-        facility, severity = divmod(int(priority), _SEVERITIES)
-        fields["syslog.severity"] = str(severity)
-        if facility or app or program:  # a service of systemd prints only the severity
-            fields["syslog.facility"] = _FACILITIES[facility]
+        fields |= _of_priority(priority, has_program=bool(app or program))
     return line[match.end() :], unique([*fields.items(), *_structured_data(data)]) if data else fields
 
 
@@ -84,13 +111,53 @@ def names_in(line: str) -> tuple[str | None, str | None]:
     return container or app or tag or program or title, hostname or host
 
 
-def is_unmistakable(line: str) -> bool:
+def is_unmistakable(line: str, hosts: Container[str] = ()) -> bool:
     """False if the prefix of a line may be ordinary text, as in `TIME backup failed: no space` or `name | size`.
 
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
     read like a sentence. Compose needs the number of a replica, a time, or its padding in a line that is no table.
     """
+    if _without_colon(line, hosts):
+        return True
     return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
+
+
+def _without_colon(line: str, hosts: Container[str]) -> re.Match[str] | None:
+    """The match of WITHOUT_COLON, if there is evidence that its two words are a host and a program."""
+    if not (match := WITHOUT_COLON.match(line, 0, LINE_CHARACTERS)):
+        return None
+    priority, stamp, host, program = match.groups()
+    if _is_false(priority, host, program, None, has_pid=False):
+        return None
+    if "@cee:" in match[0]:
+        return match
+    if _is_prose(f"- {program}"):
+        return None
+    if host in hosts:
+        is_host = True
+    elif priority:  # RFC 3164 has the host here, but some devices leave it out
+        is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _is_prose(f"{host} -")
+        is_host = bool(_USUAL_HOST.fullmatch(host)) or not is_word
+    else:
+        is_host = bool(_OF_DAEMON.fullmatch(stamp) and _USUAL_HOST.fullmatch(host))
+    if not is_host or ((usual := PREFIX.match(line, 0, LINE_CHARACTERS)) and usual["title"]):
+        return None
+    return match
+
+
+@lru_cache(maxsize=256)
+def _is_prose(words: str) -> bool:
+    return bool(_SENTENCE.fullmatch(words) or _PROSE.fullmatch(words))
+
+
+def _of_priority(priority: str | None, *, has_program: bool) -> dict[str, str]:
+    if not priority:
+        return {}
+    facility, severity = divmod(int(priority), _SEVERITIES)
+    fields = {"syslog.severity": str(severity)}
+    if facility or has_program:  # a service of systemd prints only the severity
+        fields["syslog.facility"] = _FACILITIES[facility]
+    return fields
 
 
 @lru_cache(maxsize=256)

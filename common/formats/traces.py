@@ -40,6 +40,7 @@ class _After(enum.IntEnum):
     PYTHON_ERROR = enum.auto()
     JAVA_ERROR = enum.auto()
     JAVA_FRAME = enum.auto()
+    DOTNET = enum.auto()  # the level and the category that .NET's console logger prints above a text, or that text
 
 
 _COLOUR = lazy_regex(r"\x1b\[[\d;]*m")
@@ -53,11 +54,13 @@ _UNCAUGHT = lazy_regex('Exception in thread "')
 _FRAME = lazy_regex(r"\s+at (?:\S+\(|.*(?:\)|:\d+)\s*$)|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)")
 _CAUSE = lazy_regex(r"\s*(?:Caused by|Suppressed|Wrapped by): ")
 _INDENTED = lazy_regex(r"\s")
+_DOTNET = lazy_regex(r"(?:trce|dbug|info|warn|fail|crit): \S+\[-?\d++\](?: |$)")
 _SEVERE = lazy_regex(r"(?:WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL)\b")
 _OWN_ENTRY = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO)\b")
 
 _NEXT: dict[_After, dict[re.Pattern[str], _After]] = {
     _After.JSON: {},
+    _After.DOTNET: {_INDENTED: _After.DOTNET},
     _After.TEXT: {_FRAME: _After.JAVA_FRAME},
     _After.LOGGED: {_TRACEBACK: _After.PYTHON_FRAME, _THROWN: _After.JAVA_ERROR, _FRAME: _After.JAVA_FRAME},
     _After.PYTHON_FRAME: {
@@ -81,7 +84,9 @@ _UNREAD_TIME = lazy_regex(  # a timestamp that is ambiguous, incomplete, or afte
     r"|\S++ ++\[?\d{4}-\d\d-\d\d[T ]\d\d:|[A-Z][a-z]{2} (?:[A-Z][a-z]{2} )? ?\d\d? \d\d:\d\d"
 )
 _SERVICE = lazy_regex(r"[\w.-]++(?= ++\| )")  # as Docker Compose puts it before each line
-_LEVELLED = lazy_regex(r"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{1,3}>")
+_LEVELLED = lazy_regex(
+    rf"\[?(?:TRACE|DEBUG|INFO|NOTICE|WARN|WARNING|ERROR|CRITICAL)[\]:\s]|<\d{{1,3}}>|{_DOTNET.pattern}"
+)
 _CRASH = lazy_regex(  # the first line that a runtime prints when nothing has caught an error
     r"panic: |fatal error: |SIG[A-Z]{3,4}: |thread '.*' .*(?:panicked at|overflowed)|Exception in thread "
     r"|Unhandled [Ee]xception|(?:PHP )?Fatal (?:Python )?error: |terminate called |Segmentation fault"
@@ -128,6 +133,8 @@ class EntryJoiner:
         """Peek at the first lines of a log, so that lines before its first timestamp get that time."""
         for line, _ in zip(lines, range(FLAT_LINES), strict=False):
             start = _start(line)
+            if _DOTNET.match(start):  # a time in the lines below is a value
+                return
             time_ns = self._timestamps.leading(start) if self._timestamps else None
             if time_ns or _RECORD.match(start) or shows_time(start):
                 self.time_ns = time_ns or self._time_of_record(line)
@@ -147,7 +154,8 @@ class EntryJoiner:
                 self._bytes += size
             return []
         start = line[:_START_CHARACTERS] if line.isascii() and "\x1b" not in line else _start(line)
-        if self.is_joining and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
+        takes_indented = self.is_joining or self._after is _After.DOTNET
+        if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
             return self._add_undated(line, start, size)  # a time in an indented line is a value
         time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
         if time_ns is None:
@@ -277,6 +285,8 @@ def _first_line(start: str) -> _After:
         return _After.PYTHON_FRAME
     if start.lstrip().startswith("{"):
         return _After.JSON
+    if _DOTNET.match(start):
+        return _After.DOTNET
     if _THROWN.match(start) or _UNCAUGHT.match(start):
         return _After.JAVA_ERROR
     is_logged = _SEVERE.search(start) or start.startswith(("Exception in ", "Exception ignored "))

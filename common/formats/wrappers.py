@@ -7,14 +7,14 @@ on whole columns, so the end of this module spells the usual wrappers as RE2 exp
 import enum
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
 from msgspec import Struct
 
 from common.formats.plain import logfmt_line
-from common.formats.prefixes import PREFIX, split_prefix
+from common.formats.prefixes import PREFIX, WITHOUT_COLON, split_prefix
 from common.formats.values import AS_WINDOWS_1252
 from common.regex import lazy_regex
 
@@ -37,9 +37,8 @@ DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
-MAY_WRAP = (
-    r"^" + re.sub(r"\?P<\w+>", "?:", PREFIX.pattern) + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
-)
+_ANY_PREFIX = re.sub(r"\?P<\w+>", "?:", f"(?:{PREFIX.pattern}|{WITHOUT_COLON.pattern})")
+MAY_WRAP = "^" + _ANY_PREFIX + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
 _MAY_WRAP = lazy_regex(MAY_WRAP, re.ASCII)
 _decode = json.JSONDecoder(strict=False).decode
 
@@ -73,11 +72,14 @@ class Layer(Struct, gc=False):
 CRI, JSON, LOGFMT, PLAIN = Syntax
 
 
-def layers(line: str, decode_json: Callable[[str], object]) -> list[Layer]:
-    """The layers of a line from the outside in. `decode_json` returns a dict if a text is a JSON object."""
+def layers(line: str, decode_json: Callable[[str], object], hosts: Container[str] = ()) -> list[Layer]:
+    """The layers of a line from the outside in.
+
+    `decode_json` returns a dict if a text is a JSON object. For `hosts`, see `split_prefix`.
+    """
     result = []
     for _ in range(LAYERS):
-        source, prefix = split_prefix(line)
+        source, prefix = split_prefix(line, hosts)
         if "stream" in prefix and source.strip():
             result.append(Layer(CRI, prefix, source, {}, line := source))
         elif "{" in source and isinstance(members := decode_json(source), dict):

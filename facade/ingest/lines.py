@@ -15,7 +15,7 @@ from typing import Any
 
 from common.config import Limits
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
-from common.formats.prefixes import PREFIX, is_unmistakable
+from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
@@ -41,11 +41,13 @@ ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
+KNOWN_HOSTS = 1_000  # limit on the names that a reader remembers
 SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
 
 _MAY_HAVE_FIELDS = lazy_regex(
     r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
     rf"{PREFIX.pattern}(?(priority)|(?(stamp)|(?(container)|(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr ))))"
+    rf"|(?=[<\d]|... [ \d])(?![^ ]++ ++(?:INFO|DEBUG|WARN|WARNING|ERROR) ){WITHOUT_COLON.pattern}"
     r'|[^"]*+(?:(?<=\] )"|""\ \[)',
     re.ASCII,
 )
@@ -62,6 +64,9 @@ class LineReader:
         timestamps: reads times without an offset or a year.
         storable_ns: the times that are neither older than retention nor in the future.
         most_fields: the limit on the fields of a message.
+
+    Attributes:
+        hosts: the machines that prefixes have named so far. They are recognised even in a prefix without a colon.
     """
 
     def __init__(
@@ -72,6 +77,7 @@ class LineReader:
     ) -> None:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
+        self.hosts: set[str] = set()
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
         self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
 
@@ -135,7 +141,7 @@ class LineReader:
         """Take the fields and the time of each layer, and return the innermost text."""
         line = text = record.text
         self._replaced.clear()
-        for layer in layers(line, json_in):
+        for layer in layers(line, json_in, self.hosts):
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
             if prefix:
@@ -170,7 +176,9 @@ class LineReader:
         elif not record.time and "program" in prefix:
             self._take_syslog_time(record)  # that of an outer layer
             self._syslog_line = line
-        if prefix and (not is_before_text or is_unmistakable(line)):
+        if prefix and (not is_before_text or is_unmistakable(line, self.hosts)):
+            if is_before_text and "host" in prefix and len(self.hosts) < KNOWN_HOSTS:
+                self.hosts.add(prefix["host"])
             self._add(record, prefix)
 
     def _take_syslog_time(self, record: LogRecord) -> None:

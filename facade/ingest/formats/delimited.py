@@ -9,13 +9,14 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Self
 
-from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more
+from common.formats.timestamps import EARLIEST_NS, ZONE_NAMES, Timestamps, is_exact, says_more, starts_with_timestamp
 from common.query.levels import NAMES, level_fields, level_of
 
 TITLE_LINES = 10  # limit on the lines above the header
 COLUMNS = 2_000  # limit on the cells of a row; the last one has the rest
 ROW_CHARACTERS = 1_048_576  # a quote that is still open after these is an ordinary character
 SEPARATORS = ",;\t|"
+RARELY_QUOTED = "\t|"  # most writers of such files neither quote a cell nor escape its quotes
 
 # The usual names of columns, as `_key` spells them, in the order of precedence.
 _TEXTS = (
@@ -85,6 +86,8 @@ class Table:
 
     def add(self, line: str) -> Iterator[dict[str, object]]:
         """Take a line without its line end, and yield the row that it completes."""
+        if self._open and self._is_plain_row(line) and self._is_plain_row(self._open[0]):
+            yield from self.end()  # its quote was an ordinary character
         is_open = self._ends_in_quotes(f'"{line}' if self._open else line)
         self._open.append(line)
         self._characters += len(line) + 1
@@ -121,6 +124,18 @@ class Table:
         )
         return self._text is not None and bool(level_of("", cells))
 
+    def _is_plain_row(self, line: str) -> bool:
+        """True if a line is a row of its own, provided that quotes mean nothing in this file."""
+        if self._separator not in RARELY_QUOTED:
+            return False
+        cells = line.split(self._separator, COLUMNS)
+        if self._time is None:
+            return len(cells) >= len(self._names) and bool(cells[0].strip())  # a stack frame starts with a tab
+        if len(cells) <= max(self._time, self._text or 1):
+            return False
+        written = cells[self._time].strip(' "')
+        return bool(_TIME.match(written)) or starts_with_timestamp(written)
+
     def _matches(self, row: str) -> Iterator[re.Match[str]]:
         position = 0
         for _ in range(COLUMNS):
@@ -141,6 +156,8 @@ class Table:
         cells, width = self._cells(row), len(self._names)
         if row == self._header or not any(map(str.strip, cells)):
             return
+        if len(cells) < width == row.count(self._separator) + 1 and "\n" not in row and self._is_plain_row(row):
+            cells = row.split(self._separator)  # quotes in two cells have looked like a pair
         if len(cells) == 1:
             yield {"message": row}
             return

@@ -91,3 +91,53 @@ def test_a_line_keeps_its_own_names(rest):
 def test_ordinary_text_is_no_prefix(line):
     """A false host or container would show up in every count by service."""
     assert {} == fields_of(line) == source_of(SUBJECTS["@service"], line, {})
+
+
+@pytest.mark.parametrize(
+    ("start", "host"),
+    [
+        *((f"{RSYSLOG} {host}", host) for host in ("web-1", "db01", "mail.example.org", "localhost")),
+        (f"{BSD} web1", "web1"),
+        (f"<13>{BSD} box", "box"),
+        (f"<13>{ISO} 192.0.2.1", "192.0.2.1"),
+    ],
+)
+def test_rsyslog_may_leave_out_the_colon(start, host):
+    """It does so for a message of RFC 5424 without a process id."""
+    assert {"host": host, "program": "billing"}.items() <= fields_of(f"{start} billing invoice sent").items()
+    assert 1 == fields_of(line := f'{start} billing {{"msg":"paid","n":1}}')["n"]
+    assert "paid" == unwrapped(line)[0]
+
+
+def test_any_name_is_a_host_after_another_line_has_shown_that():
+    """Alone, the line may as well be a sentence."""
+    reader, line = LineReader(), f"{RSYSLOG} box shop invoice sent"
+    fields = [reader.read(LogRecord(text, {})).fields for text in (line, f"{RSYSLOG} box cron[7]: ran", line)]
+
+    assert ({}, SHOP) == (fields[0], fields[2])
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("payment gateway timeout", "INFO server up", "worker-1 picks job", "web1 is up", "db01 restarted twice"),
+        *("shop.orders payment accepted", "app.py config read", "10.0.0.7 alice logs in", "S3 bucket missing"),
+    ],
+)
+def test_two_words_after_a_time_are_no_host_and_program(text):
+    """Python's `isoformat` writes the time just as rsyslog does."""
+    assert {} == fields_of(f"{RSYSLOG} {text}") == fields_of(f"{BSD} {text}") == fields_of(f"{ISO} web1 shop up")
+
+
+@pytest.mark.parametrize("text", ["power supply failed", "link is down", "Interface eth0 down", "fan tray removed"])
+def test_a_device_may_send_neither_host_nor_program(text):
+    """Then the collector knows the host better."""
+    assert ERROR["syslog.severity"] == (fields := fields_of(f"<11>{BSD} {text}"))["syslog.severity"]
+    assert fields.keys().isdisjoint(SHOP)
+
+
+@pytest.mark.parametrize("prefix", [f"{BSD} box shop: @cee:", f"{BSD} box shop[7]: @cee: ", f"{ISO} box shop @cee: "])
+def test_json_may_follow_the_cookie_of_rsyslog(prefix):
+    """It gives its fields and its text."""
+    assert SHOP | {"n": 1} == fields_of(line := prefix + '{"msg":"paid","n":1}')
+    assert "paid" == unwrapped(line)[0]

@@ -272,3 +272,28 @@ def test_a_statement_is_one_entry_whatever_its_lines_resemble(http):
 def test_an_ambiguous_date_among_dated_lines_is_counted(http):
     """It may be months from the line before it."""
     assert {"stored": 2, "undated": 1} == post(http, f"{TIME} up", "01/02/2026 08:00 a")
+
+
+@pytest.mark.parametrize("separator", "\t|")
+def test_quotes_in_different_rows_or_cells_are_no_pair(http, separator):
+    """A text that is really quoted may still have several lines."""
+    cells = [('"cut', "ada"), ("disk full", "ada"), ('27"', "ada"), ('"a', 'b"'), ('"one\n\tat two\nthree"', "ada")]
+    post(http, *(separator.join(row) for row in [("time", "message", "user"), *((TIME, *row) for row in cells)]))
+
+    assert ['"cut', "disk full", '27"', '"a', "one\n\tat two\nthree"] == texts(http)
+
+
+@pytest.mark.parametrize("before", [[], [RECORDS["text"]], ["Building..."]])
+@pytest.mark.parametrize("in_container", [False, True])
+def test_an_entry_of_dotnet_is_one_record_with_its_level(http, before, in_container):
+    """Its console logger prints the text below the level, without a time."""
+    entries = [
+        "info: Microsoft.Hosting.Lifetime[14]\n      2019-03-01 10:00:00 is the oldest order",
+        "fail: Shop.Cart[13]\n      Unhandled.\n      \n      System.Exception: no\n         at Shop.Cart.Total()",
+        'dbug: Program[0]\n      {"a":1}',
+    ]
+    lines = "\n".join([*before, *entries, "INFO next"]).split("\n")
+    post(http, *(f"{TIME} stdout F {line}" if in_container else line for line in lines))
+
+    assert [*before, *entries, "INFO next"] == texts(http)
+    assert ["info", "error", "debug"] == [level_of(entry, {}) for entry in entries]
