@@ -2,7 +2,7 @@
 
 import functools
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Annotated, Any, ClassVar, NamedTuple
 
 import cramjam
@@ -14,7 +14,7 @@ from common.errors import InvalidMessageError
 from common.protocol.content import Vector
 from common.protocol.messages import REASON_CHARACTERS, REPLY_BYTES, BaseScan, Ticket, WireReply
 from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
-from common.query.plan import Plan
+from common.query.plan import Plan, WindowPlan
 from common.query.schema import COLUMNS, Name
 from common.query.tree import Unreadable, ValueKind
 
@@ -24,7 +24,7 @@ PLAIN_BYTES = 65_536  # longer pages are compressed, because a node and a facade
 
 Amount = Annotated[int, Meta(ge=0)]
 
-_decode_plan = msgspec.json.Decoder(Plan).decode
+_decode_plan: Callable[[str], Plan] = msgspec.json.Decoder(Plan | WindowPlan).decode
 
 
 class Tabulate(BaseScan, frozen=True, kw_only=True):

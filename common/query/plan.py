@@ -7,7 +7,7 @@ into a table.
 import functools
 import operator
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, ClassVar
 
 from msgspec import Meta
 
@@ -60,6 +60,8 @@ class Plan(PlanNode, frozen=True):
         phases_ms: if there are any, steps start at these times after each multiple of `step_ms` instead, in UTC.
     """
 
+    includes_ends: ClassVar[bool] = False
+
     stages: Annotated[tuple[AnyStage, ...], Meta(max_length=STAGES)]
     step_ms: StepLength = 1
     tz: Annotated[str, Meta(max_length=64)] = ""
@@ -88,6 +90,15 @@ class Plan(PlanNode, frozen=True):
             if stage.uses_range() and not schema.step_column:
                 return True
         return False
+
+
+class WindowPlan(Plan, frozen=True):
+    """A plan whose steps include their end instead of their start, as the windows of LogQL do.
+
+    That moves only the messages whose ids have no fraction of a millisecond. Only row stages may precede its Stats.
+    """
+
+    includes_ends: ClassVar[bool] = True
 
 
 def schema_after(stages: Iterable[Stage]) -> Schema:

@@ -1,6 +1,7 @@
 """Builds the syntax tree while lark parses, and checks what the grammar leaves open, such as a function's arguments."""
 
 import math
+import re
 from typing import Any, Literal, NamedTuple, get_args
 
 import lark
@@ -27,15 +28,17 @@ from common.loki.stages import (
     TextParser,
 )
 from common.query import quantities
+from common.query.labels import LABEL_NAME
 from facade.logql import literals, syntax
-from facade.logql.syntax import LabelGrouping, MetricQuery, Scalar, UnsupportedError, Unwrap
+from facade.logql.metrics.operators import of_numbers
+from facade.logql.syntax import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
 
 NAME_CHARACTERS = 200  # limit on the name of a label or a path; that of a stored field is lower
 
 _LINE_FUNCTIONS = get_args(syntax.LineFunction)
 _UNWRAP_FUNCTIONS = get_args(syntax.UnwrapFunction)
 _VECTOR_FUNCTIONS = get_args(syntax.VectorFunction)
-_FUNCTIONS = dict.fromkeys((*_LINE_FUNCTIONS, *_UNWRAP_FUNCTIONS, *_VECTOR_FUNCTIONS, "vector"))
+_FUNCTIONS = dict.fromkeys((*_LINE_FUNCTIONS, *_UNWRAP_FUNCTIONS, *_VECTOR_FUNCTIONS, "vector", "label_replace"))
 _WITHOUT_GROUPING = (*_LINE_FUNCTIONS, "sum_over_time", "sort", "sort_desc", "vector")
 _PARAMETER_EXAMPLES = {"topk": 10, "bottomk": 10, "quantile_over_time": 0.99}
 _UNITS: dict[str, Literal["seconds", "bytes"]] = {
@@ -91,6 +94,9 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return FilterGroup("or", operands)
 
     def all_filters(self, *operands: LabelFilter) -> FilterGroup:
+        *first, last = operands
+        if isinstance(last, FilterGroup) and last.operator == "and":  # a long list would be too deep a tree
+            return FilterGroup("and", (*first, *last.operands))
         return FilterGroup("and", operands)
 
     def number_filter(self, label: str, operator: Token, sign: Token | None, amount: Token) -> NumberFilter:
@@ -158,16 +164,43 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
             raise RequestError(f"expected a number such as 100 or 0.5, not {text[:100]}")
         return Scalar(value)
 
-    def grouping(self, keyword: Token, *labels: str) -> LabelGrouping:
-        return LabelGrouping(tuple(dict.fromkeys(labels)), without=keyword.type == "WITHOUT")
+    def names(self, *labels: str) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(labels))
 
-    def modifier(self, keyword: Token | None = None) -> bool:
-        return keyword is not None
+    def grouping(self, keyword: Token, labels: tuple[str, ...]) -> LabelGrouping:
+        return LabelGrouping(labels, without=keyword.type == "WITHOUT")
 
-    def binary(self, left: MetricQuery, operator: Token, is_bool: bool, right: MetricQuery) -> MetricQuery:
+    def matching(
+        self, keyword: Token, labels: tuple[str, ...], side: Token | None, included: tuple[str, ...] | None
+    ) -> Matching:
+        key = LabelGrouping(labels, without=keyword.type == "IGNORING")
+        if side is None:
+            return Matching(key)
+        return Matching(key, "left" if side.type == "GROUP_LEFT" else "right", included or ())
+
+    def modifier(self, keyword: Token | None, matching: Matching | None) -> tuple[bool, Matching]:
+        return keyword is not None, matching or Matching()
+
+    def binary(
+        self, left: MetricQuery, operator: Token, modifier: tuple[bool, Matching], right: MetricQuery
+    ) -> MetricQuery:
+        is_bool, matching = modifier
+        if operator.type in ("OR", "AND", "UNLESS") and (isinstance(left, Scalar) or isinstance(right, Scalar)):
+            raise RequestError(f"{operator} needs series on both sides; write a number as in {operator} vector(0)")
         if is_bool and operator not in get_args(Comparison):
             raise RequestError(f"bool may follow a comparison, as in > bool 10, but not {operator}")
-        return syntax.BinaryOperation(operator.value.lower(), left, right, is_bool)
+        if isinstance(left, Scalar) and isinstance(right, Scalar):
+            return Scalar(of_numbers(operator, left.value, right.value))
+        return syntax.BinaryOperation(operator.value.lower(), left, right, is_bool, matching)
+
+    def label_replace(
+        self, operand: MetricQuery, label: str, template: str, source: str, expression: str
+    ) -> MetricQuery:
+        if isinstance(operand, Scalar):
+            raise RequestError('label_replace needs series, such as those of rate({app="web"}[5m]) or vector(1)')
+        if not re.fullmatch(LABEL_NAME, self.name(label)):
+            raise RequestError(f"label_replace sets a label with letters, digits and _, such as host, not {label!r}")
+        return syntax.LabelReplacement(operand, label, template, self.name(source), expression)
 
     def function(self, name: str) -> str:
         if name.lower() not in _FUNCTIONS:

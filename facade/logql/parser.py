@@ -25,10 +25,6 @@ _UNSUPPORTED_TOKENS = {  # each with advice
     "STRICT": "use | logfmt without it",
     "UNPACK": "use | json",
     "PATTERN_FILTER": 'use a regular expression instead of a pattern filter, such as |~ "took .* ms"',
-    **dict.fromkeys(
-        ("ON", "IGNORING", "GROUP_LEFT", "GROUP_RIGHT"),
-        "give both sides the same labels, as in sum by (host) (…) / sum by (host) (…)",
-    ),
 }
 
 

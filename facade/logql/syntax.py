@@ -9,11 +9,23 @@ from common.errors import RequestError
 from common.loki.stages import Comparison, LogQuery, Node
 
 BinaryOperator = Literal["+", "-", "*", "/", "%", "^", "or", "and", "unless"] | Comparison
-LineFunction = Literal["count_over_time", "rate", "bytes_over_time", "bytes_rate"]
+LineFunction = Literal["count_over_time", "rate", "bytes_over_time", "bytes_rate", "absent_over_time"]
 UnwrapFunction = Literal[
-    "rate", "sum_over_time", "avg_over_time", "min_over_time", "max_over_time", "quantile_over_time"
+    "rate",
+    "sum_over_time",
+    "avg_over_time",
+    "min_over_time",
+    "max_over_time",
+    "quantile_over_time",
+    "stddev_over_time",
+    "stdvar_over_time",
+    "first_over_time",
+    "last_over_time",
+    "absent_over_time",
 ]
-VectorFunction = Literal["sum", "count", "avg", "min", "max", "topk", "bottomk", "sort", "sort_desc"]
+VectorFunction = Literal[
+    "sum", "count", "avg", "min", "max", "stddev", "stdvar", "topk", "bottomk", "sort", "sort_desc"
+]
 
 
 class UnsupportedError(RequestError):
@@ -58,6 +70,30 @@ class VectorAggregation(Node, frozen=True):
     k: int | None = None
 
 
+class LabelReplacement(Node, frozen=True):
+    """`label_replace(…, "label", "template", "source", "expression")`."""
+
+    operand: "MetricQuery"
+    label: str
+    template: str
+    source: str
+    expression: str
+
+
+class Matching(Node, frozen=True):
+    """`on (a) group_left (b)`: which series of two vectors belong together.
+
+    Attributes:
+        key: the labels in which they agree. `on` is like `by`, and `ignoring` is like `without`.
+        many: the side on which several series may have the same partner; "" for neither.
+        included: the labels that a result takes from that partner.
+    """
+
+    key: LabelGrouping = LabelGrouping((), without=True)
+    many: Literal["", "left", "right"] = ""
+    included: tuple[str, ...] = ()
+
+
 class BinaryOperation(Node, frozen=True):
     """`a / b`, or `a > bool b` with `is_bool`."""
 
@@ -65,10 +101,11 @@ class BinaryOperation(Node, frozen=True):
     left: "MetricQuery"
     right: "MetricQuery"
     is_bool: bool = False
+    matching: Matching = Matching()
 
 
 class Scalar(Node, frozen=True):
-    """A number."""
+    """A number, or the result of operators on numbers."""
 
     value: float
 
@@ -79,5 +116,5 @@ class Vector(Node, frozen=True):
     value: float
 
 
-MetricQuery = RangeAggregation | VectorAggregation | BinaryOperation | Scalar | Vector
+MetricQuery = RangeAggregation | VectorAggregation | LabelReplacement | BinaryOperation | Scalar | Vector
 Query = LogQuery | MetricQuery

@@ -24,7 +24,7 @@ from nodes.query import dimensions
 from nodes.query.filters import FOLDED_SLICES, Evaluator
 from nodes.query.parsing_terms import RELATIONS
 from nodes.query.staged import StagedBatch, WrittenField
-from nodes.storage.batch import Batch, MessageBatch
+from nodes.storage.batch import Batch, MessageBatch, lack_fraction
 
 POSITION_CHARACTERS = 36  # those of an id
 
@@ -68,6 +68,10 @@ class BatchRows(Rows):
     def positions(self, indices: pa.Array) -> pa.Array:
         """For some rows, texts of POSITION_CHARACTERS that ascend with the rows of the whole input."""
         return self.batch.ids().take(pc.indices_nonzero(self.batch.mask).take(indices))
+
+    def on_millisecond(self) -> pa.Array:
+        """Whether the time of each row is a whole millisecond."""
+        return self._selected(self.batch.stored.cached("on millisecond", lambda batch: lack_fraction(batch.ids())))
 
     @contextlib.contextmanager
     def reporting_only(self, wanted: pa.Array | None) -> Iterator[None]:

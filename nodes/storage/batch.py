@@ -22,6 +22,7 @@ from common.topics import shown_name
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays, split
+from nodes.storage.segments.index.cubes import lack_fraction
 
 __all__ = [
     "Batch",
@@ -30,6 +31,7 @@ __all__ = [
     "RecordChunk",
     "ScanWindow",
     "columns_named",
+    "lack_fraction",
     "spellings_of",
 ]
 

@@ -27,7 +27,7 @@ from common.query.level_fields import LEVELS, names_read, stated_by
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.query.text import folded
 from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter, shapes
-from nodes.storage.segments.index.cubes import GRAINS_MS, MOST_VALUES
+from nodes.storage.segments.index.cubes import GRAINS_MS, MINUTE_MS, MOST_VALUES
 from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, Cube, PartEntry, Values
 from nodes.storage.segments.index.shapes import shapes_of
@@ -37,6 +37,7 @@ from nodes.storage.segments.store import Segments
 __all__ = [
     "FIELD",
     "GRAINS_MS",  # the lengths that the intervals of a cube may have
+    "MINUTE_MS",
     "MOST_VALUES",  # of one field in a cube
     "OVERFLOW_COLUMN",
     "TEXT_COLUMN",

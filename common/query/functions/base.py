@@ -188,6 +188,7 @@ class AggregateFunction(Function):
         accumulator: its state for single numbers, if it has one; see `result_of`.
         sliding_accumulator: another one for sliding windows, if merging those of each window would be too slow.
         partial: the aggregate whose results its accumulator takes in, if that is not itself.
+        takes_partials: False if its accumulator needs each different number instead.
     """
 
     aliases: ClassVar[tuple[str, ...]] = ()
@@ -203,6 +204,7 @@ class AggregateFunction(Function):
     accumulator: ClassVar[type[Accumulator]] = Accumulator
     sliding_accumulator: ClassVar[type[SlidingAccumulator] | None] = None
     partial: ClassVar[str] = ""
+    takes_partials: ClassVar[bool] = True
 
     def __init__(self, parameter: str = "") -> None:
         """Raises ValueError for a parameter that it does not take."""
@@ -271,6 +273,7 @@ class ListAggregate(AggregateFunction):
     """
 
     may_sketch: ClassVar[bool] = False
+    takes_partials = False
 
     def of_values(self, values: list[Any], weights: list[int]) -> Cell:
         """The result for the different values of one group, in the order of cells, and how often each occurs."""

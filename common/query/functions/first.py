@@ -1,8 +1,28 @@
 """The aggregate `first`."""
 
+import math
+from typing import Self
+
 from common.query.arrow.lazy import Column
-from common.query.functions.base import Finishing, State, StateAggregate
+from common.query.functions.base import Accumulator, Finishing, State, StateAggregate
 from common.query.schema import ColumnType
+
+
+class Ends(Accumulator):
+    """The first and the last of its numbers. Those of a merged state count as later."""
+
+    first = last = math.nan
+
+    def add(self, number: float, count: int = 1) -> None:
+        if not self.count:
+            self.first = number
+        self.last = number
+        self.count += count
+
+    def merge(self, other: Self) -> None:
+        if other.count:
+            self.add(other.first, other.count)
+            self.last = other.last
 
 
 class First(StateAggregate):
@@ -15,6 +35,7 @@ class First(StateAggregate):
     reads_numbers = False
     picks_row = True
     merges = {"picked": "min"}
+    accumulator = Ends
 
     def result_type(self, value: ColumnType) -> ColumnType:
         return ColumnType(value.kind, value.unit)
@@ -24,3 +45,6 @@ class First(StateAggregate):
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
         return state["picked"]
+
+    def result_of(self, state: Ends) -> float:
+        return state.first

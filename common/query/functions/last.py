@@ -1,6 +1,6 @@
 """The aggregate `last`."""
 
-from common.query.functions.first import First
+from common.query.functions.first import Ends, First
 
 
 class Last(First):
@@ -11,3 +11,6 @@ class Last(First):
     summary = "the value of the newest message; after `stats` or `sort`, of the last row"
     example = "| stats last(msg) by host"
     merges = {"picked": "max"}
+
+    def result_of(self, state: Ends) -> float:
+        return state.last

@@ -134,6 +134,26 @@ def _at_rank(weights: dict[float, int], rank: int) -> tuple[float, int]:
     return keys[place], rank - (reached[place] - weights[keys[place]])
 
 
+class RankedGroups:
+    """Finds a rank in each group, given the columns of lists that `ListAggregate.finish` gets.
+
+    Attributes:
+        counts: the total weight of each group.
+    """
+
+    def __init__(self, values: Column, weights: Column) -> None:
+        # The weights of all groups are counted through, so that one search finds the rank of each group.
+        self._values = values.flatten()
+        self._reached = pc.cumulative_sum(weights.flatten())
+        ends = self._reached.take(pc.subtract(pc.cumulative_sum(pc.list_value_length(weights)), 1))
+        self._starts = pa.concat_arrays([pa.array([0], pa.int64()), ends[:-1]])
+        self.counts = pc.subtract(ends, self._starts)
+
+    def at_ranks(self, ranks: Column) -> Column:
+        """The number of each group that has its rank, from 1 on."""
+        return self._values.take(pc.search_sorted(self._reached, pc.add(self._starts, ranks)))
+
+
 class Percentile(ListAggregate):
     """The lowest number that a share of all numbers does not exceed: the nearest rank, without interpolation."""
 
@@ -151,13 +171,6 @@ class Percentile(ListAggregate):
             raise ValueError("a percentile needs a percentage")
         # The share is a fraction of integers, because floats would round a rank.
         self._numerator, self._denominator = (Decimal(parameter) / 100).as_integer_ratio()
-
-    @classmethod
-    def of_share(cls, share: Decimal) -> Self:
-        """The percentile for a share from 0 to 1, which may have more decimals than a query can spell."""
-        percentile = cls("0")
-        percentile._numerator, percentile._denominator = share.as_integer_ratio()
-        return percentile
 
     @classmethod
     def spellings(cls) -> tuple[str, ...]:
@@ -183,11 +196,7 @@ class Percentile(ListAggregate):
         return state.is_sketched
 
     def finish(self, values: Column, weights: Column, _result: ColumnType) -> Column:
-        # The weights of all groups are counted through, so that one search finds the rank of each group.
-        reached = pc.cumulative_sum(weights.flatten())
-        ends = reached.take(pc.subtract(pc.cumulative_sum(pc.list_value_length(weights)), 1))
-        starts = pa.concat_arrays([pa.array([0], pa.int64()), ends[:-1]])
-        shares = pc.multiply(pc.subtract(ends, starts), self._numerator)
+        groups = RankedGroups(values, weights)
+        shares = pc.multiply(groups.counts, self._numerator)
         ranks = pc.divide(pc.add(shares, self._denominator - 1), self._denominator)
-        places = pc.search_sorted(reached, pc.add(starts, pc.max_element_wise(ranks, 1)))
-        return values.flatten().take(places)
+        return groups.at_ranks(pc.max_element_wise(ranks, 1))

@@ -1,25 +1,49 @@
-"""The aggregate `stddev`.
+"""The aggregate `stddev`, and the variance for LogQL.
 
 Sums of squares lose all digits if the numbers are large and close together. So a state has the squared distances from
 its own mean, and states are merged by the formula of Chan, Golub and LeVeque. The mean is kept as its distance from
 one of the numbers, the `origin`, because a large mean would itself be rounded.
 """
 
+import math
+from typing import Self
+
 from common.query.arrow.lazy import Column, pa, pc
-from common.query.functions.base import CUSTOM, Finishing, Groups, State, StateAggregate
+from common.query.functions.base import CUSTOM, Accumulator, Finishing, Groups, State, StateAggregate
 
 DIGITS = 14  # significant ones of the result; further ones would depend on the order in which states are merged
 
 
-class StandardDeviation(StateAggregate):
-    """The standard deviation of a whole population."""
+class Spread(Accumulator):
+    """The same state for single numbers. It takes in no partial results: `count` says how often a number occurs."""
 
-    name = "stddev"
-    usage = "stddev(x)"
-    summary = "the standard deviation of the numbers, as a population: 0 for a single one"
-    example = "| stats mean(took), stddev(took) by host"
-    foreign_names = ("stdev", "std", "stddev_pop")
+    origin = mean = squares = 0.0
+
+    def add(self, number: float, count: int = 1) -> None:
+        self._take_in(count, number, 0.0, 0.0)
+
+    def merge(self, other: Self) -> None:
+        if other.count:
+            self._take_in(other.count, other.origin, other.mean, other.squares)
+
+    def _take_in(self, count: int, origin: float, mean: float, squares: float) -> None:
+        if not self.count:
+            self.count, self.origin, self.mean, self.squares = count, origin, mean, squares
+            return
+        distance = (origin - self.origin) + (mean - self.mean)
+        share = count / (self.count + count)
+        self.squares += squares + distance * distance * self.count * share
+        self.mean += distance * share
+        self.count += count
+
+
+class Variance(StateAggregate):
+    """The variance of a whole population."""
+
+    name = "variance"
     merges = dict.fromkeys(("count", "origin", "mean", "squares"), CUSTOM)
+    accumulator = Spread
+    takes_partials = False
 
     def add(self, values: Column) -> State:
         zeros = pc.subtract(values, values)
@@ -36,5 +60,28 @@ class StandardDeviation(StateAggregate):
         return {"count": count, "origin": origin, "mean": mean, "squares": squares}
 
     def finish(self, state: State, _finishing: Finishing) -> Column:
-        deviations = pc.sqrt(pc.divide(state["squares"], state["count"])).to_pylist()
-        return pa.array([number and float(f"{number:.{DIGITS}g}") for number in deviations], pa.float64())
+        variances = pc.divide(state["squares"], state["count"]).to_pylist()
+        return pa.array([variance and self._of_variance(variance) for variance in variances], pa.float64())
+
+    def result_of(self, state: Spread) -> float:
+        return self._of_variance(state.squares / state.count)
+
+    def _of_variance(self, variance: float) -> float:
+        return _rounded(variance)
+
+
+class StandardDeviation(Variance):
+    """The standard deviation of a whole population."""
+
+    name = "stddev"
+    usage = "stddev(x)"
+    summary = "the standard deviation of the numbers, as a population: 0 for a single one"
+    example = "| stats mean(took), stddev(took) by host"
+    foreign_names = ("stdev", "std", "stddev_pop")
+
+    def _of_variance(self, variance: float) -> float:
+        return _rounded(math.sqrt(variance))
+
+
+def _rounded(number: float) -> float:
+    return float(f"{number:.{DIGITS}g}")

@@ -35,6 +35,11 @@ def vector(result: Iterable[Series]) -> Iterator[bytes]:
     return separated(encode({"metric": series.labels, "value": _samples(series)[0]}) for series in result)
 
 
+def scalar(series: Series) -> Iterator[bytes]:
+    """The time and the value of the only point."""
+    return separated(map(encode, _samples(series)[0]))
+
+
 def separated(items: Iterable[bytes]) -> Iterator[bytes]:
     """The items of a JSON array with the commas between them."""
     return (b"," + item if number else item for number, item in enumerate(items))

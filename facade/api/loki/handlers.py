@@ -25,7 +25,7 @@ from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.syntax import UnsupportedError
+from facade.logql.syntax import Scalar, UnsupportedError
 
 FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
 
@@ -45,14 +45,17 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    """Answer a metric query with a vector."""
+    """Answer a metric query with a vector, or with a scalar if it has only numbers."""
     given = Parameters(request)
     if isinstance(tree := parser.parse(given.query()), LogQuery):
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
     with reading(for_tenants(services, request, given), request) as source:
-        result = evaluate(tree, Grid.instant(given.time_ns("time") // NS_PER_MS), source)
-        envelope = _envelope(source, LokiData(result_type="vector", result=[]))
-        _send(source, request, response, envelope, encoding.vector(result))
+        result = evaluate(tree, Grid.instant(*divmod(given.time_ns("time"), NS_PER_MS)), source)
+        if isinstance(tree, Scalar):
+            data, pieces = LokiData(result_type="scalar", result=[]), encoding.scalar(result[0])
+        else:
+            data, pieces = LokiData(result_type="vector", result=[]), encoding.vector(result)
+        _send(source, request, response, _envelope(source, data), pieces)
 
 
 def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:

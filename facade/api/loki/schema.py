@@ -10,9 +10,9 @@ _Success = Annotated[Literal["success"], Meta(description="Errors have another H
 class LokiData(Struct, frozen=True, kw_only=True, rename="camel"):
     """The result of a LogQL query."""
 
-    result_type: Annotated[Literal["streams", "matrix", "vector"], Meta(description="What `result` lists")]
+    result_type: Annotated[Literal["streams", "matrix", "vector", "scalar"], Meta(description="What `result` lists")]
     encoding_flags: Annotated[list[str] | UnsetType, Meta(description="`categorize-labels` if it applies")] = UNSET
-    result: Annotated[list[Any], Meta(description="Each has labels in `stream` or `metric`, and `values` or `value`")]
+    result: Annotated[list[Any], Meta(description="Streams or series; for `scalar`, a time and a value")]
 
 
 class LokiResult(Struct, frozen=True, kw_only=True):

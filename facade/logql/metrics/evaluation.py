@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import NamedTuple
@@ -12,14 +12,17 @@ from common.query.caveats import Caveats
 from facade.logql import syntax
 from facade.logql.metrics import vectors
 from facade.logql.metrics.grid import Grid
+from facade.logql.metrics.operators import Combiner
 from facade.logql.metrics.ranges import RangeFunction
+from facade.logql.metrics.relabelling import Relabeller
 from facade.logql.metrics.vectors import NO_LABELS, Labels, Vector
 from facade.logql.source import LogSource
 
 SERIES = 500  # limit on the series of a result
 POINT_BYTES = 90  # the objects of a point of the result
 
-_RANKINGS = ("topk", "bottomk", "sort", "sort_desc")  # they keep the labels of their series
+_SORTS = ("sort", "sort_desc")
+_RANKINGS = ("topk", "bottomk", *_SORTS)  # they keep the labels of their series
 
 
 class Series(NamedTuple):
@@ -30,16 +33,16 @@ class Series(NamedTuple):
 
 
 def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[Series]:
-    """The series of a query, in the order of their labels unless the query ranks them. `source` gets the caveats.
+    """The series of a query, in the order of their labels unless it sorts an instant. `source` gets the caveats.
 
     Raises:
-        RequestError: the query exceeds a limit.
+        RequestError: the query exceeds a limit, or its series do not match as it says.
         UnavailableError: no node has answered, or the request must end.
     """
     try:
         return _series(query, _Evaluation(grid, source, sketches=False))
     except QuerySizeError:
-        if not _has_quantile(query):
+        if not any(map(_is_quantile, _parts_of(query))):
             raise
     # As in a table, percentiles become approximate before a query is refused.
     source.memory.start_over()
@@ -57,7 +60,12 @@ def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series
         if len(points) > SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"the result has over {SERIES} series; {advice}")
-    ordered = points if _is_ranked(query) else sorted(points, key=sorted)
+    for labels in points:
+        if (visible := vectors.without_copy_number(labels)) != labels:
+            advice = "aggregate them, as in sum by (host) (label_replace(…))"
+            raise RequestError(f"label_replace gives several series the labels {vectors.text_of(visible)}; {advice}")
+    is_sorted = len(grid.times_ms) == 1 and any(map(_is_sort, _parts_of(query)))
+    ordered = points if is_sorted else sorted(points, key=sorted)
     return [Series(dict(sorted(labels)), points[labels]) for labels in ordered]
 
 
@@ -77,30 +85,38 @@ class _Evaluation(NamedTuple):
     sketches: bool
 
     def vectors(self, query: syntax.MetricQuery, named: set[str]) -> Iterator[Vector]:
-        """The vector of each point. An enclosing `by` has `named` fields, which series then have as labels."""
-        operand = self._operand(query, named)
-        return operand if isinstance(operand, Iterator) else self._constant(operand)
-
-    def _operand(self, query: syntax.MetricQuery, named: set[str]) -> Iterator[Vector] | float:
+        """The vector of each point. Series also have the `named` fields as labels, as for an enclosing `by`."""
         match query:
-            case syntax.Scalar(value):
-                return value
-            case syntax.Vector(value):
-                return self._constant(value)
+            case syntax.Scalar(value) | syntax.Vector(value):
+                return itertools.repeat({NO_LABELS: value}, len(self.grid.times_ms))
+            case syntax.RangeAggregation("absent_over_time"):
+                return self._absent(query)
             case syntax.RangeAggregation():
                 function = RangeFunction(query, self.grid, self.source, sketches=self.sketches)
                 return function.vectors(_grouped(function.stream_labels() | named, query.grouping))
             case syntax.VectorAggregation():
                 return self._aggregated(query, named)
+            case syntax.LabelReplacement():
+                return map(Relabeller(query, self.source).apply, self.vectors(query.operand, named | {query.source}))
             case syntax.BinaryOperation():
                 return self._combined(query, named)
 
-    def _constant(self, value: float) -> Iterator[Vector]:
-        return itertools.repeat({NO_LABELS: value}, len(self.grid.times_ms))
+    def _absent(self, query: syntax.RangeAggregation) -> Iterator[Vector]:
+        """The series has the labels to which the selector gives exactly one value."""
+        selector = query.log.selector
+        mentions = Counter(matcher.label for matcher in selector)
+        equalities = (matcher for matcher in selector if matcher.operator == "=" and mentions[matcher.label] == 1)
+        labels = frozenset((matcher.label, matcher.value) for matcher in equalities if matcher.value)
+        function = RangeFunction(query, self.grid, self.source)
+        return ({} if vector else {labels: 1.0} for vector in function.vectors(()))
 
     def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
         grouping, operand = query.grouping or syntax.LabelGrouping(()), query.operand
-        if isinstance(operand, syntax.RangeAggregation) and not operand.grouping:
+        if (
+            isinstance(operand, syntax.RangeAggregation)
+            and not operand.grouping
+            and operand.function != "absent_over_time"
+        ):
             function = RangeFunction(operand, self.grid, self.source, sketches=self.sketches)
             if function.absorbs(query.function):
                 return function.vectors(_grouped(function.stream_labels() | named, grouping))
@@ -108,35 +124,38 @@ class _Evaluation(NamedTuple):
         aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
         return map(aggregator.apply, self.vectors(operand, named))
 
-    def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector] | float:
-        left, right, paced = self._operand(query.left, named), self._operand(query.right, named), self.source.paced
-        if isinstance(left, Iterator):
-            if isinstance(right, Iterator):
-                return (vectors.of_vectors(query, *pair, paced) for pair in zip(left, right, strict=True))
-            return (vectors.with_number(query, vector, right, paced, is_left=False) for vector in left)
-        if isinstance(right, Iterator):
-            return (vectors.with_number(query, vector, left, paced, is_left=True) for vector in right)
-        return vectors.of_numbers(query, left, right)
+    def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector]:
+        combiner, left, right = Combiner(query, self.source.paced), query.left, query.right
+        if isinstance(left, syntax.Scalar):
+            return (combiner.with_number(vector, left.value, is_left=True) for vector in self.vectors(right, named))
+        if isinstance(right, syntax.Scalar):
+            return (combiner.with_number(vector, right.value, is_left=False) for vector in self.vectors(left, named))
+        named = named.union(query.matching.included, () if query.matching.key.without else query.matching.key.labels)
+        return map(combiner.of_vectors, self.vectors(left, named), self.vectors(right, named))
 
 
 def _grouped(labels: set[str], grouping: syntax.LabelGrouping | None) -> set[str]:
-    """The labels of series after a grouping. Explore groups by both names of the level, and expects one of them."""
+    """The labels of series after a grouping."""
     if grouping is None:
         return labels
     if grouping.without:
         return labels.difference(grouping.labels)
-    return set(grouping.labels) - ({"level"} if "detected_level" in grouping.labels else set())
+    return set(grouping.labels)
 
 
-def _has_quantile(query: syntax.MetricQuery) -> bool:
+def _parts_of(query: syntax.MetricQuery) -> Iterator[syntax.MetricQuery]:
+    """A query and all queries inside it."""
+    yield query
     if isinstance(query, syntax.BinaryOperation):
-        return _has_quantile(query.left) or _has_quantile(query.right)
-    if isinstance(query, syntax.VectorAggregation):
-        return _has_quantile(query.operand)
+        yield from _parts_of(query.left)
+        yield from _parts_of(query.right)
+    elif isinstance(query, syntax.VectorAggregation | syntax.LabelReplacement):
+        yield from _parts_of(query.operand)
+
+
+def _is_quantile(query: syntax.MetricQuery) -> bool:
     return isinstance(query, syntax.RangeAggregation) and query.quantile is not None
 
 
-def _is_ranked(query: syntax.MetricQuery) -> bool:
-    if isinstance(query, syntax.BinaryOperation):
-        return _is_ranked(query.left) or _is_ranked(query.right)
-    return isinstance(query, syntax.VectorAggregation) and query.function in _RANKINGS
+def _is_sort(query: syntax.MetricQuery) -> bool:
+    return isinstance(query, syntax.VectorAggregation) and query.function in _SORTS

@@ -3,6 +3,7 @@
 from typing import NamedTuple
 
 from common import ids
+from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.query.steps import ALL_MS
 
@@ -10,13 +11,14 @@ POINTS = 11_000  # limit on the steps of a range
 
 
 class Grid(NamedTuple):
-    """The points of a query, in milliseconds since 1970."""
+    """The points of a query, in milliseconds since 1970. A single point may lie `fraction_ns` after its millisecond."""
 
     times_ms: range
+    fraction_ns: int = 0
 
     @classmethod
-    def instant(cls, time_ms: int) -> "Grid":
-        return cls(range(time_ms, time_ms + 1))
+    def instant(cls, time_ms: int, fraction_ns: int = 0) -> "Grid":
+        return cls(range(time_ms, time_ms + 1), fraction_ns)
 
     @classmethod
     def covering(cls, start_ms: int, end_ms: int, step_ms: int) -> "Grid":
@@ -29,17 +31,22 @@ class Grid(NamedTuple):
     def windows(self, range_ms: int, offset_ms: int) -> "RangeWindows":
         """The windows of a range function; raises RequestError for an absurd duration."""
         points, first_ms = len(self.times_ms), self.times_ms.start - offset_ms - range_ms
-        step_ms = self.times_ms.step if points > 1 else range_ms
+        length_ms = range_ms + 1 if self.fraction_ns else range_ms
+        step_ms = self.times_ms.step if points > 1 else length_ms
         if max(step_ms, range_ms, abs(offset_ms)) > ALL_MS:
             raise RequestError("a step, range or offset must be at most 1000y, such as 5m")
-        return RangeWindows(range(first_ms, first_ms + points * step_ms, step_ms), range_ms)
+        return RangeWindows(range(first_ms, first_ms + points * step_ms, step_ms), length_ms, self.fraction_ns)
 
 
 class RangeWindows(NamedTuple):
-    """The window of a range function for each point. It includes its start, but not its end."""
+    """The window of a range function for each point. It includes its end, but not its start.
+
+    A single window that starts `fraction_ns` late is widened to whole milliseconds. Its `bounds` are exact.
+    """
 
     starts_ms: range
     length_ms: int
+    fraction_ns: int = 0
 
     @property
     def overlap(self) -> bool:
@@ -53,6 +60,17 @@ class RangeWindows(NamedTuple):
 
     def bounds(self) -> tuple[str, str]:
         """The ids `after` and `before` of a scan that covers all windows."""
-        times_ms = (self.starts_ms[0], self.starts_ms[-1] + self.length_ms)
-        first, before = (ids.first_id(min(max(time_ms, 0), ids.HIGHEST_MS)) for time_ms in times_ms)
+        end_ms = self.starts_ms[-1] + self.length_ms
+        if self.fraction_ns:
+            end_ms -= 1
+        first, before = (_first_id_after(ms * NS_PER_MS + self.fraction_ns) for ms in (self.starts_ms[0], end_ms))
         return ids.previous(first), before
+
+
+def millisecond_of(message_id: str) -> int:
+    """The start of the millisecond that has a message, if milliseconds include their end as windows do."""
+    return (ids.time_ns(message_id) - 1) // NS_PER_MS
+
+
+def _first_id_after(time_ns: int) -> str:
+    return ids.first_id_at(min(max(time_ns + 1, 0), ids.HIGHEST_MS * NS_PER_MS))

@@ -1,14 +1,15 @@
 """The tables of range functions.
 
-A node groups the lines by series and by *bucket*: the time between two moments at which a window starts or ends. Each
-row has the start of its bucket in milliseconds, the values of the labels, and at its end a number and its weight.
+A node groups the lines by series and by *bucket*: the time between two moments at which a window starts or ends. Like
+a window, it includes its end. Each row has the start of its bucket in milliseconds, the values of the labels, and at
+its end a number and its weight.
 """
 
 from collections.abc import Sequence
 
 from common.query.expressions import Aggregate, Arithmetic, Dimension, Value
-from common.query.functions.base import AggregateFunction, ListAggregate
-from common.query.plan import Plan
+from common.query.functions.base import AggregateFunction
+from common.query.plan import Plan, WindowPlan
 from common.query.schema import TIME
 from common.query.stages.base import Stage
 from common.query.stages.math import Math
@@ -24,25 +25,25 @@ _HIGHEST = Aggregate("number", "max", Value(_NUMBER))
 
 
 def results(
-    windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: str, percent: str
+    windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: str, parameter: str
 ) -> Plan:
     """A table with the result of a function for each bucket. Without `measured`, it counts the lines."""
     return _plan(
-        windows, labels, measured, Aggregate("number", function, measured and Value(_NUMBER), parameter=percent)
+        windows, labels, measured, Aggregate("number", function, measured and Value(_NUMBER), parameter=parameter)
     )
 
 
 def partials(
     windows: RangeWindows, labels: Sequence[Value], measured: Value | None, function: AggregateFunction
 ) -> Plan:
-    """A table whose rows the accumulator of a function can take in. For a percentile, each number has a row."""
-    if isinstance(function, ListAggregate):
+    """A table whose rows the accumulator of a function can take in. For a quantile, each number has a row."""
+    if not function.takes_partials:
         return _plan(windows, [*labels, Value(_NUMBER)], measured, _HIGHEST)
     return results(windows, labels, measured, function.partial or function.name, "")
 
 
 def sketches(windows: RangeWindows, labels: Sequence[Value], measured: Value | None) -> Plan:
-    """Like `partials` for a percentile, with a row for each bucket of `common.query.sketch`."""
+    """Like `partials` for a quantile, with a row for each bucket of `common.query.sketch`."""
     binning = Math(_BIN, Arithmetic("coarse", (Value(_NUMBER),)))
     return _plan(windows, [*labels, Value(_BIN)], measured, _HIGHEST, binning)
 
@@ -55,4 +56,4 @@ def _plan(
     if measured:
         stages = [Math(_NUMBER, measured), *fields, *stages, Where(Compare("weight", ">", "0"))]
     in_milliseconds = Math("start", Value("start"))
-    return Plan((*stages, in_milliseconds), windows.starts_ms.step, phases_ms=windows.phases_ms)
+    return WindowPlan((*stages, in_milliseconds), windows.starts_ms.step, phases_ms=windows.phases_ms)

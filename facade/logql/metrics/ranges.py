@@ -5,23 +5,18 @@ Only a value that the pipeline formats makes the facade read the lines themselve
 """
 
 import math
-import re
 import sys
 from collections.abc import Collection, Iterator, Sequence
-from decimal import Decimal
 
-from common import ids
 from common.errors import QuerySizeError, RequestError, TableLimitError
 from common.query import functions, quantities
 from common.query.caveats import Caveats
 from common.query.expressions import Value
-from common.query.functions.base import AggregateFunction, StateAggregate, is_huge
-from common.query.functions.percentile import Percentile
+from common.query.functions.base import StateAggregate, is_huge
 from common.query.plan import Plan
-from common.query.sketch import PERCENT
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
-from facade.logql.metrics.grid import Grid
+from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.metrics.sliding import Sample
 from facade.logql.metrics.vectors import INNER_SERIES, Labels, Vector
 from facade.logql.pipeline import LabelledLine, LogPipeline
@@ -33,16 +28,21 @@ from facade.memory import LogqlMemory
 SERIES_LABELS = 60  # limit on the labels of a series; a table needs four more columns
 SERIES_BYTES = 600  # the objects of a series in all vectors and windows, without its labels
 
-# The aggregate that each range function computes.
+# The aggregate that each range function computes from the numbers of its lines. Without numbers, it counts the lines.
 _FUNCTIONS: dict[str, str] = {
-    "count_over_time": "count",
     "bytes_over_time": "sum",
     "bytes_rate": "sum",
     "sum_over_time": "sum",
     "avg_over_time": "mean",
     "min_over_time": "min",
     "max_over_time": "max",
-    "quantile_over_time": "percentile",
+    "quantile_over_time": "quantile",
+    "stddev_over_time": "stddev",
+    "stdvar_over_time": "variance",
+    "first_over_time": "first",
+    "last_over_time": "last",
+    "rate": "sum",
+    "absent_over_time": "max",  # any result shows that a window has a number
 }
 _READERS = {"": quantities.number, "seconds": quantities.seconds, "bytes": quantities.size}
 
@@ -56,16 +56,10 @@ class RangeFunction:
         self._windows = grid.windows(query.range_ms, query.offset_ms)
         self._pipeline = LogPipeline(query.log, source.labels)
         self._translation = self._pipeline.translation
-        of_rate = "sum" if query.unwrap else "count"
-        self._function = of_rate if query.function == "rate" else _FUNCTIONS[query.function]
-        self._percent = ""
-        self._aggregate: AggregateFunction
-        if query.quantile is None:
-            self._aggregate = functions.aggregates()[self._function]()
-        else:
-            share = Decimal(repr(query.quantile))
-            self._percent = f"{(100 * share).normalize():f}"
-            self._aggregate = Percentile.of_share(share)
+        has_numbers = query.unwrap or query.function in ("bytes_over_time", "bytes_rate")
+        self._function = _FUNCTIONS[query.function] if has_numbers else "count"
+        self._parameter = "" if query.quantile is None else repr(query.quantile)
+        self._aggregate = functions.aggregates()[self._function](self._parameter)
         self._label = query.unwrap.label if query.unwrap else ""
 
     def stream_labels(self) -> set[str]:
@@ -75,7 +69,7 @@ class RangeFunction:
 
     def absorbs(self, aggregation: str) -> bool:
         """True if aggregating its series gives the same as joining their lines, as for a sum of counts."""
-        if not isinstance(self._aggregate, StateAggregate) or self._aggregate.partial:
+        if not isinstance(self._aggregate, StateAggregate) or self._aggregate.partial or self._aggregate.picks_row:
             return False
         return set(self._aggregate.merges.values()) == {aggregation}
 
@@ -99,10 +93,10 @@ class RangeFunction:
         if isinstance(measured, Derived) or len(keys) < len(names) or not self._translation.is_exact:
             return self._slide(self._samples_of_lines(series))
 
-        if not self._windows.overlap and re.fullmatch(f"{PERCENT}?", self._percent):
-            plan = plans.results(self._windows, keys, measured, self._function, self._percent)
+        if not self._windows.overlap:
+            plan = plans.results(self._windows, keys, measured, self._function, self._parameter)
             return self._by_window(self._samples_of_table(series, plan))
-        if self._sketches and self._percent:
+        if self._sketches and self._query.quantile is not None:
             self._mark_approximate()
             plan = plans.sketches(self._windows, keys, measured)
         else:
@@ -153,7 +147,8 @@ class RangeFunction:
 
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
-        (starts_ms, length_ms), labels = self._windows, slice(1, 1 + len(series.names))
+        starts_ms, length_ms, _ = self._windows
+        labels = slice(1, 1 + len(series.names))
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
                 if (row[0] - starts_ms.start) % starts_ms.step < length_ms:
@@ -170,7 +165,7 @@ class RangeFunction:
         check_formatted(matches)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
             if (number := self._number_of(line)) is not None:
-                yield ids.time_ms(message_id), series[tuple(map(line.value, series.names))], number, 1
+                yield millisecond_of(message_id), series[tuple(map(line.value, series.names))], number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
         """What a line contributes, with the caveats that a table would have; None if it has no number."""

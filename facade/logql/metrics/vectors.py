@@ -1,17 +1,17 @@
-"""The operators of LogQL on vectors. A vector has the value of each series at one point in time."""
+"""The aggregations of LogQL. A vector has the value of each series at one point in time."""
 
 import functools
 import itertools
+import json
 import math
-import operator
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Protocol, TypeVar
 
 from common.query import functions
 from common.query.caveats import Caveats
 from common.query.functions.base import AggregateFunction
-from facade.logql.syntax import BinaryOperation, LabelGrouping, VectorAggregation
+from facade.logql.syntax import LabelGrouping, VectorAggregation
 
 INNER_SERIES = 100_000  # limit on the series of a range function
 
@@ -20,6 +20,9 @@ Labels = frozenset[tuple[str, str]]  # the names and values that identify a seri
 Vector = dict[Labels, float]
 
 NO_LABELS = Labels()
+# `label_replace` may give several series the same labels, which an aggregation then joins. Until then, all but the
+# first have a number under this name, which no query can spell.
+COPY_NUMBER = "\0copy"
 
 
 class PacedLoop(Protocol):
@@ -34,7 +37,7 @@ class Aggregator:
     def __init__(self, query: VectorAggregation, paced: PacedLoop, caveats: Caveats) -> None:
         self._caveats = caveats
         self._function, self._k, self._grouping, self._paced = query.function, query.k, query.grouping, paced
-        self._group_of = functools.cache(functools.partial(_group_of, query.grouping or LabelGrouping(())))
+        self._group_of = functools.cache(functools.partial(group_of, query.grouping or LabelGrouping(())))
 
     def apply(self, vector: Vector) -> Vector:
         groups = self._groups(vector)
@@ -67,68 +70,34 @@ class Aggregator:
         return [*sorted(comparable, key=members.__getitem__, reverse=is_descending), *unordered][: self._k]
 
 
-def of_numbers(query: BinaryOperation, left: float, right: float) -> float:
-    """The result of an operator for two numbers. A comparison gives 0 or 1."""
-    return float(_OPERATORS[query.operator](left, right))
+def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
+    """The labels that a grouping leaves of a series."""
+    if grouping.without and not grouping.labels:
+        return without_copy_number(labels)
+    return frozenset(
+        label for label in without_copy_number(labels) if (label[0] in grouping.labels) != grouping.without
+    )
 
 
-def with_number(query: BinaryOperation, vector: Vector, number: float, paced: PacedLoop, *, is_left: bool) -> Vector:
-    """The result of an operator for a vector, and for a number that `is_left` of it or right of it."""
-    numbers = dict.fromkeys(vector, number)
-    left, right = (numbers, vector) if is_left else (vector, numbers)
-    return _pairwise(query, left, right, vector, paced)
+def without_copy_number(labels: Labels) -> Labels:
+    """The labels of a series as its user sees them."""
+    copy_numbers = [label for label in labels if label[0] == COPY_NUMBER]
+    return labels.difference(copy_numbers) if copy_numbers else labels
 
 
-def of_vectors(query: BinaryOperation, left: Vector, right: Vector, paced: PacedLoop) -> Vector:
-    """The result of an operator for two vectors. Series match if all their labels are equal."""
-    match query.operator:
-        case "or":
-            return left | {labels: value for labels, value in paced(right.items()) if labels not in left}
-        case "and":
-            return {labels: value for labels, value in paced(left.items()) if labels in right}
-        case "unless":
-            return {labels: value for labels, value in paced(left.items()) if labels not in right}
-    return _pairwise(query, left, right, left, paced)
-
-
-def _pairwise(query: BinaryOperation, left: Vector, right: Vector, filtered: Vector, paced: PacedLoop) -> Vector:
-    """A comparison without `bool` keeps values of `filtered`; other operators compute new ones."""
-    compute, matched = _OPERATORS[query.operator], filter(right.__contains__, paced(left))
-    if query.operator in _COMPARISONS and not query.is_bool:
-        return {labels: filtered[labels] for labels in matched if compute(left[labels], right[labels])}
-    return {labels: float(compute(left[labels], right[labels])) for labels in matched}
-
-
-def _group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
-    return frozenset(label for label in labels if (label[0] in grouping.labels) != grouping.without)
-
-
-def _power(base: float, exponent: float) -> float:
-    """As in IEEE 754, where Python would raise an error."""
-    try:
-        return math.pow(base, exponent)
-    except (OverflowError, ValueError):
-        if base < 0 and exponent % 1:
-            return math.nan
-        return math.copysign(math.inf, base) if exponent % 2 == 1 else math.inf
+def text_of(labels: Labels) -> str:
+    """Some labels as an error shows them."""
+    pairs = (f"{name}={json.dumps(value[:100], ensure_ascii=False)}" for name, value in sorted(labels))
+    return "{" + ", ".join(pairs)[:500] + "}"
 
 
 # The aggregate that each of LogQL's aggregations computes. The others rank series.
-_AGGREGATES = {"sum": "sum", "count": "count", "avg": "mean", "min": "min", "max": "max"}
-_COMPARISONS = {
-    "==": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    "<=": operator.le,
-    ">": operator.gt,
-    ">=": operator.ge,
-}
-_OPERATORS: dict[str, Callable[[float, float], float]] = {
-    "+": operator.add,
-    "-": operator.sub,
-    "*": operator.mul,
-    "/": lambda left, right: left / right if right else math.nan,  # as in Loki; Prometheus gives an infinity
-    "%": lambda left, right: math.fmod(left, right) if right and math.isfinite(left) else math.nan,
-    "^": _power,
-    **_COMPARISONS,
+_AGGREGATES = {
+    "sum": "sum",
+    "count": "count",
+    "avg": "mean",
+    "min": "min",
+    "max": "max",
+    "stddev": "stddev",
+    "stdvar": "variance",
 }

@@ -8,7 +8,9 @@ import functools
 import itertools
 import operator
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
 
 from common.protocol.search import Search, condition_of
 from common.query import tree
@@ -19,7 +21,7 @@ from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
 from common.topics import shown_name
 from nodes.query import labels, pruning, sources
-from nodes.storage.index import Cube, PartIndex
+from nodes.storage.index import MINUTE_MS, Cube, PartIndex
 
 KEPT_VALUES = 256  # limit on the values whose results a term keeps; most parts have the same ones
 KEPT_PARTS = 2_048  # limit on the parts whose counts are cached; a table may cover any number
@@ -34,10 +36,19 @@ class CubeCounter:
     Args:
         step_at: returns the start and the end of the step that contains a time.
         dimensions: by which matches are grouped.
+        includes_ends: as in `common.query.plan.WindowPlan`. The counts may then list a step twice.
     """
 
-    def __init__(self, search: Search, step_at: Callable[[int], tuple[int, int]], dimensions: Sequence[str]) -> None:
+    def __init__(
+        self,
+        search: Search,
+        step_at: Callable[[int], tuple[int, int]],
+        dimensions: Sequence[str],
+        *,
+        includes_ends: bool = False,
+    ) -> None:
         self._step_at = step_at
+        self._includes_ends = includes_ends
         self._dimensions = [(_subject_of(name), bool(shaped_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
@@ -89,25 +100,44 @@ class CubeCounter:
         if None in derived.values():
             return None
         values, codes = zip(*filter(None, derived.values()), strict=True)
-        return [*axes, *derived], Cube(stored.cells, [*stored.values, *values], [*stored.codes, *codes], stored.counts)
+        return [*axes, *derived], replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
 
     def _count(self, axes: list[tree.Subject], cube: Cube) -> CubeSteps | None:
         stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
+        edges = dict[int, int]()  # the same for the intervals that may have messages of the step before theirs
         for first_ms, last_ms, stop in cube.cells:
             if first_ms >= end_ms:
                 begin_ms, end_ms = self._step_at(first_ms)
+                if self._includes_ends and first_ms == begin_ms:
+                    edges[begin_ms] = stop
             if last_ms >= end_ms:
                 return None
             stops[begin_ms] = stop
+        if edges and (cube.on_minute is None or any(begin_ms % MINUTE_MS for begin_ms in edges)):
+            return None
         matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))
         codes, groups = self._groups(axes, cube)
-        steps, start = CubeSteps(), 0
-        for begin_ms, stop in stops.items():
-            if 1 in (within := matches[start:stop]):
-                counts = itertools.compress(cube.counts[start:stop], within)
-                steps.append((begin_ms, _totals(itertools.compress(codes[start:stop], within), counts, groups)))
-            start = stop
+        steps = CubeSteps()
+        for begin_ms, span, counts in self._shares(cube, stops, edges):
+            if 1 in (within := matches[span]):
+                totals = _totals(itertools.compress(codes[span], within), itertools.compress(counts, within), groups)
+                if any(totals.values()):
+                    steps.append((begin_ms, totals))
         return steps
+
+    def _shares(
+        self, cube: Cube, stops: dict[int, int], edges: dict[int, int]
+    ) -> Iterator[tuple[int, slice, list[int]]]:
+        """The start of a step, some combinations, and how many messages each of them gives that step."""
+        start = 0
+        for begin_ms, stop in stops.items():
+            counts = cube.counts[start:stop]
+            if begin_ms in edges and cube.on_minute:
+                earlier = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
+                yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), earlier
+                counts[: len(earlier)] = map(operator.sub, counts, earlier)
+            yield begin_ms, slice(start, stop), counts
+            start = stop
 
     def _select(self, condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
         """The combinations that meet a condition. A subject that is not among the axes is absent."""

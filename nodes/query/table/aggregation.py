@@ -60,6 +60,7 @@ class Aggregation:
     Args:
         schema: of its input.
         step_starts: turns the times of messages into the starts of their steps.
+        includes_ends: as in `common.query.plan.WindowPlan`.
 
     Attributes:
         keys: the generated names of the dimensions. Without a dimension, one key is null.
@@ -73,6 +74,8 @@ class Aggregation:
         timeframe: Timeframe,
         workspace: Workspace,
         step_starts: Callable[[pa.Array], pa.Array],
+        *,
+        includes_ends: bool = False,
     ) -> None:
         self.workspace = workspace
         self.keys = [f"key{number}" for number in range(len(stats.by) or 1)]
@@ -80,6 +83,7 @@ class Aggregation:
         self._by = stats.by
         self._timeframe = timeframe
         self._step_starts = step_starts
+        self._includes_ends = includes_ends
         self._timed = [dimension for dimension in stats.by if makes_steps(dimension, schema)]
 
         output_schema = schema.copy()
@@ -186,10 +190,17 @@ class Aggregation:
             else:
                 cells = rows.read(dimension.value.source)
             if dimension in self._timed:
-                cells = self._step_starts(cells.cast(pa.int64())).cast(pa.float64())
+                cells = self._starts_of(cells.cast(pa.int64()), rows).cast(pa.float64())
             keys.append(cells)
         no_key = pa.nulls(len(rows), pa.dictionary(pa.int8(), pa.int8()))
         return dict(zip(self.keys, keys or [no_key], strict=True))
+
+    def _starts_of(self, times: pa.Array, rows: BatchRows) -> pa.Array:
+        starts = self._step_starts(times)
+        # Ids are slow to read, and matter only in the first millisecond of a step.
+        if self._includes_ends and pc.equal(times, starts).true_count:
+            return self._step_starts(pc.subtract(times, rows.on_millisecond().cast(pa.int64())))
+        return starts
 
     def _side_partial(self, keys: State, values: pa.Array, side: str) -> pa.Table:
         if values.null_count:

@@ -76,7 +76,9 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
             self.scanned.append(self._stats)
             self.later = self.later[1:]
             timeframe, steps, _ = self._context
-            self._collected = Aggregation(self._stats, self._schema, timeframe, workspace, steps.starts)
+            self._collected = Aggregation(
+                self._stats, self._schema, timeframe, workspace, steps.starts, includes_ends=plan.includes_ends
+            )
         else:
             self._collected = MessageList(self._schema, self.later, self._context)
 
@@ -87,7 +89,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         ]
         self._tests_time = any(TIME in tree.subjects(condition) for condition in self._conditions())
         self._estimate_costs()
-        self._cubes = self._cube_counters()
+        self._cubes = self._cube_counters(plan)
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _ReducedBatch | _CubeCounts:
         if batch.index and batch.is_whole_part and self.is_summarised(batch.index):
@@ -157,7 +159,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + aggregates // 8
         self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
 
-    def _cube_counters(self) -> dict[Condition, CubeCounter]:
+    def _cube_counters(self, plan: Plan) -> dict[Condition, CubeCounter]:
         """A counter for each condition of an aggregate that counts rows; none if there are other aggregates."""
         stats = self._stats
         search = self.request.search
@@ -177,7 +179,9 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         group = [str(value.source) for value in values if value.source != TIME]
         steps = self._context.steps if len(group) < len(values) else Steps(ALL_MS, "")
         return {
-            condition: CubeCounter(Search.of(And((condition_of(search), condition))), steps.at, group)
+            condition: CubeCounter(
+                Search.of(And((condition_of(search), condition))), steps.at, group, includes_ends=plan.includes_ends
+            )
             for condition in conditions
         }
 

@@ -240,21 +240,23 @@ def over_time(function, log, range_ms, *, offset_ms=0, unwrap=None, by=None, qua
     """A range aggregation. `unwrap` is a label and its conversion; additive functions get `by` through `sum`."""
     text, samples = log.text, []
     for line in log.lines:
-        names = STREAM_LABELS | log.named if by is None else _grouped_by(by)
+        names = STREAM_LABELS | log.named if by is None else set(by)
         value = len(line.text.encode()) if function.startswith("bytes") else 1
         if unwrap:
             names, value = names - {unwrap[0]}, converted(line.labels.get(unwrap[0], ""), unwrap[1])
         if value is not None:
-            samples.append((line.time_ns // MS + offset_ms, _only(line.labels.items(), names), value))
+            samples.append((line.time_ns + offset_ms * MS, _only(line.labels.items(), names), value))
 
     def reduce(values):
         if function == "quantile_over_time":
-            return sorted(values)[max(math.ceil(quantile * len(values)) - 1, 0)]
+            hundredths = statistics.quantiles(values, n=100, method="inclusive") if values[1:] else values * 99
+            return hundredths[round(100 * quantile) - 1]
         total = AGGREGATES.get(function.removesuffix("_over_time"), math.fsum)(values)
         return total / (range_ms / 1_000) if function.endswith("rate") else total
 
     def at(time_ms):
-        return _reduced(((key, value) for ms, key, value in samples if time_ms - range_ms <= ms < time_ms), reduce)
+        start_ns, end_ns = (time_ms - range_ms) * MS, time_ms * MS
+        return _reduced(((key, value) for ns, key, value in samples if start_ns < ns <= end_ns), reduce)
 
     if unwrap:
         text += f" | unwrap {unwrap[1]}({unwrap[0]})" if unwrap[1] else f" | unwrap {unwrap[0]}"
@@ -269,7 +271,7 @@ def over_time(function, log, range_ms, *, offset_ms=0, unwrap=None, by=None, qua
 
 def aggregation(function, inner, word="by", names=()):
     def group(key):
-        return _only(key, _grouped_by(names)) if word == "by" else key - _only(key, names)
+        return _only(key, names) if word == "by" else key - _only(key, names)
 
     def at(time_ms):
         return _reduced(((group(key), value) for key, value in inner.at(time_ms).items()), AGGREGATES[function])
@@ -329,10 +331,6 @@ def duration(ms):
 
 def _rendered(template, line):
     return re.sub(r"\{\{ *\.(\w+) *\}\}", lambda match: line.labels.get(match[1], ""), template)
-
-
-def _grouped_by(names):
-    return set(names) - {"level"} if "detected_level" in names else set(names)
 
 
 def _only(pairs, names):

@@ -48,19 +48,19 @@ GRAMMAR = {
     "grouping": "; by ($name); by(host, $name); by (); without ($name)",
     "over_time": """$of_lines($lines); $of_lines ($lines); $of_values($values) $grouping; $of_sums($values);
         quantile_over_time(0.9, $values) $grouping""",
-    "of_lines": "count_over_time; rate; bytes_over_time; bytes_rate; «absent_over_time»",
+    "of_lines": "count_over_time; rate; bytes_over_time; bytes_rate; absent_over_time",
     "of_sums": "sum_over_time; rate; «rate_counter»",
-    "of_values": """avg_over_time; min_over_time; max_over_time; «first_over_time»; «last_over_time»;
-        «stddev_over_time»; «stdvar_over_time»""",
+    "of_values": """avg_over_time; min_over_time; max_over_time; first_over_time; last_over_time;
+        stddev_over_time; stdvar_over_time""",
     "metric": "$over_time; $over_time; $aggregation; $binary",
     "aggregation": """$function($metric) $grouping; $function $grouping ($metric); topk(3, $metric) $grouping;
         bottomk $grouping (1, $metric); sort($metric); sort_desc($metric); «approx_topk»(2, $metric);
-        «label_replace»($metric, "a", "b", "app", ".*")""",
-    "function": "sum; SUM; avg; min; max; count; «stddev»; «stdvar»",
+        label_replace($metric, "a", "b", "app", ".*")""",
+    "function": "sum; SUM; avg; min; max; count; stddev; stdvar",
     "binary": """$metric $operator $number; $number $operator $metric; ($metric) $operator $metric;
         $metric or vector(0); $metric and $metric; $metric unless $metric; $over_time / $matching $over_time""",
     "operator": "+; -; *; /; %; ^; $comparison; $comparison bool",
-    "matching": "«on» (app); «ignoring» (host); «on» (app) «group_left»; «on» () «group_right» (host)",
+    "matching": "on (app); ignoring (host); on (app) group_left; on () group_right (host)",
 }
 
 
@@ -87,7 +87,8 @@ def test_accepted_queries(loki):
         reply = loki.get("query_range", query=query, start=START_MS * MS, end=(START_MS + 60_000) * MS, step=60)
         construct, refusal, _ = reply.document.get("message", "").partition(" is not supported")
         is_explained = reply.status == 400 and refusal and any(name in construct for name in refusable[query])
-        if reply.status != 200 and not is_explained:
+        is_ambiguous = reply.status == 400 and re.match("many-to-many|multiple matches|label_replace gives", construct)
+        if reply.status != 200 and not (is_explained or is_ambiguous):
             unexplained.append(f"{query!r}: {reply.status} {reply.document['message']}")
 
     assert not unexplained, "\n".join(unexplained)

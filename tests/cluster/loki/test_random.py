@@ -29,7 +29,7 @@ def check_metric(loki, lines, seed):
     generator = Generator(lines, f"metric {seed}")
     rng = generator.rng
     step = rng.choice(STEPS_MS)
-    metric, tolerance = (generator.metric(step), 1e-9) if seed % 8 else (generator.quantile(step), 0)
+    metric = generator.metric(step) if seed % 8 else generator.quantile(step)
     start = rng.randrange(START_MS - step, END_MS, rng.choice((1, 60_000)))
     end = start + rng.randrange(1, 40 * step)
 
@@ -40,7 +40,7 @@ def check_metric(loki, lines, seed):
         expected = reference.points(metric, start, start)
         points = loki.vector(metric.text, time=start * MS)
 
-    assert pytest.approx(expected, rel=tolerance, abs=1e-7) == points, f"{metric.text} every {step} ms"
+    assert pytest.approx(expected, rel=1e-9, abs=1e-7) == points, f"{metric.text} every {step} ms"
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

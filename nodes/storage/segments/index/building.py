@@ -75,7 +75,8 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     sections |= _numbers_and_addresses(all_excerpts, len(table), rest)
 
     levels = table["level"].combine_chunks()
-    built = cubes.build(table["time"].combine_chunks().view(pa.int64()), levels, fields, rest)
+    times = table["time"].combine_chunks().view(pa.int64())
+    built = cubes.build(table["id"], times, levels, fields, rest)
     sections |= {f"{layout.CUBE}{number}": msgspec.msgpack.encode(cube) for number, (_, cube) in enumerate(built)}
     entry = PartEntry(
         length=len(table),

@@ -12,7 +12,8 @@ import pyarrow.compute as pc
 
 from nodes.storage.segments.index.layout import Cube
 
-GRAINS_MS = (60_000, 300_000, 900_000, 3_600_000, 86_400_000, 2**62)  # usual steps are multiples of these
+MINUTE_MS = 60_000
+GRAINS_MS = (MINUTE_MS, 300_000, 900_000, 3_600_000, 86_400_000, 2**62)  # usual steps are multiples of these
 MOST_CELLS = 64
 MOST_VALUES, MOST_VALUE_BYTES = 255, 16_000  # of a field; one more code stands for an absent value
 MOST_FIELDS, JOINT_FIELDS = 24, 10  # limits on the fields with a cube, and on those of the joint one
@@ -32,22 +33,28 @@ class _Combinations(NamedTuple):
 
 
 def build(
-    times: pa.Array, levels: pa.Array, fields: Mapping[str, pa.Array], rest: Callable[[], None]
+    ids: pa.ChunkedArray, times: pa.Array, levels: pa.Array, fields: Mapping[str, pa.Array], rest: Callable[[], None]
 ) -> list[tuple[list[str], Cube]]:
-    """(field names, cube) pairs, the smallest first. `times` ascend; the other columns are dictionary arrays."""
+    """(field names, cube) pairs, the smallest first. `ids` and `times` ascend; other columns are dictionaries."""
     cells = next(filter(lambda cells: len(cells.dictionary) <= MOST_CELLS, map(_cells(times), GRAINS_MS)))
     starts = pc.search_sorted(cells.indices, pa.arange(0, len(cells.dictionary) + 1).cast(pa.int32())).to_pylist()
     bounds = [(times[start].as_py(), times[stop - 1].as_py(), stop) for start, stop in itertools.pairwise(starts)]
+    firsts = times.take(starts[:-1]).take(cells.indices)
+    is_minute = pc.equal(times, pc.multiply(pc.divide(times, MINUTE_MS), MINUTE_MS))
+    candidates = pc.indices_nonzero(pc.and_(pc.equal(times, firsts), is_minute))
+    rows_on_minute = candidates.filter(lack_fraction(ids.take(candidates).combine_chunks()))
 
     def cube(combinations: _Combinations, columns: Sequence[pa.Array]) -> Cube:
         counts = combinations.numbers.value_counts().field("counts")  # in the order of first occurrence
         rows = pc.inverse_permutation(combinations.numbers, max_index=combinations.size - 1, output_type=pa.int32())
         stops = pc.search_sorted(cells.indices.take(rows), pa.arange(1, len(bounds) + 1).cast(pa.int32())).to_pylist()
+        on_minute = combinations.numbers.take(rows_on_minute).value_counts()
         return Cube(
             cells=[(first_ms, last_ms, stop) for (first_ms, last_ms, _), stop in zip(bounds, stops, strict=True)],
             values=[column.dictionary.to_pylist() for column in columns],
             codes=[_codes(column.take(rows)).cast(pa.uint8()).buffers()[1].to_pybytes() for column in columns],
             counts=counts.to_pylist(),
+            on_minute=dict(zip(*(column.to_pylist() for column in on_minute.flatten()), strict=True)),
         )
 
     limit = max(FEW_COMBINATIONS, len(times) // ROWS_PER_COMBINATION)
@@ -68,6 +75,11 @@ def build(
     if len(joint_names) > 1:
         built.append((joint_names, cube(joint, [levels, *map(fields.__getitem__, joint_names)])))
     return built
+
+
+def lack_fraction(ids: pa.Array) -> pa.Array:
+    """Whether the time of each id is a whole millisecond; see `common.ids.time_ns`."""
+    return pc.less_equal(pc.binary_slice(ids.cast(pa.binary()), 14, 18), b"7000")
 
 
 def _cells(times: pa.Array) -> Callable[[int], pa.Array]:

@@ -88,12 +88,15 @@ class Cube(Struct, frozen=True, array_like=True):
         codes: for the levels and each field, one byte per combination: an index into `values`. One beyond their end
             stands for an absent value.
         counts: the messages of each combination.
+        on_minute: by the index of a combination, how many of its messages lie precisely on the first time of its
+            interval, if that is a whole minute. None up to 0.4.0, which ignores it.
     """
 
     cells: list[tuple[int, int, int]]
     values: list[list[str]]
     codes: list[bytes]
     counts: list[int]
+    on_minute: dict[int, int] | None = None
 
 
 class BuiltPart(NamedTuple):

@@ -15,7 +15,7 @@ from common.protocol.tables import decoded_plan, encoded_plan
 from common.query import functions, reference
 from common.query.arrow import columns
 from common.query.cost import TimeBudget
-from common.query.functions.base import Accumulator, Finishing, Input, ListAggregate
+from common.query.functions.base import CUSTOM, Accumulator, Finishing, Input, ListAggregate
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow
 from common.query.parser import parse, parse_table
@@ -24,7 +24,7 @@ from common.query.schema import NOW
 from common.query.schema import NUMBERS as NUMBER_TYPE
 from common.query.stages.base import RowStage
 from common.query.syntax.stages import FunctionWithSyntax
-from nodes.query.grouping import partial_of
+from nodes.query.grouping import CustomMerge, partial_of
 from nodes.query.rows import BatchRows
 from nodes.storage.batch import MessageBatch
 from tests.support.samples import SAMPLE_RECORDS
@@ -124,7 +124,12 @@ def assert_same_for_batch_and_single_messages(stages):
         assert texts == batch.field(name).to_pylist(), (name, stages)
 
 
-ACCUMULATING = [name for name, function in functions.aggregates().items() if function.accumulator is not Accumulator]
+# Without the aggregates that pick a row, because only a table knows the positions of rows.
+ACCUMULATING = [
+    name
+    for name, function in functions.aggregates().items()
+    if function.accumulator is not Accumulator and not function.picks_row
+]
 RNG = random.Random(0)
 GROUPS_OF_NUMBERS = [
     [0.1, 0.2, -0.3],
@@ -143,7 +148,9 @@ def with_arrow(function, numbers):
         different = sorted(set(numbers))
         weights = [numbers.count(number) for number in different]
         return function.finish(pa.array([different]), pa.array([weights]), NUMBER_TYPE)[0].as_py(), False
-    merged = partial_of({"key": pa.repeat(0, len(numbers))}, function.add(pa.array(numbers)), function.merges)
+    custom = CustomMerge("", function.merge)
+    merges = {part: custom if kernel == CUSTOM else kernel for part, kernel in function.merges.items()}
+    merged = partial_of({"key": pa.repeat(0, len(numbers))}, function.add(pa.array(numbers)), merges)
     absent = pa.nulls(1, pa.float64())
     state = {part: merged[part].combine_chunks() if part in merged.column_names else absent for part in function.merges}
     marks = []

@@ -1,11 +1,12 @@
 """Metric queries: windows, the special values of operators, limits, and the use of cubes."""
 
 import asyncio
+import itertools
 import json
 import math
 import random
 import statistics
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
@@ -18,6 +19,8 @@ from facade.logql.metrics import evaluation, ranges, sliding
 from facade.logql.metrics.grid import Grid
 from facade.logql.parser import parse
 from nodes.query.table import reducer
+from nodes.storage.index import Cube
+from nodes.storage.segments.index import cubes
 from nodes.storage.values import SegmentLimits
 from tests.support.facade import MemorySystem
 
@@ -30,13 +33,14 @@ RECORDS = {
 }
 
 
-@pytest.fixture(scope="module")
-def ask():
+@contextmanager
+def asking(messages, *, is_sealed=True):
     system = MemorySystem()
-    system.store([Message(ids.id_at(ms * 10**6, 1), "done", json.dumps(fields)) for ms, fields in RECORDS.items()])
-    journal = system.tables.journal
-    journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(indexed_rows=1)
-    asyncio.run(journal.engine.sealer.seal_all())
+    system.store(messages)
+    if is_sealed:
+        journal = system.tables.journal
+        journal.maintenance.sealing, journal.engine.sizes = True, SegmentLimits(indexed_rows=1)
+        asyncio.run(journal.engine.sealer.seal_all())
 
     def ask(query, grid=AT_END, must_end=lambda: False):
         with ExitStack() as held:
@@ -47,6 +51,12 @@ def ask():
     system.scheduler.close()
 
 
+@pytest.fixture(scope="module")
+def ask():
+    with asking([Message(ids.id_at(ms * 10**6, 1), "done", json.dumps(it)) for ms, it in RECORDS.items()]) as ask:
+        yield ask
+
+
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 @pytest.mark.parametrize(("step_ms", "range_ms"), [(10_000, 10_000), (7_855, 31_000), (20_000, 3_000)])
 @pytest.mark.parametrize(
@@ -55,15 +65,18 @@ def ask():
         ("sum_over_time(", math.fsum, 1e-9),
         ("avg_over_time(", statistics.mean, 1e-9),
         ("min_over_time(", min, 0),
-        ("quantile_over_time(0.5,", statistics.median_low, 0),
+        ("quantile_over_time(0.5,", statistics.median, 1e-9),
+        ("stdvar_over_time(", statistics.pvariance, 1e-9),
+        ("first_over_time(", lambda numbers: numbers[0], 0),
+        ("last_over_time(", lambda numbers: numbers[-1], 0),
     ],
 )
-def test_a_window_has_the_lines_from_its_start_to_before_its_end(
+def test_a_window_has_the_lines_from_after_its_start_to_its_end(
     ask, *, call, reduce, tolerance, step_ms, range_ms, stage
 ):
     grid = Grid.covering(START_MS, END_MS + 60_000, step_ms)
     took = {ms + 2_000: fields["took"] for ms, fields in RECORDS.items() if fields["app"] == "web"}
-    windows = {end_ms: [took[ms] for ms in took if end_ms - range_ms <= ms < end_ms] for end_ms in grid.times_ms}
+    windows = {end_ms: [took[ms] for ms in took if end_ms - range_ms < ms <= end_ms] for end_ms in grid.times_ms}
     [series] = ask(f'{call}{{app="web"}} {stage} | unwrap took [{range_ms}ms] offset 2s)', grid)
     expected = {end_ms: reduce(numbers) for end_ms, numbers in windows.items() if numbers}
     assert series.labels == {"app": "web"}
@@ -85,13 +98,92 @@ def test_a_window_has_the_lines_from_its_start_to_before_its_end(
         ("vector(5) < 1", []),
         ("vector(5) < bool 1", ["0"]),
         ('sum(rate({app="none"}[1m])) or vector(0)', ["0"]),
-        ('sum(bytes_rate({app=~".+"}[1m]))', ["4"]),
+        ('sum(bytes_rate({app=~".+"}[1m] offset 1s))', ["4"]),
         ('count(sum by (took) (count_over_time({app=~".+"}[100y])))', ["180"]),
         ('sum_over_time({app="web"} | unwrap level [1h])', []),
     ],
 )
 def test_values(ask, query, texts):
     assert [evaluation.sample_text(value) for series in ask(query) for _, value in series.points] == texts
+
+
+def having(value, **labels):
+    """A query for one series."""
+    query = f"vector({value})"
+    for name, text in labels.items():
+        query = f'label_replace({query}, "{name}", "{text}", "", "")'
+    return query
+
+
+PARTS = f"({having(1, host='a', code='ok')} or {having(3, host='a', code='bad')} or {having(5, host='b', code='ok')})"
+TOTALS = having(4, host="a", rack="r1")
+ADDRESS = having(1, at="db:5432")
+
+
+@pytest.mark.parametrize(
+    ("query", "expected"),
+    [
+        (f"{TOTALS} or on() vector(0)", {"host=a rack=r1": 4}),
+        (f"{TOTALS} > 9 or on() vector(0)", {"": 0}),
+        (f"{PARTS} unless on (host) {TOTALS}", {"code=ok host=b": 5}),
+        (f"{PARTS} and ignoring (code, rack) {TOTALS}", {"code=bad host=a": 3, "code=ok host=a": 1}),
+        (f"({PARTS} > 2) / on (host) {TOTALS}", {"host=a": 0.75}),
+        (f"({PARTS} > 2) / on (host) group_left (rack) {TOTALS}", {"code=bad host=a rack=r1": 0.75}),
+        (f"{TOTALS} - on (host) group_right () {PARTS}", {"code=bad host=a": 1, "code=ok host=a": 3}),
+        (f"{TOTALS} > on (host) group_right () ({PARTS} > 2)", {"code=bad host=a": 4}),
+        (f'label_replace({ADDRESS}, "to", "$2/${{n}}x$1x$$", "at", "(?P<n>.*):(.*)")', {"at=db:5432 to=5432/dbx$": 1}),
+        (f'label_replace({ADDRESS}, "at", "x", "at", "db")', {"at=db:5432": 1}),
+        (f'sum without (a) (label_replace({PARTS}, "code", "", "", ""))', {"host=a": 4, "host=b": 5}),
+        ('absent_over_time({app="none", a=~"b", c="d", c!="e"}[1m])', {"app=none": 1}),
+        ('absent_over_time({app="web"}[1m])', {}),
+        ('max(absent_over_time({app="web"} | unwrap nothing [1m]))', {"": 1}),
+        (f"stdvar by (host) ({PARTS})", {"host=a": 1, "host=b": 0}),
+        (f"topk(2, {PARTS})", {"code=bad host=a": 3, "code=ok host=b": 5}),
+        (f"sort_desc({PARTS} > 2)", {"code=ok host=b": 5, "code=bad host=a": 3}),
+    ],
+    ids=itertools.count(),
+)
+def test_labels_and_their_order(ask, query, expected):
+    result = [(" ".join(map("=".join, labels.items())), value) for labels, [(_, value)] in ask(query)]
+    assert result == list(expected.items())
+
+
+@pytest.mark.parametrize(
+    ("query", "reason"),
+    [
+        (f"{TOTALS} / on (host) {PARTS}", "many-to-many"),
+        (f"{PARTS} / on (host) {TOTALS}", "must be explicit"),
+        (f"{PARTS} / on (host) group_left (code) {TOTALS}", "must differ"),
+        (f'label_replace({PARTS}, "code", "", "", "")', 'several series the labels {host="a"}'),
+        (f'label_replace({PARTS}, "code", "", "", "(")', "not valid"),
+    ],
+    ids=itertools.count(),
+)
+def test_ambiguous_series_are_refused(ask, query, reason):
+    with pytest.raises(RequestError, match=reason):
+        ask(query)
+
+
+@pytest.mark.parametrize(("late_ns", "lines"), [(-1, 1), (0, 2), (500, 2)])
+def test_an_instant_has_nanoseconds(ask, late_ns, lines):
+    grid = Grid.instant(*divmod((START_MS + 1_000) * 10**6 + late_ns, 10**6))
+    [series] = ask('sum(count_over_time({app=~".+"}[1001ms]))', grid)
+    assert lines == series.points[0][1]
+
+
+@pytest.mark.parametrize("index", ["current", "of 0.4.0", "none"])
+def test_only_a_line_precisely_on_a_minute_belongs_to_the_minute_before(monkeypatch, index):
+    late_ns = [0, 500, 60 * 10**9 - 500, 60 * 10**9, 60 * 10**9, 60 * 10**9 + 500, 120 * 10**9]
+    messages = [Message(ids.id_at(START_MS * 10**6 + ns, n), "done", '{"app":"web"}') for n, ns in enumerate(late_ns)]
+    if index == "current":
+        monkeypatch.delattr(reducer, "BatchRows")
+    elif index == "of 0.4.0":
+        monkeypatch.setattr(cubes, "Cube", lambda **parts: Cube(**parts | {"on_minute": None}))
+
+    with asking(messages, is_sealed=index != "none") as ask:
+        [series] = ask('count_over_time({app="web"}[1m])', MINUTES)
+
+    assert series.points == [(START_MS, 1), (START_MS + 60_000, 4), (START_MS + 120_000, 2)]
 
 
 @pytest.mark.parametrize(

@@ -31,8 +31,6 @@ LOGQL_CALLS = {
     "mean": "avg_over_time(",
     "min": "min_over_time(",
     "max": "max_over_time(",
-    "p50": "quantile_over_time(0.5,",
-    "p99": "quantile_over_time(0.99,",
 }
 
 
@@ -95,9 +93,9 @@ def test_a_question_has_one_answer(system, http, get, seed):
     chance = random.Random(seed)
     records = random_records(chance)
     stages = list(PIPELINES)[seed % len(PIPELINES)]
-    function = chance.choice(["sum", *LOGQL_CALLS])
+    function = chance.choice(["sum", *LOGQL_CALLS, "p50", "p99"])
     stored = [
-        Message(ids.id_at((BEGIN_MS + number) * 10**6, 1), text, canonical(fields))
+        Message(ids.id_at((BEGIN_MS + 1 + number) * 10**6, 1), text, canonical(fields))
         for number, (text, fields) in enumerate(records)
     ]
     system.store(stored)
@@ -108,8 +106,9 @@ def test_a_question_has_one_answer(system, http, get, seed):
 
     assert (expected, skipped) == rule_result(records, q)
     assert expected == counts_result(get, search, function)
-    for window in ("10s", "20s"):  # the second one slides
-        assert expected == logql_result(http, PIPELINES[stages], function, window)
+    if function in LOGQL_CALLS:  # its quantiles interpolate, so they are no percentiles
+        for window in ("10s", "20s"):  # the second one slides
+            assert expected == logql_result(http, PIPELINES[stages], function, window)
 
     shown = get("messages", q=search)["messages"]
     followed = filter(Matcher(query.search({"q": search})).matches, stored)

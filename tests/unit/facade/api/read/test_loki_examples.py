@@ -23,7 +23,7 @@ RECORDS = [
 @pytest.fixture
 def logql(store, http):
     """The sorted lines or numbers that a query returns for RECORDS."""
-    store(RECORDS)
+    store(RECORDS, begin_ms=BEGIN_MS + 1)
 
     def ask(query, *, is_instant):
         path, times = ("query", {"time": END_S}) if is_instant else ("query_range", {"start": START_S, "end": END_S})
@@ -45,7 +45,10 @@ def test_each_documented_translation_has_the_result_of_its_logql(logql, get):
             expected = [cells[-1] for cells in get("table", q=ours)["rows"]]
         else:
             expected = [message["msg"] for message in get("messages", q=ours)["messages"]]
-        assert [] != sorted(expected) == logql(theirs, is_instant=is_table), theirs
+        expected.sort()
+        if "quantile" in theirs:  # only LogQL interpolates
+            expected = pytest.approx(expected, rel=0.01)
+        assert [] != logql(theirs, is_instant=is_table) == expected, theirs
 
 
 def test_each_panel_of_the_example_dashboard_shows_what_its_title_says(logql):

@@ -1,0 +1,48 @@
+"""The aggregate behind LogQL's `quantile_over_time`. It has the states of a percentile, but it interpolates."""
+
+import math
+
+from common.query.arrow.lazy import Column, pa, pc
+from common.query.functions.base import ListAggregate
+from common.query.functions.percentile import Points, RankedGroups, SlidingPoints
+from common.query.schema import ColumnType
+
+
+class Quantile(ListAggregate):
+    """The number at a share of the way from the first rank to the last. Between two ranks, it is a weighted mean.
+
+    Its parameter is the share, from 0 to 1; by default that of the median.
+    """
+
+    name = "quantile"
+    may_sketch = True
+    accumulator = Points
+    sliding_accumulator = SlidingPoints
+
+    def __init__(self, parameter: str = "") -> None:
+        self._share = float(parameter or "0.5")
+        if not 0 <= self._share <= 1:
+            raise ValueError("a quantile needs a share from 0 to 1")
+
+    def result_of(self, state: Points | SlidingPoints) -> float:
+        place = self._share * (state.count - 1)
+        below = math.floor(place)
+        fraction = place - below
+        lower = state.at_rank(below + 1)
+        if not fraction:
+            return lower
+        return lower * (1 - fraction) + state.at_rank(below + 2) * fraction
+
+    def is_approximate(self, state: Points | SlidingPoints) -> bool:
+        """Only `result_of` settles whether the state is a sketch."""
+        return state.is_sketched
+
+    def finish(self, values: Column, weights: Column, _result: ColumnType) -> Column:
+        groups = RankedGroups(values, weights)
+        places = pc.multiply(pc.subtract(groups.counts, 1).cast(pa.float64()), self._share)
+        below = pc.floor(places)
+        fractions = pc.subtract(places, below)
+        ranks = pc.add(below.cast(pa.int64()), 1)
+        lower = groups.at_ranks(ranks)
+        upper = groups.at_ranks(pc.min_element_wise(pc.add(ranks, 1), groups.counts))
+        return pc.add(pc.multiply(lower, pc.subtract(1.0, fractions)), pc.multiply(upper, fractions))
