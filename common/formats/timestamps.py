@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Any
 
 from common import times
+from common.formats.colours import without_colours
 from common.formats.wrappers import BUSINESS_TIME_NAMES, TIME_NAMES
 from common.formats.zones import HALF_OF_DAY, ZONE, zone_in
 from common.regex import lazy_regex
@@ -30,7 +31,6 @@ _SOURCE = (  # what a tool puts before the lines of a program
     r"|[\w/-]++\.log(?:\.\S*+ |[.\d]*+:))"  # the name of a file, as from grep
 )
 _BEFORE = (
-    r"(?:\x1b\[[\d;]{0,20}m)?"  # a colour
     f"(?P<before>{_SOURCE}??"
     r"(?:<\d{1,3}>(?:1 )?"  # the priority and version of syslog
     r"|(?:time|timestamp|ts|t)="  # logfmt
@@ -161,7 +161,7 @@ def says_more(value: object) -> bool:
 
 
 def _timestamp_in(line: str) -> re.Match[str] | None:
-    start = _with_plain_signs(line[: times.LONGEST].lstrip())
+    start = _with_plain_signs(without_colours(line)[: times.LONGEST].lstrip())
     return _LEADING.match(start) if start[:1].isdigit() or _HAS_TIME.search(start) else None
 
 

@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL
 from common.formats.timestamps import Timestamps, starts_with_timestamp
 from common.regex import lazy_regex
@@ -43,7 +44,6 @@ class _After(enum.IntEnum):
     DOTNET = enum.auto()  # the level and the category that .NET's console logger prints above a text, or that text
 
 
-_COLOUR = lazy_regex(r"\x1b\[[\d;]*m")
 _TRACEBACK = lazy_regex(r"(?:\s*\+ Exception Group )?(?:Traceback|Stack) \(most recent call last\):")
 _CHAINED = lazy_regex("During handling of the above exception|The above exception was the direct cause")
 _RAISED = lazy_regex(r"(?!(?:DEBUG|INFO|WARNING|ERROR|CRITICAL):)[^\W\d][\w.<>]*(?::|\s*$)")
@@ -153,7 +153,7 @@ class EntryJoiner:
                 self._held.append(line)
                 self._bytes += size
             return []
-        start = line[:_START_CHARACTERS] if line.isascii() and "\x1b" not in line else _start(line)
+        start = line[:_START_CHARACTERS] if line.isascii() and ESCAPE not in line else _start(line)
         takes_indented = self.is_joining or self._after is _After.DOTNET
         if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
             return self._add_undated(line, start, size)  # a time in an indented line is a value
@@ -275,8 +275,7 @@ def _without_blank_ends(lines: list[str]) -> list[str]:
 
 def _start(line: str) -> str:
     """The part of a line that patterns are matched against."""
-    start = line[:_START_CHARACTERS]
-    return (_COLOUR.sub("", start) if "\x1b" in start else start).replace("\N{NO-BREAK SPACE}", " ")
+    return without_colours(line)[:_START_CHARACTERS].replace("\N{NO-BREAK SPACE}", " ")
 
 
 def _first_line(start: str) -> _After:

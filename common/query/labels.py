@@ -10,7 +10,7 @@ from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
 from common.query.text import NOTES, FieldValue, as_text, composed
-from common.query.tree import Builtin, Subject
+from common.query.tree import LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
 SERVICE_NAME, DETECTED_LEVEL = "service_name", "detected_level"
@@ -36,7 +36,7 @@ class Label(NamedTuple):
     @property
     def subject(self) -> str:
         """What stands for the label wherever a term, a stage or a table takes the name of a field."""
-        return f"\0label:{self.or_text}:{self.or_label}:{self.name}"
+        return f"{LABEL_MARK}{self.or_text}:{self.or_label}:{self.name}"
 
     @property
     def wrapper_start(self) -> str | None:

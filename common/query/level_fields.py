@@ -9,9 +9,10 @@ Segments store levels, so a change of these rules needs a new version in `common
 """
 
 import functools
-import re
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
+
+from common.formats.colours import without_colours
 
 LEVELS = TRACE, DEBUG, INFO, WARN, ERROR, FATAL = ("trace", "debug", "info", "warn", "error", "fatal")
 VALUE_CHARACTERS = 40  # only this many characters of a value are read
@@ -25,7 +26,6 @@ _SPELLINGS = {
     FATAL: "fatal ftl critical crit alert emerg emergency panic dpanic f",
 }
 NAMES = {name: level for level, names in _SPELLINGS.items() for name in names.split()}
-COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 Scale = Mapping[str, str]  # the level of each name or number
 
@@ -144,7 +144,7 @@ def is_level_or_severity(name: str) -> bool:
 
 def spelling(value: str) -> str:
     """Normalise a value to the form of a scale's keys."""
-    value = COLOUR.sub("", value).strip().lower().removesuffix(".0")
+    value = without_colours(value).strip().lower().removesuffix(".0")
     if value.isdecimal():
         return str(int(value))
     return value.removeprefix("severity_number_").rstrip("12345").removesuffix("+")  # OTLP has ERROR2, and Go ERROR+2

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from common.query.level_fields import is_level_or_severity, may_state
 
-RULES = 2  # the present version; 0.3.0 wrote 0, and 0.4.0 wrote 1
+RULES = 3  # the present version; 0.3.0 wrote 0, 0.4.0 wrote 1, and no release wrote 2
 
 
 class LevelChanges(NamedTuple):
@@ -35,6 +35,7 @@ _WRAPPERS_AND_NUMBERS = (
     rf'|(?:level|lvl|severity){_GAP}(?:=|": ?){_GAP}"?{_GAP}\d'
 )
 _ACCESS_LINES = rf'\] "(?s:.*)(?:{_HINT})|(?:{_HINT}).*\] "'
+_COLOURS = r"\x1b|\\u0"  # also as JSON escapes them
 _NEW_WORDS = (
     rf"^{_GAP} {_GAP}(?:{_WORDS})|emergency|verbose|vrb|\.{_GAP}alert"
     rf"|(?:Critical|Error|Warning|Information|Verbose){_GAP}(?:\t|: \d+ :)"
@@ -43,6 +44,7 @@ _NEW_WORDS = (
 
 # A version without an entry, such as that of a later release, may differ on any message.
 CHANGES_SINCE = {
-    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}"),
-    1: LevelChanges(is_level_or_severity, _WRAPPERS_AND_NUMBERS),
+    0: LevelChanges(may_state, f"{_WRAPPERS_AND_NUMBERS}|{_ACCESS_LINES}|{_NEW_WORDS}|{_COLOURS}"),
+    1: LevelChanges(is_level_or_severity, f"{_WRAPPERS_AND_NUMBERS}|{_COLOURS}"),
+    2: LevelChanges(lambda _name: False, _COLOURS),
 }

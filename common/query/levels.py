@@ -6,11 +6,11 @@ import json
 import re
 from collections.abc import Mapping
 
+from common.formats.colours import without_colours
 from common.formats.plain import SQL, access_line, logfmt_line
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
 from common.query.level_fields import (
-    COLOUR,
     DEBUG,
     ERROR,
     FATAL,
@@ -126,7 +126,8 @@ def level_fields(names: tuple[str, ...]) -> list[str]:
 
 def stated_by_line(line: str) -> Stated:
     """The level in a text. A bare number is not final: it does not overrule the level of a transport, as of syslog."""
-    text, members = unwrapped(line)  # a line has the same level whether or not it was split
+    text, members = unwrapped(without_colours(line))  # a line has the same level whether or not it was split
+    text = without_colours(text)  # a wrapper has escaped them
     level, is_final = "", False
     if members:
         level, is_final = _stated_by_members(members)
@@ -179,7 +180,7 @@ def _stated_by_members(members: dict[str, object]) -> Stated:
 def _level_of_text(text: str) -> str:
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
-    start = COLOUR.sub("", text[: 2 * START_CHARACTERS])
+    start = text[: 2 * START_CHARACTERS]
     match = _IN_TEXT.match(start, 0, START_CHARACTERS + 30)  # the margin completes the last word
     if match and match.start(group := match.lastindex or 0) < START_CHARACTERS + 10:
         return _level_of_word(match[group])

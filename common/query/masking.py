@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 import re2
 
+from common.formats.colours import COLOUR_IN_PATTERN
 from common.formats.wrappers import SHAPE_OF_CRI_PREFIX, SHAPES_BEFORE_MESSAGE
 from common.query.text import FieldValue, as_text, folded
 
@@ -54,7 +55,7 @@ def _wrapper(before: str) -> Wrapper:
 
 WRAPPERS = (Wrapper(SHAPE_OF_CRI_PREFIX, (Step(SHAPE_OF_CRI_PREFIX, ""),)), *map(_wrapper, SHAPES_BEFORE_MESSAGE))
 CLEANING = (
-    Step(r"\x1b\[[0;]*m|^\s+", ""),  # colours
+    Step(rf"{COLOUR_IN_PATTERN}|^\s+", ""),
     Step(r"([^\s{\[])\r?(?:\n[ \t][^\n]*)+", r"\1"),  # the frames of a stack trace
 )
 STEPS = (

@@ -4,10 +4,12 @@ Stored messages are never searched this way; nodes scan them by column.
 """
 
 import itertools
+import json
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 
+from common.formats import colours
 from common.formats.wrappers import unwrapped
 from common.query import sources, tree
 from common.query.labels import is_in_line, label_of, labels_of
@@ -26,10 +28,13 @@ from common.query.tree import (
     Term,
     WildWord,
     compiled,
+    ignores_colours,
 )
 from common.topics import shown_name
 
 SPANS = 50  # limit on the highlighted matches of one term in one value
+
+_ESCAPE_IN_JSON = json.dumps(colours.ESCAPE).strip('"')
 
 Span = tuple[int, int]  # start and end, in code points
 Normalise = Callable[[str], str]
@@ -42,8 +47,10 @@ class DecodedMessage:
         self.id = message_id
         self._text, self._topic = text, topic
         self._encoded_fields = fields
+        self._has_colours = colours.ESCAPE in text or _ESCAPE_IN_JSON in fields
         self.characters = len(text) + len(fields)
         self._forms: dict[tuple[str, Normalise], _Normalised] = {}
+        self._locators: dict[Subject, Callable[[int], int]] = {}
 
     @cached_property
     def level(self) -> str:
@@ -74,18 +81,18 @@ class DecodedMessage:
 
     def passes(self, term: Term) -> bool:
         match term:
-            case Contains(Builtin.ANY_TEXT, text) if text not in self._all_text:
+            case Contains(Builtin.ANY_TEXT, text) if not self._has_colours and text not in self._all_text:
                 return False
-            case Contains(subject, text):
-                return any(text in self._folded(value) for value in self.values_of(subject).values())
+            case Contains(text=text):
+                return any(text in self._folded(value) for value in self._tested_by(term).values())
             case IsNumber():
                 return bool(self._with_number(term))
             case LineRegex(Builtin.ANY_TEXT):
-                return any(map(term.accepts, (self._text, *self.strings_in_line(term.stream_labels))))
+                return any(map(term.passes, (self._text, *self.strings_in_line(term.stream_labels))))
             case Pattern():
                 return term.accepts(self._text, error_of(self.fields))
             case _:
-                return any(map(term.accepts, self.values_of(term.subject).values()))
+                return any(map(term.accepts, self._tested_by(term).values()))
 
     def matched_by(self, term: Term) -> set[Subject]:
         """Where a term matches."""
@@ -93,7 +100,7 @@ class DecodedMessage:
             return set(self._with_number(term))
         if isinstance(term, Pattern):
             return {Builtin.TEXT}
-        return {subject for subject, value in self.values_of(term.subject).items() if term.accepts(value)}
+        return {subject for subject, value in self._tested_by(term).items() if term.accepts(value)}
 
     def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
         """Where some terms match. Spans may overlap.
@@ -102,7 +109,7 @@ class DecodedMessage:
         that is a step.
         """
         for term in terms:
-            values = self.values_of(term.subject)
+            values = self._tested_by(term)
             if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
                 yield self._whole_fields(
                     name for name, value in values.items() if isinstance(name, str) and term.accepts(value)
@@ -114,12 +121,33 @@ class DecodedMessage:
                     form = self._normalised(value, composed if isinstance(term, Regex) else folded)
                     for found in itertools.islice(compiled(term.expression).finditer(form.text), SPANS):
                         start, end = found.span()
-                        yield {subject: [form.source(start, end)] if start < end else []}
+                        yield {
+                            subject: self._in_stored(term, subject, [form.source(start, end)] if start < end else [])
+                        }
                     yield {}
-            elif term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text:
+            elif (
+                term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text and not self._has_colours
+            ):
                 yield self._word_spans(term)
             else:
-                yield {subject: spans for subject, value in values.items() if (spans := self._spans(term, value))}
+                found_in = ((subject, self._spans(term, value)) for subject, value in values.items())
+                yield {subject: self._in_stored(term, subject, spans) for subject, spans in found_in if spans}
+
+    def _tested_by(self, term: Term) -> dict[Subject, str]:
+        """The values of a term's subject, in the form that it accepts."""
+        values = self.values_of(term.subject)
+        if self._has_colours and ignores_colours(term):
+            return {subject: colours.without_colours(value) for subject, value in values.items()}
+        return values
+
+    def _in_stored(self, term: Term, subject: Subject, spans: list[Span]) -> list[Span]:
+        """Convert spans in a value of `_tested_by` to those in the stored value."""
+        if not (self._has_colours and ignores_colours(term) and subject in self._texts):
+            return spans
+        if subject not in self._locators:
+            self._locators[subject] = colours.locator(self._texts[subject])
+        locate = self._locators[subject]
+        return [(locate(start), locate(end - 1) + 1) for start, end in spans if start < end]
 
     def _with_number(self, term: IsNumber) -> list[str]:
         """The fields that pass a term."""

@@ -190,7 +190,7 @@ class MessageRow(Rows):
         value = self.written.get(extracted_name(str(term.subject)))
         if value is None or (isinstance(term, IsNumber) and isinstance(value, str)):
             return False
-        return term.accepts(as_text(value))
+        return term.passes(as_text(value))
 
     def _derived(self, subject: Subject) -> Cell:
         """The cell of a subject that is no field."""

@@ -6,6 +6,7 @@ Nothing is stored for them, so they also work for the messages and segments of e
 import re
 from collections.abc import Mapping
 
+from common.formats.colours import without_colours
 from common.formats.prefixes import names_in
 from common.query.dimensions import LEVEL, TOPIC
 from common.query.text import FieldValue, as_text
@@ -63,7 +64,7 @@ def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> 
 
 def name_in_text(subject: Subject, text: str) -> str | None:
     """The name in a syslog or Compose prefix, for a line whose prefix was not stored as fields."""
-    service, host = names_in(text)
+    service, host = names_in(without_colours(text))
     name = host if subject is Builtin.HOST else service
     return None if name == "-" else name
 

@@ -15,6 +15,7 @@ from typing import Annotated, Any, ClassVar, Literal
 import re2
 from msgspec import Meta, Struct
 
+from common.formats.colours import mentions_colours, without_colours
 from common.query import arrays, masking, networks, quantities
 from common.query.text import composed, folded
 from common.query.value_shapes import shape_of
@@ -39,6 +40,7 @@ class Builtin(enum.IntEnum):
 
 
 Subject = Builtin | str  # a string is the composed name of a field, or stands for one of `common.query.labels`
+LABEL_MARK = "\0label:"  # begins the subject of a label
 ValueKind = Literal["number", "duration", "size", "address"]
 
 
@@ -54,6 +56,10 @@ class Term(Expression, frozen=True):
     def accepts(self, value: str) -> bool:
         """True if a value, spelled by `as_text`, passes the test."""
         raise NotImplementedError
+
+    def passes(self, stored: str) -> bool:
+        """Like `accepts`, for a value as it is stored."""
+        return self.accepts(without_colours(stored) if ignores_colours(self) else stored)
 
 
 class Contains(Term, frozen=True):
@@ -321,6 +327,25 @@ Condition = (
     | Or
 )
 EVERYTHING = And(())
+
+
+@functools.lru_cache(maxsize=1_024)
+def ignores_colours(term: Term) -> bool:
+    """True if a term tests values without their colours."""
+    match term:
+        case OneOf() | HasShape() | Pattern() | IsNumber():  # they find what a count has grouped, or no text at all
+            return False
+        case Contains(text=wanted) | Equals(text=wanted) | Regex(pattern=wanted):
+            return is_read_without_colours(term.subject, wanted)
+        case Wildcard(parts=parts) | WildWord(parts=parts) | HasElement(parts=parts):
+            return is_read_without_colours(term.subject, "*".join(parts))
+    return is_read_without_colours(term.subject, "")
+
+
+def is_read_without_colours(subject: Subject, wanted: str) -> bool:
+    """False for a label, which Loki compares as it was sent, and if a phrase or an expression asks for colours."""
+    is_label = isinstance(subject, str) and subject.startswith(LABEL_MARK)
+    return not is_label and not mentions_colours(wanted)
 
 
 def terms(condition: Condition, *, is_positive: bool = True) -> Iterator[tuple[Term, bool]]:

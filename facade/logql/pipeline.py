@@ -1,11 +1,11 @@
 """Applies the stages of a log query to the lines that its search has found."""
 
-import re
 import time
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from common.errors import CostlyQueryError, RequestError
+from common.formats.colours import without_colours
 from common.loki.stages import (
     SAME_LINE,
     Decolorize,
@@ -33,7 +33,6 @@ LINE_S = 0.5  # limit on the processor time for one line
 # Templates could double a line in each stage. Together they may write GROWTH times its size, plus EXTRA_CHARACTERS.
 GROWTH, EXTRA_CHARACTERS = 16, 16_384
 
-_COLOUR = re.compile(r"\x1b\[[0-9;:?]*[A-Za-z]")
 
 Choices = list[tuple[str, Condition]]  # of `drop` or `keep`: labels, each with the condition under which it is chosen
 
@@ -85,7 +84,7 @@ class LabelledLine:
         self._is_formatted |= template != SAME_LINE
 
     def decolorize(self) -> None:
-        self.text = _COLOUR.sub("", self.text)
+        self.text = without_colours(self.text)
 
     def assign(self, assignments: tuple[tuple[str, str | Template], ...]) -> None:
         for label, source in assignments:

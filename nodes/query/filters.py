@@ -20,7 +20,7 @@ from common.query.cost import STEP_WORK, TimeBudget, term_cost
 from common.query.labels import is_in_line, label_of
 from common.query.text import NOTES, composed
 from common.query.tree import Builtin
-from nodes.query import masking, parsing_terms, pruning, sources, substrings
+from nodes.query import colours, masking, parsing_terms, pruning, sources, substrings
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
@@ -85,6 +85,8 @@ class Evaluator:
             case tree.IsNumber():
                 return self._test_numbers(condition, wanted)
             case _:
+                if self._index:
+                    colours.check(self._batch, self._index, condition.subject)
                 return _any_of(length, self._test_subject(condition, wanted))
 
     def _ordered(self, operands: tuple[tree.Condition, ...]) -> Iterable[tree.Condition]:
@@ -172,7 +174,8 @@ class Evaluator:
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """The results for the wanted texts. Another text has its result, or false."""
         is_dense = wanted.true_count > (OFTEN if _is_verbatim(term) else MOSTLY) * len(wanted)
-        if is_dense and not self._keeps_texts and _is_verbatim(term) and len(term.text) >= RARE_NUMBER:
+        may_narrow = is_dense and not self._keeps_texts and not self._may_have_colours
+        if may_narrow and _is_verbatim(term) and len(term.text) >= RARE_NUMBER:
             wanted = self._batch.narrowed(wanted, substrings.finder(term.text))
         if not wanted.true_count:
             return wanted
@@ -182,6 +185,11 @@ class Evaluator:
             return pa.concat_arrays(results)
         chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
         return _spread(self._test_column(term, chosen), wanted)  # each test compiles its expression again
+
+    @cached_property
+    def _may_have_colours(self) -> bool:
+        index = self._batch.index
+        return not index or any(map(index.may_have_colours, index.entry.text_columns))
 
     @cached_property
     def _forms(self) -> pa.Array:
@@ -213,8 +221,10 @@ class Evaluator:
         return by_row(self._test_column(term, column.dictionary), column.indices)
 
     def _test(self, term: tree.Term, values: pa.Array) -> pa.Array:
-        """`term.accepts` for each of some strings; null counts as false."""
+        """`term.passes` for each of some strings; null counts as false."""
         with self._budget:
+            if self._may_have_colours and tree.ignores_colours(term):
+                values = strings.without_colours(values)
             match term:
                 case tree.Contains(text=text):
                     values = self._comparable(values, text)

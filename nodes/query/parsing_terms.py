@@ -34,6 +34,8 @@ def may_pass(term: tree.ParsingTerm, column: str, part: PartIndex) -> bool:
     """False if the types or the known values of a column show that none of its values passes a term."""
     entry = part.entry
     if isinstance(term, tree.HasElement):
+        if part.may_have_colours(column):  # they may hide the start of an array
+            return True
         if entry.array_columns is not None:
             return column in entry.array_columns
         return column in entry.text_columns and not part.is_proven(f"no array in {column}", lambda: False)

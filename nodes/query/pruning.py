@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from common.formats.colours import without_colours
 from common.protocol.search import Search, condition_of
 from common.query import tree, words
 from common.query.cost import term_cost
@@ -111,7 +112,7 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
         return True
     if not (known := part.values(field)).is_complete or len(known.values) > PYTHON_VALUES:
         return not isinstance(term, tree.Equals) or may_pass_field(tree.Contains(field, term.text), field, part)
-    return any((name := name_in(field, value)) is not None and term.accepts(name) for value in known.values)
+    return any((name := name_in(field, value)) is not None and term.passes(name) for value in known.values)
 
 
 def is_cheap(term: tree.Term) -> bool:
@@ -126,7 +127,8 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
     if (known := part.values(name)).is_complete and len(known.values) <= PYTHON_VALUES and is_cheap(term):
-        return any(map(term.accepts, known.values))
+        plain = map(without_colours, known.values) if part.may_have_colours(FIELD + name) else ()
+        return any(map(term.accepts, (*known.values, *plain)))  # both, because the term may stand for one on a label
     return may_pass_column(term, FIELD + name, part)
 
 

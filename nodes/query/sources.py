@@ -5,6 +5,7 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats.colours import ESCAPE
 from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
 from common.query.labels import label_of
 from common.query.sources import FIELDS, SUBJECTS, name_in, name_in_text
@@ -14,7 +15,10 @@ from nodes.query.staged import StagedBatch
 from nodes.storage.batch import Batch, columns_named
 from nodes.storage.index import MOST_VALUES, Cube, PartIndex
 
-_MAY_NAME: dict[Subject, str] = {Builtin.SERVICE: MAY_NAME_SERVICE, Builtin.HOST: MAY_NAME_HOST}
+_MAY_NAME: dict[Subject, str] = {
+    Builtin.SERVICE: f"{MAY_NAME_SERVICE}|{ESCAPE}",
+    Builtin.HOST: f"{MAY_NAME_HOST}|{ESCAPE}",
+}
 _ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 

@@ -8,6 +8,7 @@ meets an index twice: its `Shortcuts` decide whether the part is read at all, an
   also count removed messages. Use them only if `Batch.is_whole_part`, which means that no row is hidden.
 - **Shapes.** The shape of a text is its folded form with "0" for each number and hexadecimal id. Logs have few shapes,
   so a word is tested once for each shape, not for each text.
+- **Colours.** A value may match as it is stored, or without its colours. Pruning allows for both.
 
 A *column* is TEXT_COLUMN, FIELD followed by a name in `entry.fields`, or OVERFLOW_COLUMN for all other fields. Words
 and values are passed in folded form. `segments/index/layout` documents the attributes of `PartEntry`, `Values` and
@@ -23,6 +24,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats.colours import ESCAPE, without_colours
 from common.query.level_fields import LEVELS, names_read, stated_by
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.query.text import folded
@@ -58,6 +60,7 @@ ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 T = TypeVar("T")
 ReadAt = Callable[[int, int], bytes]  # returns the bytes of a file in [start, end)
 
+_NO_COLOURS = "no colours in {}"  # a claim about a column
 _ZSTD = pa.Codec("zstd")
 _SHAPES = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 _VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
@@ -79,6 +82,7 @@ class PartIndex:
     def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
         self._source, self.entry, self.rows, self.topic = source, entry, rows, topic
         self._has_digits: dict[str, bool] = {}  # by word; planning a window and filtering it ask the same
+        self._coloured: dict[str, bool] = {}  # the same by column
 
     # Bounds, fields and levels
 
@@ -105,13 +109,42 @@ class PartIndex:
             return True
         return self.is_proven("current levels", self._proves_levels)
 
+    # Colours
+
+    def may_have_colours(self, column: str) -> bool:
+        """False if no value of a column has colours."""
+        if self.entry.coloured_columns is not None:
+            return column in self.entry.coloured_columns
+        if column not in self._coloured:
+            if column not in self.entry.text_columns:
+                self._coloured[column] = False
+            elif (joined := self.shapes(column)) is not None:
+                self._coloured[column] = ESCAPE.encode() in joined
+            else:
+                self._coloured[column] = not self.is_proven(_NO_COLOURS.format(column), lambda: False)
+        return self._coloured[column]
+
+    def unchecked_for_colours(self) -> list[str]:
+        """The columns that `may_have_colours` only because an index of 0.4.0 or earlier has no shapes for them."""
+        if self.entry.coloured_columns is not None:
+            return []
+        shapeless = (column for column in self.entry.text_columns if self.shapes(column) is None)
+        return list(filter(self.may_have_colours, shapeless))
+
+    def confirm_no_colours(self, column: str) -> None:
+        """Note that all values of a column were read, and that none has colours."""
+        self.confirm(_NO_COLOURS.format(column))
+        self._coloured[column] = False
+
     # Pruning by words and values
 
     def may_contain(self, column: str, word: str) -> bool:
         """False if no value of a column contains a word."""
+        if not self._has_filters(column):
+            return self._may_be_in_shapes(column, word)
         return (
             self._may_have_ids(column, _word_keys(word))
-            and ((joined := self.shapes(column)) is None or _forms(word).may_be_in(joined))
+            and self._may_be_in_shapes(column, word)
             and (column not in self.entry.text_columns or self._may_be_in_texts(word))
         )
 
@@ -119,6 +152,8 @@ class PartIndex:
         """False if no whole value of a column equals a value. It does not repeat the tests of `may_contain`."""
         if value and column.startswith(FIELD) and (listed := self.folded_values(column.removeprefix(FIELD))):
             return shapes.SEPARATOR + value.encode() + shapes.SEPARATOR in listed
+        if not self._has_filters(column):
+            return True
         if column in self.entry.hashed_columns:
             return self._may_have_ids(column, id_filter.keys_of_value(value))
         return self._may_have_digits(value[: number_filter.NUMBER_PREFIX])
@@ -126,9 +161,9 @@ class PartIndex:
     def candidates_for_word(self, columns: Iterable[str], word: str) -> list[str]:
         """The text columns that may contain a word. Faster than `may_contain` for each, but it may keep more."""
         if not _word_keys(word) and not self._may_be_in_texts(word):
-            return []
+            return [column for column in columns if not self._has_filters(column)]
         core, known = _forms(word).core, self._all_shapes()
-        return [column for column in columns if core in known.get(column, core)]
+        return [column for column in columns if core in known.get(column, core) or self.may_have_colours(column)]
 
     def candidates_for_number(self, columns: Iterable[str], spelling: str) -> list[str]:
         """The columns that may have a whole value with the shape of a number."""
@@ -142,12 +177,16 @@ class PartIndex:
         return self._section(layout.VALUES + field, _VALUES, STRING_GROWTH)
 
     def folded_values(self, field: str) -> bytes | None:
-        """All folded values of one of `entry.fields`, each between two separators; None if some are unknown."""
+        """All folded values of one of `entry.fields`, each between two separators; None if some are unknown.
+
+        One with colours is there twice: with and without them.
+        """
 
         def load() -> tuple[bytes | None, int]:
             if not (known := self.values(field)).is_complete:
                 return None, ENTRY_BYTES
-            joined = shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in known.values), b""])
+            values = [*known.values, *(without_colours(value) for value in known.values if ESCAPE in value)]
+            joined = shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in values), b""])
             return joined, len(joined) + ENTRY_BYTES
 
         return self._source.segments.indexes.get((self._source.name, self.rows.start, "folded", field), load)
@@ -186,11 +225,18 @@ class PartIndex:
     def shapes_allowing(self, word: str) -> pa.Array:
         """A mask over `distinct_shapes`: the texts of the shape may contain a word."""
         first, *others = map(self._shapes_containing, _forms(word).variants)
+        if self.may_have_colours(TEXT_COLUMN):
+            others.append(self._coloured_shapes_allowing(TEXT_COLUMN, word))
         return functools.reduce(pc.or_, (mask for mask in others if mask.true_count), first)
 
     def shapes_proving(self, word: str) -> pa.Array | None:
         """A mask over `distinct_shapes`: all texts of the shape contain a word. None if shapes cannot show that."""
-        return self._shapes_containing(word.encode()) if _forms(word).is_literal else None
+        if not _forms(word).is_literal:
+            return None
+        containing = self._shapes_containing(word.encode())
+        if self.may_have_colours(TEXT_COLUMN):  # the word may be a part of a code
+            return pc.and_not(containing, self._shapes_containing(ESCAPE.encode()))
+        return containing
 
     # What a scan has learnt, for later scans
 
@@ -236,6 +282,25 @@ class PartIndex:
         return size
 
     # Internals
+
+    def _has_filters(self, column: str) -> bool:
+        """False if the filters of ids, numbers and addresses may lack what colours divide or surround."""
+        return self.entry.coloured_columns is not None or not self.may_have_colours(column)
+
+    def _may_be_in_shapes(self, column: str, word: str) -> bool:
+        if (joined := self.shapes(column)) is None or _forms(word).may_be_in(joined):
+            return True
+        return self.may_have_colours(column) and self._coloured_shapes_allowing(column, word).true_count > 0
+
+    def _coloured_shapes_allowing(self, column: str, word: str) -> pa.Array:
+        """Whether each shape of a column has colours, and may contain a word without them."""
+
+        def search() -> pa.Array:
+            distinct = self.distinct_shapes() if column == TEXT_COLUMN else shapes.split(self._all_shapes()[column])
+            coloured = pc.if_else(pc.match_substring(distinct, ESCAPE), distinct, None)
+            return pc.match_substring_regex(coloured, shapes.among_colours(word)).fill_null(fill_value=False)
+
+        return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
 
     def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
         return not keys or (bits := self._ids(column)) is None or id_filter.may_have(bits, keys)

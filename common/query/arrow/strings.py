@@ -8,6 +8,7 @@ from collections.abc import Iterator
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats import colours
 from common.query.text import TURKISH_I
 from common.query.value_shapes import RULES, SHAPE_CHARACTERS
 
@@ -28,6 +29,16 @@ def folded(values: pa.Array) -> pa.Array:
     texts = _fold_special(pc.utf8_lower(lowered.filter(is_unicode)))
     texts = pc.utf8_normalize(pc.replace_substring_regex(texts, TURKISH_I, "i"), "NFC")
     return pc.replace_with_mask(lowered, is_unicode, texts)
+
+
+def has_colours(values: pa.Array) -> bool:
+    """False if `without_colours` would change no value."""
+    return len(values) > 0 and colours.ESCAPE.encode() in content(values).to_pybytes()
+
+
+def without_colours(values: pa.Array) -> pa.Array:
+    """Vectorised `colours.without_colours`; the same array if it has none."""
+    return pc.replace_substring_regex(values, colours.CODE.pattern, "") if has_colours(values) else values
 
 
 def value_shapes(values: pa.Array) -> pa.Array:

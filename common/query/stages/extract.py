@@ -6,6 +6,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from common.formats.colours import without_colours
 from common.formats.wrappers import unwrapped
 from common.query.arrow.lazy import Column, pa, pc, strings, unwrapping
 from common.query.cost import STEP_WORK, TimeBudget
@@ -15,7 +16,7 @@ from common.query.stages.base import RowStage
 from common.query.syntax.conditions import KEYWORD_END, LETTER, PATTERN_CHARACTERS
 from common.query.syntax.stages import StageParser
 from common.query.text import composed
-from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject, compiled
+from common.query.tree import PATTERN_INSTRUCTIONS, Builtin, Subject, compiled, is_read_without_colours
 
 NAMES = 32  # limit on the fields of one stage
 FIELD_NAME = r"[^\W\d][\w.-]{0,127}"
@@ -78,10 +79,16 @@ class Extract(RowStage, frozen=True):
         """The pattern with its flags."""
         return f"(?i){self.pattern}"
 
+    @property
+    def ignores_colours(self) -> bool:
+        return is_read_without_colours(self.source, self.pattern)
+
     def captures(self, value: str) -> list[str] | None:
         """The text of each group in a value; None if it does not fit."""
         regex = compiled(self.expression, captures=True)
+        value = without_colours(value) if self.ignores_colours else value
         inner = unwrapped(value)[0] if self.source is Builtin.TEXT else value
+        inner = without_colours(inner) if self.ignores_colours else inner  # its wrapper has escaped them
         for candidate in dict.fromkeys((inner, value)):
             if found := regex.search(composed(candidate).encode()):  # bytes need no offsets
                 return [text.decode() if text else "" for text in found.groups()]
@@ -111,12 +118,13 @@ class _FirstMatch(CellFunction):
     def _captured(self, texts: Column) -> Column:
         stage = self._stage
         parts = []
-        for some in strings.slices(texts, STEP_WORK // stage.cost()):
+        for stored in strings.slices(texts, STEP_WORK // stage.cost()):
+            some = strings.without_colours(stored) if stage.ignores_colours else stored
             inner = None if isinstance(stage.source, str) else unwrapping.inner_texts(some)
             with self._budget:
                 candidates = strings.composed(some)
                 if inner is not None and inner.null_count < len(inner):
-                    inner = strings.composed(inner)
+                    inner = strings.composed(strings.without_colours(inner) if stage.ignores_colours else inner)
                     fits = pc.match_substring_regex(inner, stage.expression).fill_null(fill_value=False)
                     candidates = pc.if_else(fits, inner, candidates)
                 parts.append(pc.extract_regex(candidates, stage.expression))

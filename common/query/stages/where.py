@@ -16,7 +16,7 @@ class Where(RowStage, frozen=True):
     """Keeps the rows that meet a condition, in their order.
 
     On messages, it is an ordinary search. On a table, the subject of every term is a column. A term is false for an
-    absent cell, and otherwise `term.accepts(as_text(cell))`. The parser turns `=` on numbers into comparisons.
+    absent cell, and otherwise `term.passes(as_text(cell))`. The parser turns `=` on numbers into comparisons.
     """
 
     keyword = "where"

@@ -52,7 +52,7 @@ class CubeCounter:
         self._dimensions = [(_subject_of(name), bool(shaped_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
-        self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.accepts) for term in terms}
+        self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.passes) for term in terms}
         self._subjects = {*(term.subject for term in terms), *map(_subject_of, dimensions)}
         self._labels = list(filter(None, map(label_of, self._subjects)))
         self._fields = [subject for subject in self._subjects if isinstance(subject, str) and not label_of(subject)]

@@ -48,6 +48,7 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
         term: some
         for search in sorted(filter(pruning.uses_indexes, searches))
         for term, _ in tree.terms(condition_of(search))
+        if tree.ignores_colours(term)
         if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := substrings.keywords(words.required_by(term)))
     }
 
@@ -66,7 +67,7 @@ def prefilter_of(searches: frozenset[Search]) -> Prefilter:
 
 
 class _Candidates(NamedTuple):
-    """The indices of some values of a column, and these values after folding."""
+    """The indices of some values of a column, and these values folded and without colours."""
 
     rows: pa.Array
     folded: pa.Array
@@ -124,7 +125,7 @@ class SharedFilter(filters.Evaluator):
         key = strings.identity(values)
         if key not in self._candidates_of:
             found: dict[tree.Term, _Candidates] = {}
-            everything = _Candidates(pa.arange(0, len(values)), strings.folded(values))
+            everything = _Candidates(pa.arange(0, len(values)), strings.folded(strings.without_colours(values)))
             for node in self._prefilter.roots:
                 self._narrow(node, everything, found)
             self._candidates_of[key] = values, found  # with `values`, so that their address is not reused

@@ -57,12 +57,13 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
     texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
+    coloured = [name for name in sorted(texts) if any(map(strings.has_colours, columns.get(name, ())))]
     all_shapes, all_excerpts = {}, []
     for name, chunks in columns.items():
         if name not in texts and name not in hashed:
             all_excerpts.append(shapes.joined(pc.utf8_slice_codeunits(chunks[0], 0, number_filter.NUMBER_PREFIX)))
             continue
-        found, ids, column_excerpts = _index_words(chunks, rest, is_hashed=name in hashed)
+        found, ids, column_excerpts = _index_words(chunks, rest, is_hashed=name in hashed, is_coloured=name in coloured)
         if name in texts:
             all_excerpts += column_excerpts
         if ids:
@@ -90,20 +91,24 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         cubes=[dimensions for dimensions, _ in built],
         level_rules=RULES,
         array_columns=[name for name in sorted(texts & columns.keys() - {TEXT_COLUMN}) if _has_arrays(columns[name])],
+        coloured_columns=coloured,
     )
     return layout.pack(entry, sections)
 
 
 def _index_words(
-    chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool
+    chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool, is_coloured: bool
 ) -> tuple[pa.Array | None, bytes, list[bytes]]:
     """The shape of each value as a dictionary array, or None if they are too diverse; the id filter; the excerpts."""
     keys, found, has_shapes, has_filter = list[pa.Array](), [], _has_shapes(chunks[0]), True
     column_excerpts = []
-    for folded in _folded(chunks):
-        column_excerpts.append(excerpt := excerpts.of(folded))
+    for values in _slices(chunks):
+        folded = searched = strings.folded(values)
+        if is_coloured and strings.has_colours(values):
+            searched = pa.concat_arrays([folded, strings.folded(strings.without_colours(values))])
+        column_excerpts.append(excerpt := excerpts.of(searched))
         if has_filter:
-            keys += [id_filter.grams_in(excerpt), *([id_filter.hashes_in(folded)] if is_hashed else [])]
+            keys += [id_filter.grams_in(excerpt), *([id_filter.hashes_in(searched)] if is_hashed else [])]
             has_filter = sum(map(len, keys)) <= id_filter.MOST_KEYS
         if has_shapes:
             found.append(shapes.zeroed(folded))
@@ -145,7 +150,11 @@ def _compressed_bytes(arrays: Iterable[pa.Array]) -> int:
 
 
 def _folded(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
-    return (strings.folded(values) for chunk in chunks for values in strings.slices(chunk, SLICE_BYTES))
+    return map(strings.folded, _slices(chunks))
+
+
+def _slices(chunks: Sequence[pa.Array]) -> Iterator[pa.Array]:
+    return (values for chunk in chunks for values in strings.slices(chunk, SLICE_BYTES))
 
 
 def _has_arrays(chunks: Sequence[pa.Array]) -> bool:

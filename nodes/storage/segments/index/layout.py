@@ -47,6 +47,8 @@ class PartEntry(Struct, frozen=True, array_like=True):
         cubes: the fields of each cube, the smallest cube first.
         level_rules: the `common.query.level_versions.RULES` of `levels` and of the cubes.
         array_columns: the columns of fields in which a value starts with `[`; None up to 0.3.0.
+        coloured_columns: the columns with colours, whose filters know each value with and without them. None up to
+            0.4.0, whose filters know only the stored values.
     """
 
     length: int
@@ -61,6 +63,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
     sections: dict[str, Section] = {}
     level_rules: int = 0
     array_columns: list[str] | None = None
+    coloured_columns: list[str] | None = None
 
 
 class Values(Struct, frozen=True, array_like=True):

@@ -9,11 +9,16 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
+import re2
+
+from common.formats import colours
 
 SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this byte
 
 _RUN = "[a-f]*[0-9][0-9a-f]*"
 _LETTERS = "abcdef"
+_GAP = f"(?:[0a-f]|{colours.CODE_IN_SHAPE})*"
+_GAPPED_CHARACTERS = 24  # of a word; further ones would rule out little more
 _TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
 
 
@@ -45,6 +50,15 @@ def forms_of(word: str) -> WordForms:
         head, tail = shape[: len(shape) - len(shape.lstrip(_LETTERS))], shape[len(shape.rstrip(_LETTERS)) :]
         variants = [start + core + end for start in (head, head and "0") for end in (tail, tail and "0")]
     return WordForms(tuple(dict.fromkeys(map(str.encode, variants))), core.encode(), is_literal="0" not in shape)
+
+
+def among_colours(word: str) -> str:
+    """An RE2 expression that a shape matches if its text contains a folded word once its colours are removed.
+
+    Colours may divide a run, so only the characters outside of runs are looked for.
+    """
+    kept = re.sub("[0-9a-f]", "", word)[:_GAPPED_CHARACTERS] if word.isascii() else ""
+    return _GAP.join(map(re2.escape, kept))
 
 
 def shapes_of(folded: pa.Array) -> pa.Array:

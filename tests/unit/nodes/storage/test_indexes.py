@@ -16,10 +16,12 @@ from msgspec.structs import replace
 
 from common import ids
 from common.errors import StoreError
+from common.formats.colours import without_colours
 from common.protocol.content import Message, canonical
 from common.protocol.messages import Count, Read, Survey
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.query import numbers, tree, words
+from common.query.arrow import strings
 from common.query.labels import Label
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow, is_found
@@ -79,6 +81,7 @@ PIECES = [
         ".",
     ),
 ]
+COLOURS = ["\x1b[31m", "\x1b[0m", "\x1b[m\x1b[K", "\x1b[1A", "\x1b(B", "\x1b[38;5;196m"]
 FEW = ["web", "Web", "db-1", "", "é", "x" * 120, 200, 500, 503.5, "500", True]
 NAMES = ["service", "status", "level", "trace_id", "user", "took", "é", "e\u0301", "rare", "never"]
 LOW_LIMITS = [
@@ -107,6 +110,19 @@ def odd_text(rng):
     """Pieces without separators, so that words run into numbers and ids."""
     makers = rng.choices([hex_id, number_or_address, lambda rng: rng.choice(PIECES)], [1, 2, 8], k=rng.randrange(7))
     return "".join(make(rng) for make in makers)
+
+
+def coloured(rng, message):
+    """The same message with colours anywhere in its text and its strings, also within numbers and ids."""
+
+    def with_codes(value):
+        for _ in range(rng.randrange(4) if isinstance(value, str) else 0):
+            at = rng.randint(0, len(value.partition("\x1b")[0]))
+            value = value[:at] + rng.choice(COLOURS) + value[at:]
+        return value
+
+    fields = {name: with_codes(value) for name, value in json.loads(message.fields or "{}").items()}
+    return message._replace(msg=with_codes(message.msg), fields=canonical(fields) if fields else "")
 
 
 def odd_message(rng, time_ms):
@@ -156,6 +172,7 @@ def random_condition(rng, messages, depth=0):
     subject = rng.choice([tree.Builtin.TEXT, rng.choice([*values]), rng.choice([*values]), rng.choice(NAMES)])
     value, subject = values.get(subject, "web"), composed(subject) if isinstance(subject, str) else subject
     value = value if isinstance(value, str) else json.dumps(value)
+    value = without_colours(value) if rng.random() < 0.8 else value
     part = value[rng.randrange(len(value) // 3 + 1) : len(value) - rng.randrange(len(value) // 3 + 1)]
     stored_numbers = [number for number in values.values() if not isinstance(number, str)]
     try:
@@ -278,14 +295,52 @@ def patched(owner, name, value):
         yield
 
 
+@contextmanager
+def as_in_0_4_0():
+    """Within the block, indexes know nothing of colours."""
+    pack = layout.pack
+    with (
+        patched(strings, "has_colours", lambda _: False),
+        patched(layout, "pack", lambda entry, parts: pack(replace(entry, coloured_columns=None), parts)),
+    ):
+        yield
+
+
+@contextmanager
 def as_in_0_3_0():
-    """Within the block, indexes are written without numbers, addresses and `array_columns`."""
+    """Within the block, indexes are also written without numbers, addresses and `array_columns`."""
     pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES)
-    return patched(
-        layout,
-        "pack",
-        lambda entry, parts: pack(replace(entry, array_columns=None), {n: parts[n] for n in parts if n not in added}),
-    )
+
+    def without_added(entry, parts):
+        return pack(replace(entry, array_columns=None), {name: parts[name] for name in parts if name not in added})
+
+    with patched(layout, "pack", without_added), as_in_0_4_0():
+        yield
+
+
+@pytest.mark.parametrize("has_shapes", [False, True])
+@pytest.mark.parametrize("release", [as_in_0_4_0, nullcontext])
+async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_parts(release, has_shapes, monkeypatch):
+    monkeypatch.setattr(building, "_has_shapes", lambda _: has_shapes)
+    monkeypatch.setattr(building, "SENT_VALUES", 5)
+    sizes = SegmentLimits(segment_rows=20, indexed_rows=0)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
+    messages = [Message(ids.new_id(), "order 5550000 paid", f'{{"ref":"r{number}x"}}') for number in range(40)]
+    text = "order 987\x1b[1m6543\x1b[0m \x1b[36muser\x1b[0m=eve 10.1.\x1b[1A2.3"
+    rare = messages[30] = Message(messages[30].id, text, canonical({"ref": "\x1b[32mok\x1b[0m"}))
+    await journal.commit([range_of(messages)], None)
+    with release():
+        await journal.engine.sealer.seal_all()
+
+    def parts_left(log):
+        parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
+        return [pruning.may_match(parse("9876543"), part) for part in parts]
+
+    for query in ("9876543", '"user=eve"', "10.1.2.3", "ref=ok", 'msg~"3 user=e"', r'"\u001b[36muser"'):
+        assert [rare.id] == await searched(journal, Search.of(parse(query))), query
+    assert [] == await searched(journal, Search.of(parse("muser OR 36m")))
+    assert [False, True] == await journal.engine.in_background(parts_left)
 
 
 @pytest.mark.parametrize(("count", "most_bytes"), [(1, 200), (40, 200), (500, 1_500), (500, 200_000)])
@@ -352,10 +407,11 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
     for number in range(7):
         times = sorted(time_ms + rng.randrange(-20_000, 400_000) for _ in range(60))
         batch, time_ms = [odd_message(rng, at) for at in times], times[-1]
+        batch = [coloured(rng, message) if number % 4 and rng.random() < 0.3 else message for message in batch]
         await journal.commit([range_of(batch, after=len(messages))], None)
         messages += batch
         journal.engine.sizes = sizes._replace(indexed_rows=1_000) if number == 4 else sizes
-        with as_in_0_3_0() if number == 5 else nullcontext():
+        with as_in_0_3_0() if number == 5 else as_in_0_4_0() if number == 6 else nullcontext():
             await journal.engine.sealer.seal_all()
         while number == 3 and await journal.engine.compactor.merge(eager=True):
             pass

@@ -1,0 +1,40 @@
+"""Finds out whether the columns of a part have colours, where the index of an earlier release does not tell."""
+
+from functools import partial
+
+import pyarrow as pa
+
+from common.query.arrow import strings
+from common.query.tree import Builtin, Subject
+from nodes.storage.batch import Batch
+from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
+
+
+def check(batch: Batch, part: PartIndex, subject: Subject) -> None:
+    """Read the unchecked columns that a subject may stand for. Without colours, later scans use their filters again."""
+    for column in part.unchecked_for_colours():
+        if _may_read(subject, column, part):
+            has_colours = batch.cached(f"colours in {column}", partial(_has_colours, column))
+            if not has_colours.true_count:
+                part.confirm_no_colours(column)
+
+
+def _may_read(subject: Subject, column: str, part: PartIndex) -> bool:
+    if isinstance(subject, str):
+        return column == (FIELD + subject if subject in part.entry.fields else OVERFLOW_COLUMN)
+    if subject is Builtin.TEXT:
+        return column == TEXT_COLUMN
+    return subject not in (Builtin.LEVEL, Builtin.TOPIC)
+
+
+def _has_colours(column: str, whole: Batch) -> pa.Array:
+    """The same result for each row, because that is the form of a cached column."""
+    if column == TEXT_COLUMN:
+        values = whole.texts()
+    elif column == OVERFLOW_COLUMN:
+        values = whole.overflow().values
+    else:
+        values = whole.field(column.removeprefix(FIELD))
+    if isinstance(values, pa.DictionaryArray):
+        values = values.dictionary
+    return pa.repeat(pa.scalar(values is not None and strings.has_colours(values)), len(whole))
