@@ -1,0 +1,1 @@
+"""Pushes the same streams to Loki and to Threefold, asks both the same queries, and compares the answers."""
