@@ -35,6 +35,7 @@ from facade.logql.syntax import LabelGrouping, Matching, MetricQuery, Scalar, Un
 
 NAME_CHARACTERS = 200  # limit on the name of a label or a path; that of a stored field is lower
 
+_ANY_LINE = re.compile(r"(\(\?i\))?(\.\*|\(\.\*\)|\(\))?")  # expressions that Loki knows to match everything
 _LINE_FUNCTIONS = get_args(syntax.LineFunction)
 _UNWRAP_FUNCTIONS = get_args(syntax.UnwrapFunction)
 _VECTOR_FUNCTIONS = get_args(syntax.VectorFunction)
@@ -88,6 +89,11 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return stages
 
     def line_filter(self, operator: Token, *values: str) -> LineFilter:
+        # As in Loki, `|= "a" or ""` is `|= "a"`, so an empty variable of a dashboard does not let every line pass.
+        if operator == "|=":
+            values = tuple(filter(None, values)) or values
+        elif operator == "|~":
+            values = tuple(value for value in values if not _ANY_LINE.fullmatch(value)) or values
         return LineFilter(operator.value, values)
 
     def any_filter(self, *operands: LabelFilter) -> FilterGroup:

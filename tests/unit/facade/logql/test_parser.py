@@ -23,6 +23,7 @@ from facade.logql.pipeline import LogPipeline
         ("{} | a=1 or b=2 c=3 or d=4", "{} | a==1 or (b==2 and (c==3 or d==4))"),
         ("{} | a=1 and b=2 or c=3", "{} | (a==1 and b==2) or c==3"),
         ("vector(1) / ignoring () vector(2)", "vector(1) / vector(2)"),
+        ('{} |= "" or "a" |~ "b" or "(?i).*"', '{} |= "a" |~ "b"'),
         ("{} | a>1s order<2KiB", "{} | a>1s and order<2KiB"),
         (r'{ip="\xc3\xa9\u00e9\101\"\\", on="#"}', '{ip=`ééA"\\`, on=`#`}'),
         ('{} | json a, b=`c["d-e"].f`', '{} | json a="a", b="c.d-e.f"'),

@@ -36,6 +36,11 @@ def logql(store, http):
     return ask
 
 
+def test_numbers_alone_give_a_scalar(http):
+    answer = http.simulate_get("/loki/api/v1/query", params={"query": "1 + 1", "time": END_S}).json
+    assert answer["data"] == {"resultType": "scalar", "result": [END_S, "2"]}
+
+
 def test_each_documented_translation_has_the_result_of_its_logql(logql, get):
     rows = re.findall(r"(?m)^\| `(.+)` \| `(.+)` \|$", (DOCS / "loki.md").read_text())
     assert rows
