@@ -59,3 +59,9 @@ def combinations(
         if len(distinct) > COMBINATIONS:
             raise RequestError(_TOO_MANY)
     return sorted(distinct)
+
+
+def streams(source: LogSource, selectors: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
+    """The label sets of the streams that any selector finds. Raises RequestError if there are too many."""
+    rows = combinations(source, source.labels, selectors, after, before)
+    return [{name: value for name, value in zip(source.labels, row, strict=True) if value} for row in rows]

@@ -1,25 +1,43 @@
 """The handlers of Loki's read API, except `tail`. Each has the whole answer before it sends the status."""
 
-import re
 from collections.abc import Generator, Iterable, Iterator
-from itertools import chain
+from itertools import chain, islice
 
 import falcon
 from msgspec import UNSET, Struct
 from msgspec.json import encode
 
+from common import VERSION, durations
 from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.loki.stages import LogQuery
-from common.query.labels import LABEL_NAME
 from facade.api.loki import encoding
 from facade.api.loki.context import for_tenants, reading
-from facade.api.loki.parameters import Parameters
-from facade.api.loki.schema import LokiData, LokiList, LokiResult, LokiStats
+from facade.api.loki.parameters import (
+    CATEGORIZE,
+    DEFAULT_FIELDS,
+    DEFAULT_VOLUMES,
+    MOST_ITEMS,
+    Parameters,
+    checked_label,
+    wants_categories,
+)
+from facade.api.loki.schema import (
+    LokiBuild,
+    LokiData,
+    LokiField,
+    LokiFields,
+    LokiFieldValues,
+    LokiLabel,
+    LokiLabels,
+    LokiList,
+    LokiResult,
+    LokiStats,
+)
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES, joined
 from facade.api.services import Services
-from facade.logql import label_lists, parser
+from facade.logql import detection, label_lists, parser, volumes
 from facade.logql.lines import LineScanner
 from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
@@ -27,7 +45,8 @@ from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.syntax import Scalar, UnsupportedError
 
-FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
+# Clients choose features by the version, so it is that of the Loki with which this API was compared.
+LOKI_VERSION = "3.7.6"
 
 
 def query_range(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -39,7 +58,7 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
         if isinstance(tree, LogQuery):
             data, pieces = _streams(source, request, given, tree)
         else:
-            grid = Grid.covering(span.start_ns // NS_PER_MS, -(-span.end_ns // NS_PER_MS), given.step_ms(span))
+            grid = Grid.covering(*span.bounds_ms, given.step_ms(span))
             data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(evaluate(tree, grid, source))
         _send(source, request, response, _envelope(source, data), pieces)
 
@@ -60,34 +79,107 @@ def query(services: Services, request: falcon.Request, response: falcon.Response
 
 def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
-    selector, span = _selector(given.text("query")), given.time_range()
+    selector, span = _selector(given.text("query")), given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         names = label_lists.names(source, selector, span.after, span.before)
         _send_list(source, request, response, names)
 
 
 def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
-    if not re.fullmatch(LABEL_NAME, label):
-        raise RequestError(f"a label's name has letters, digits and _, such as service_name, not {label[:40]!r}")
+    checked_label(label)
     given = Parameters(request)
-    selector, span = _selector(given.text("query")), given.time_range()
+    selector, span = _selector(given.text("query")), given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         rows = label_lists.combinations(source, [label], [selector], span.after, span.before)
         _send_list(source, request, response, (value for (value,) in rows if value))
 
 
 def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    given, names = Parameters(request), services.loki_labels
-    selectors, span = map(_selector, given.all("match[]") + given.all("match") or [""]), given.time_range()
+    given = Parameters(request)
+    selectors, span = map(_selector, given.all("match[]") + given.all("match") or [""]), given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
-        rows = label_lists.combinations(source, names, selectors, span.after, span.before)
-        label_sets = ({name: value for name, value in zip(names, row, strict=True) if value} for row in rows)
-        _send_list(source, request, response, label_sets)
+        _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 
-def index_stats(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
-    """Answer with zeros. Grafana asks while a query is being typed, and only shows the estimate."""
-    response.data = encode(LokiStats())
+def index_stats(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = Parameters(request)
+    selector, span = LogQuery(_log_query(given.text("query")).selector), given.time_range()
+    with reading(for_tenants(services, request, given), request) as source:
+        streams, lines, size = volumes.estimate(source, selector, span.after, span.before)
+    _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
+
+
+def volume(services: Services, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False) -> None:
+    """Answer with the bytes of the largest series in the whole range, or in each step."""
+    given = Parameters(request)
+    selector, span = _selector(given.query()), given.time_range()
+    periods = volumes.periods_of(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
+    limit = DEFAULT_VOLUMES if given.text("limit") == "0" else given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
+    targets = [checked_label(name) for name in given.text("targetLabels").split(",") if name]
+    if (unit := given.text("aggregateBy")) not in ("", "series", "labels"):
+        raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
+    by_name = unit == "labels"
+
+    with reading(for_tenants(services, request, given), request) as source:
+        if targets:
+            names = targets
+        elif selector.selector and not by_name:
+            names = [matcher.label for matcher in selector.selector]
+        else:
+            names = label_lists.names(source, selector, span.after, span.before)
+        result = volumes.largest(source, volumes.having(selector, targets), {*names}, periods, limit, by_name=by_name)
+        # Loki chooses the type by the result, and not by the route.
+        if any(len(series.points) > 1 for series in result):
+            data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(result)
+        else:
+            data, pieces = LokiData(result_type="vector", result=[]), encoding.vector(result)
+        _send(source, request, response, _envelope(source, data), pieces)
+
+
+def detected_labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = Parameters(request)
+    selector, span = _selector(given.text("query")), given.list_range()
+    with reading(for_tenants(services, request, given), request) as source:
+        streams = label_lists.streams(source, [selector], span.after, span.before)
+        counts = detection.label_cardinalities(source.paced(streams))
+        items = (encode(LokiLabel(name, count)) for name, count in counts.items())
+        _send(source, request, response, LokiLabels([]), encoding.separated(items))
+
+
+def detected_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
+    given = Parameters(request)
+    limit = _field_limit(given)
+    with reading(for_tenants(services, request, given), request) as source:
+        fields = islice(_sampled_fields(source, given).items(), limit)
+        items = (
+            LokiField(name, field.type, len(field.values), sorted(field.parsers) or None, field.json_path or UNSET)
+            for name, field in fields
+        )
+        _send(source, request, response, LokiFields([], limit), encoding.separated(map(encode, items)))
+
+
+def detected_field_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
+    given, name = Parameters(request), checked_label(label)
+    limit = _field_limit(given)
+    with reading(for_tenants(services, request, given), request) as source:
+        field = _sampled_fields(source, given).get(name)
+        values = sorted(islice(field.values, limit)) if field else []
+        _send(source, request, response, LokiFieldValues([], limit), encoding.separated(map(encode, values)))
+
+
+def build_info(_services: Services, _request: falcon.Request, response: falcon.Response) -> None:
+    _send_whole(response, LokiBuild(version=LOKI_VERSION, revision=f"threefold-{VERSION}"))
+
+
+def _field_limit(given: Parameters) -> int:
+    return given.limit("limit" if given.text("limit") else "field_limit", DEFAULT_FIELDS, MOST_ITEMS)
+
+
+def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection.DetectedField]:
+    """The fields of the newest lines of the query."""
+    pipeline, span = LogPipeline(parser.parse_log(given.query()), source.labels), given.time_range()
+    entries = LineScanner(source, pipeline).first(span.after, span.before, given.limit("line_limit"), newest_first=True)
+    return detection.fields(source, (entry.line for entry in entries))
 
 
 def _envelope(source: LogSource, data: LokiData) -> LokiResult:
@@ -97,23 +189,32 @@ def _envelope(source: LogSource, data: LokiData) -> LokiResult:
 def _streams(
     source: LogSource, request: falcon.Request, given: Parameters, tree: LogQuery
 ) -> tuple[LokiData, Iterator[bytes]]:
-    if given.text("interval") not in ("", "0"):
+    if given.text("interval") and durations.seconds(given.text("interval")) != 0:
         raise UnsupportedError("the parameter interval", "use limit to get fewer lines")
     span, limit, is_backward = given.time_range(), given.limit(), given.is_backward()
     scanner = LineScanner(source, LogPipeline(tree, source.labels))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
-    is_categorized = CATEGORIZE in map(str.strip, (request.get_header(FLAGS_HEADER) or "").split(","))
+    is_categorized = wants_categories(request)
     data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
     return data, encoding.streams(source.scheduler.paced(entries), source.labels if is_categorized else None)
 
 
+def _log_query(text: str) -> LogQuery:
+    """No text and `{}` select everything."""
+    return LogQuery(()) if "".join(text.split()) in ("", "{}") else parser.parse_log(text)
+
+
 def _selector(text: str) -> LogQuery:
-    """A selector without a pipeline. "" and `{}` select everything."""
-    if "".join(text.split()) in ("", "{}"):
-        return LogQuery(())
-    if (tree := parser.parse_log(text)).stages:
-        raise UnsupportedError("a pipeline in a request for labels or series", 'give only a selector, like {job="web"}')
+    if (tree := _log_query(text)).stages:
+        raise UnsupportedError(
+            "a pipeline in a request for labels, series or volumes", 'give only a selector, like {job="web"}'
+        )
     return tree
+
+
+def _send_whole(response: falcon.Response, body: Struct) -> None:
+    response.cache_control = ["no-store"]
+    response.data = encode(body)
 
 
 def _send_list(source: LogSource, request: falcon.Request, response: falcon.Response, items: Iterable[object]) -> None:

@@ -11,13 +11,18 @@ import falcon
 from common import durations, ids, times
 from common.durations import NS_PER_MS
 from common.errors import MediaTypeError, RequestError, TooLargeError
+from common.query.labels import LABEL_NAME
 from facade.api.read.table import FORM
 from facade.coding import type_and_charset
 
 DEFAULT_LINES, MOST_LINES = 100, 5_000
+DEFAULT_VOLUMES, DEFAULT_FIELDS = 100, 1_000
+MOST_ITEMS = 2**32 - 1  # as in Loki; other limits apply long before
 DEFAULT_RANGE_MS = 3_600_000
+MOMENT_NS = 300 * 10**9  # see `Parameters.list_range`
 DEFAULT_POINTS = 250
 FORM_BYTES = 262_144  # a query of 64 KiB fits even if every byte is escaped
+FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
 
 _SECONDS = re.compile(r"-?[0-9]{1,10}(\.[0-9]{0,18})?")  # a whole number with more digits is in nanoseconds
 _NANOSECONDS = re.compile("-?[0-9]{11,19}")
@@ -37,6 +42,11 @@ class TimeRange(NamedTuple):
     @property
     def before(self) -> str:
         return ids.first_id_at(self.end_ns)
+
+    @property
+    def bounds_ms(self) -> tuple[int, int]:
+        """The start and the end, rounded outwards to milliseconds."""
+        return self.start_ns // NS_PER_MS, -(-self.end_ns // NS_PER_MS)
 
 
 class Parameters:
@@ -78,26 +88,39 @@ class Parameters:
             f"{name} must be nanoseconds or seconds since 1970, or a time like 2026-11-24T08:00:00Z, not {text[:40]!r}"
         )
 
-    def time_range(self) -> TimeRange:
-        """From `start` to `end`. Without `start`, it begins `since` before `end` or now, whichever is earlier."""
-        end_ns = self.time_ns("end")
+    def start_ns(self) -> int:
+        """Without `start`, it is `since` before `end` or now, whichever is earlier."""
         if self.text("start"):
-            start_ns = self.time_ns("start")
-        else:
-            start_ns = max(min(end_ns, self._now_ns) - self._duration_ms("since", DEFAULT_RANGE_MS) * NS_PER_MS, 0)
+            return self.time_ns("start")
+        return max(min(self.time_ns("end"), self._now_ns) - self._duration_ms("since", DEFAULT_RANGE_MS) * NS_PER_MS, 0)
+
+    def time_range(self) -> TimeRange:
+        start_ns, end_ns = self.start_ns(), self.time_ns("end")
         if end_ns < start_ns:
             start, end = (ids.text_of_ms(ns // NS_PER_MS) for ns in (start_ns, end_ns))
             raise RequestError(f"end ({end}) must not be before start ({start})")
         return TimeRange(start_ns, end_ns)
 
+    def list_range(self) -> TimeRange:
+        """The range for a list of labels or streams. A single moment stands for the five minutes that it lies in.
+
+        For the context of a line, Grafana asks with the line's millisecond as both start and end. It then reuses the
+        list for the other lines of those five minutes.
+        """
+        span = self.time_range()
+        if span.start_ns < span.end_ns:
+            return span
+        start_ns = span.start_ns - span.start_ns % MOMENT_NS
+        return TimeRange(start_ns, start_ns + MOMENT_NS)
+
     def step_ms(self, span: TimeRange) -> int:
         default_s = max((span.end_ns - span.start_ns) // DEFAULT_POINTS // 10**9, 1)
         return self._duration_ms("step", 1_000 * default_s)
 
-    def limit(self) -> int:
-        text = self.text("limit") or str(DEFAULT_LINES)
-        if not re.fullmatch("[0-9]{1,9}", text) or not 1 <= int(text) <= MOST_LINES:
-            raise RequestError(f"limit must be a number from 1 to {MOST_LINES}, not {text[:40]!r}")
+    def limit(self, name: str = "limit", default: int = DEFAULT_LINES, most: int = MOST_LINES) -> int:
+        text = self.text(name) or str(default)
+        if not re.fullmatch("[0-9]{1,10}", text) or not 1 <= int(text) <= most:
+            raise RequestError(f"{name} must be a number from 1 to {most}, not {text[:40]!r}")
         return int(text)
 
     def is_backward(self) -> bool:
@@ -115,6 +138,18 @@ class Parameters:
             f"{name} must be seconds or a duration, above 0 and in whole milliseconds, such as 15, 0.5 or 5m, "
             f"not {text[:40]!r}"
         )
+
+
+def checked_label(name: str) -> str:
+    """Raises RequestError unless `name` is the name of a label."""
+    if not re.fullmatch(LABEL_NAME, name):
+        raise RequestError(f"a label's name has letters, digits and _, such as service_name, not {name[:40]!r}")
+    return name
+
+
+def wants_categories(request: falcon.Request) -> bool:
+    """True if the client wants structured metadata and parsed labels apart from the labels of the stream."""
+    return CATEGORIZE in map(str.strip, (request.get_header(FLAGS_HEADER) or "").split(","))
 
 
 def _form(request: falcon.Request) -> list[tuple[str, str]]:

@@ -1,17 +1,19 @@
 """`/loki/api/v1/tail`: the latest lines of a query, and then every line that arrives, over a WebSocket."""
 
 import time
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Collection, Generator, Iterable, Iterator
 from contextlib import ExitStack, closing
 
 import falcon
+from msgspec.json import encode
 
+from common import ids
 from common.errors import RequestError, ServiceError
 from common.protocol.position import NOW
 from facade.api import websocket
 from facade.api.loki import encoding
 from facade.api.loki.context import for_tenants, reading
-from facade.api.loki.parameters import Parameters
+from facade.api.loki.parameters import CATEGORIZE, Parameters, wants_categories
 from facade.api.read.feed import Feed
 from facade.api.responses import KEEP_ALIVE_S, joined
 from facade.api.services import Services
@@ -37,7 +39,8 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
     pipeline, scheduler = LogPipeline(parser.parse_log(given.query()), services.loki_labels), services.client.scheduler
-    after, limit = given.time_range().after, given.limit()
+    after, limit = ids.previous(ids.first_id_at(given.start_ns())), given.limit()
+    labels = services.loki_labels if wants_categories(request) else None
     feed = Feed(
         services.client,
         services.subscriptions,
@@ -56,14 +59,14 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
             memory = source.memory.kept_for_sending()
         with memory:
             sent, pinged_s = {entry.id for entry in history}, time.monotonic()
-            yield from _messages(scheduler.paced(reversed(history))) if history else [PING]
+            yield from _messages(scheduler.paced(reversed(history)), labels) if history else [PING]
         del history  # the stream may stay open for days
         for batch in batches:
             if batch.truncated:
                 raise ConnectionAbortedError("lines were deleted by retention before this client had read them")
             arrived = [message for message in batch.entries if message.id not in sent]
             try:
-                yield from _messages(live.applied(arrived))
+                yield from _messages(live.applied(arrived), labels)
             except (RequestError, ServiceError) as error:
                 raise ConnectionAbortedError(str(error)) from error
             if time.monotonic() - pinged_s >= KEEP_ALIVE_S:
@@ -71,7 +74,8 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
                 yield PING
 
 
-def _messages(entries: Iterable[StreamEntry]) -> Iterator[bytes]:
+def _messages(entries: Iterable[StreamEntry], labels: Collection[str] | None) -> Iterator[bytes]:
     """Messages of limited size. Each line is a stream of its own, so that clients show them in this order."""
-    streams = (b"," + b"".join(encoding.streams([entry])) for entry in entries)
-    return (b'{"streams":[%b]}' % chunk[1:] for chunk in joined(streams))
+    streams = (b"," + b"".join(encoding.streams([entry], labels)) for entry in entries)
+    flags = b"" if labels is None else b',"encodingFlags":' + encode([CATEGORIZE])
+    return (b'{"streams":[%b]%b}' % (chunk[1:], flags) for chunk in joined(streams))

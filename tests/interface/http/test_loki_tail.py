@@ -65,9 +65,10 @@ class Job:
         stream = {"stream": {"job": self.name}, "values": [[str(time_ns), line] for line in lines]}
         assert 204 == self.call("POST", "/loki/api/v1/push", json={"streams": [stream]}).status
 
-    def tail(self, pipeline="", bearer="admin", origin=None, **given):
+    def tail(self, pipeline="", bearer="admin", origin=None, flags="", **given):
         connection = self.stack.enter_context(socket.create_connection(split(self.address), timeout=60.0))
         headers = {"Authorization": f"Bearer {bearer}", "Origin": origin or f"http://{self.address}"}
+        headers |= {"X-Loki-Response-Encoding-Flags": flags} if flags else {}
         return Tail(connection, self.address, headers, {"query": f'{{job="{self.name}"}} {pipeline}', **given})
 
 
@@ -107,6 +108,18 @@ def test_a_tail_that_starts_during_writes_gets_each_line_once(job):
         pushes[5].result()
 
         assert sorted(lines) == sorted(job.tail().lines_until(lines[-1]))
+
+
+def test_a_tail_takes_the_options_of_lokis_clients(job):
+    """The clock of a client may be ahead, and its start in the future."""
+    tail = job.tail('| regexp "(?P<word>.+)"', flags="categorize-labels", delay_for=5, start=9_000_000_000)
+    job.push("new")
+
+    message = json.loads(tail.next(events.TextMessage).data)
+    [stream] = message["streams"]
+    assert ["categorize-labels"] == message["encodingFlags"]
+    assert {"job": job.name, "service_name": job.name} == stream["stream"]
+    assert {"word": "new"} == stream["values"][0][2]["parsed"]
 
 
 def test_pings_and_close_frames_are_answered(job):
