@@ -1,32 +1,53 @@
 """How many bytes the lines of a selector have."""
 
+import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import NamedTuple
 
-from common.errors import RequestError
+from common import ids
+from common.errors import RequestError, TableLimitError
+from common.loki.stages import LabelMatcher, LogQuery
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.labels import Label
+from common.query.plan import Plan
+from common.query.schema import TIME
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
 from facade.logql import label_lists
-from facade.logql.lines import LineScanner
+from facade.logql.lines import LABEL_BYTES, LineScanner
 from facade.logql.metrics.evaluation import POINT_BYTES, Series
 from facade.logql.metrics.grid import Grid
 from facade.logql.metrics.plans import LINE_COUNT
-from facade.logql.metrics.ranges import RangeFunction
+from facade.logql.metrics.ranges import SERIES_LABELS
 from facade.logql.metrics.vectors import Labels
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.syntax import LabelMatcher, LogQuery, RangeAggregation
+from facade.logql.translation import WHOLE_LINE, Translation
 
-POINTS = 1_000_000  # limit on the points of all series together
 SAMPLED_LINES = 100  # at each end of the range, for the mean size of a line
+
+_FEWER = "name fewer labels, such as targetLabels=job"
 
 
 class Periods(NamedTuple):
-    """Adjacent periods of equal length, in milliseconds."""
+    """A time range without its end, in milliseconds. Unless `step_ms` is 0, it is cut at each multiple of that."""
 
-    ends_ms: range
-    length_ms: int
+    start_ms: int
+    end_ms: int
+    step_ms: int = 0
+
+    def time_ms(self, step_start_ms: int) -> int:
+        """As in Loki, the last period has the time of its end, and each other one that of its last millisecond."""
+        if self.step_ms and step_start_ms + self.step_ms < self.end_ms:
+            return step_start_ms + self.step_ms - 1
+        return self.end_ms
+
+    def bounds(self) -> tuple[str, str]:
+        """The ids `after` and `before`."""
+        return ids.previous(ids.first_id(self.start_ms)), ids.first_id(self.end_ms)
 
 
 class Estimate(NamedTuple):
@@ -37,51 +58,40 @@ class Estimate(NamedTuple):
     size: int
 
 
-def periods_of(start_ms: int, end_ms: int, step_ms: int = 0) -> list[Periods]:
-    """A time range, cut at each multiple of a step, if there is one. Raises RequestError for too many steps."""
-    cuts_ms = Grid.covering(start_ms, end_ms, step_ms).times_ms[1:-1] if step_ms else range(0)
-    if not cuts_ms:
-        return [_period(start_ms, end_ms)] if start_ms < end_ms else []
-    whole = [Periods(cuts_ms[1:], step_ms)] if len(cuts_ms) > 1 else []
-    return [_period(start_ms, cuts_ms[0]), *whole, _period(cuts_ms[-1], end_ms)]
-
-
 def largest(
-    source: LogSource,
-    query: LogQuery,
-    names: Collection[str],
-    periods: Sequence[Periods],
-    limit: int,
-    *,
-    by_name: bool = False,
+    source: LogSource, query: LogQuery, targets: Collection[str], periods: Periods, limit: int, *, by_name: bool
 ) -> list[Series]:
     """The bytes of the `limit` largest series in each period, descending by their first point.
 
-    The values of the labels in `names` tell the series apart. With `by_name`, each name is one series instead: it has
-    all lines with that label, and the value "".
+    The labels in `targets` tell the series apart, or else those in the selector, or else all. With `by_name`, each
+    label is one series instead: it has all lines with that label, and the value "".
 
     Raises:
         RequestError: the result is too large.
     """
+    selected = {matcher.label for matcher in query.selector}
+    if targets:
+        names = sorted(set(targets))
+        required = (LabelMatcher(name, "!=", "") for name in names if name not in selected)
+        query = LogQuery((*query.selector, *required))
+    elif selected and not by_name:
+        names = sorted(selected)
+    else:
+        names = label_lists.names(source, query, *periods.bounds())
+
+    by_time = defaultdict[int, dict[Labels, float]](dict)
+    for time_ms, labels, size in _sizes(source, query, names, periods):
+        sizes = by_time[time_ms]
+        for series in [frozenset([(name, "")]) for name, _ in labels] if by_name else [labels]:
+            sizes[series] = sizes.get(series, 0.0) + size
+
     points = defaultdict[Labels, list[tuple[int, float]]](list)
-    total = 0
-    for time_ms, vector in _sizes(source, query, names, periods):
-        sizes = _by_name(source, vector) if by_name else vector
-        ranked = sorted(sizes, key=lambda labels: (-sizes[labels], sorted(labels)))[:limit]
-        total += len(ranked)
-        if total > POINTS:
-            raise RequestError(f"the volumes have over {POINTS:,} points; choose a longer step or a lower limit")
-        source.memory.add(POINT_BYTES * len(ranked))
-        for labels in source.paced(ranked):
+    for time_ms, sizes in source.paced(sorted(by_time.items())):
+        ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
+        for _, _, labels in ranked[:limit]:
             points[labels].append((time_ms, sizes[labels]))
     ordered = sorted(points, key=lambda labels: (-points[labels][0][1], sorted(labels)))
-    return [Series(dict(sorted(labels)), points[labels]) for labels in ordered]
-
-
-def having(query: LogQuery, names: Sequence[str]) -> LogQuery:
-    """A selector that also requires each of some labels, unless it has a condition on that label already."""
-    tested = {matcher.label for matcher in query.selector}
-    return LogQuery((*query.selector, *(LabelMatcher(name, "!=", "") for name in names if name not in tested)))
+    return [Series(dict(sorted(labels)), points[labels]) for labels in source.paced(ordered)]
 
 
 def estimate(source: LogSource, query: LogQuery, after: str, before: str) -> Estimate:
@@ -99,26 +109,25 @@ def estimate(source: LogSource, query: LogQuery, after: str, before: str) -> Est
     return Estimate(len(label_lists.streams(source, [query], after, before)), lines, size)
 
 
-def _period(start_ms: int, end_ms: int) -> Periods:
-    return Periods(range(end_ms, end_ms + 1), end_ms - start_ms)
-
-
 def _sizes(
-    source: LogSource, query: LogQuery, names: Collection[str], periods: Sequence[Periods]
-) -> Iterator[tuple[int, dict[Labels, float]]]:
-    """The time of each period, and the bytes of its series.
-
-    As in Loki, the last period has the time of its end, and each other one that of its last millisecond.
-    """
-    for ends_ms, length_ms in periods:
-        function = RangeFunction(RangeAggregation("bytes_over_time", query, length_ms), Grid(ends_ms), source)
-        for end_ms, vector in source.paced(zip(ends_ms, function.vectors(names), strict=True)):
-            yield end_ms if end_ms == periods[-1].ends_ms[-1] else end_ms - 1, vector
-
-
-def _by_name(source: LogSource, sizes: dict[Labels, float]) -> dict[Labels, float]:
-    totals = defaultdict[Labels, float](float)
-    for labels, size in source.paced(sizes.items()):
-        for name, _ in labels:
-            totals[frozenset([(name, "")])] += size
-    return totals
+    source: LogSource, query: LogQuery, names: Sequence[str], periods: Periods
+) -> Iterator[tuple[int, Labels, int]]:
+    """The bytes for each time and each combination of values. Unlike a range function, a period includes its start."""
+    if len(names) > SERIES_LABELS:
+        raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
+    keys = tuple(Dimension(f"key{index}", Value(Label(name).subject)) for index, name in enumerate(names))
+    total = (Aggregate("size", "sum", Value(WHOLE_LINE, "length")),)
+    if periods.step_ms:
+        Grid.covering(*periods)  # refuses too many steps
+        stats = Stats(total, (*keys, Dimension("start", Value(TIME))))
+        plan = Plan((stats, Math("start", Value("start"))), periods.step_ms, phases_ms=(0,))
+    else:
+        plan = Plan((Stats(total, keys),))
+    try:
+        for *values, size in source.rows(Translation(query, source.labels).search, *periods.bounds(), plan):
+            time_ms = periods.time_ms(values.pop() if periods.step_ms else 0)
+            source.memory.add(POINT_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
+            if size:
+                yield time_ms, frozenset(pair for pair in zip(names, values, strict=True) if pair[1]), size
+    except TableLimitError as error:  # its advice is in the language of tables
+        raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error

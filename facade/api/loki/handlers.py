@@ -113,21 +113,14 @@ def volume(services: Services, request: falcon.Request, response: falcon.Respons
     """Answer with the bytes of the largest series in the whole range, or in each step."""
     given = Parameters(request)
     selector, span = _selector(given.query()), given.time_range()
-    periods = volumes.periods_of(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
+    periods = volumes.Periods(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
     limit = DEFAULT_VOLUMES if given.text("limit") == "0" else given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
     targets = [checked_label(name) for name in given.text("targetLabels").split(",") if name]
     if (unit := given.text("aggregateBy")) not in ("", "series", "labels"):
         raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
-    by_name = unit == "labels"
 
     with reading(for_tenants(services, request, given), request) as source:
-        if targets:
-            names = targets
-        elif selector.selector and not by_name:
-            names = [matcher.label for matcher in selector.selector]
-        else:
-            names = label_lists.names(source, selector, span.after, span.before)
-        result = volumes.largest(source, volumes.having(selector, targets), {*names}, periods, limit, by_name=by_name)
+        result = volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
         # Loki chooses the type by the result, and not by the route.
         if any(len(series.points) > 1 for series in result):
             data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(result)

@@ -101,6 +101,13 @@ def test_the_steps_of_a_volume_are_cut_to_the_range(shop):
     assert {"resultType": "matrix", "result": [{"metric": {"job": "mail"}, "values": values}]} == data
 
 
+def test_a_volume_includes_its_start_and_not_its_end(http):
+    push(http, {"job": "mail"}, ["1", "22", "4444"], offset_ns=0)
+
+    [series] = get(http, "index/volume", query=MAIL, end=BEGIN + 20 * S)["data"]["result"]
+    assert "3" == series["value"][1]
+
+
 def test_detected_labels_leave_out_ids(shop):
     counts = {"app": 1, "host": 2, "service_name": 1}
 
