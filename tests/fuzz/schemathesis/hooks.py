@@ -95,7 +95,8 @@ def keep_logql_valid(_context, case, _kwargs):
         "end": "4000000000",
         "time": "4000000000",
         "since": "2h",
-        "step": "1m",
+        "step": "30d" if path.endswith("/volume_range") else "1m",
+        "targetLabels": "job",
         "X-Scope-OrgID": "default",
     }
     for given in filter(None, (case.query, case.headers)):

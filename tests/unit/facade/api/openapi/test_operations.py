@@ -33,7 +33,7 @@ def test_a_response_has_exactly_the_fields_of_its_type(path):
     http = system.http(destinations={"ops": "webhook"})
     http.simulate_put("/v1/alerts/rule", json={"query": "hi", "notify": ["ops"]})
     http.simulate_put("/v1/searches/saved", json={"query": "hi"})
-    required = dict.fromkeys(OPERATIONS[path]["get"].required, "vector(1)")
+    required = dict.fromkeys(OPERATIONS[path]["get"].required, "vector(1)" if path.endswith("/query") else '{a="b"}')
     response = http.simulate_get(
         path.format(message_id=entry.id, name="rule", search_name="saved", label="service_name"), params=required
     )
