@@ -1,7 +1,7 @@
-"""The formats of log lines that have fields without being JSON: access logs of web servers, and logfmt.
+"""The formats of log lines that have fields without being JSON: access logs, logfmt, and pairs after a text.
 
-A line must fit a format from its start to its end. So a `name=value` that a visitor has put into a URL, a header or a
-sentence is never taken for a field.
+A line must fit a format up to its end. So a `name=value` that a visitor has put into a URL, into quotes or into the
+middle of a sentence is never taken for a field.
 """
 
 import json
@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from common import times
+from common.formats.colours import without_colours
 from common.formats.values import unique
 from common.regex import lazy_regex
 
@@ -37,7 +38,7 @@ _ENVOY = lazy_regex(  # its default format, and that of Istio, which has details
     rf"\[(?P<time>\d[\w:.+-]{{15,40}})\] {_REQUEST} (?P<status>\d{{1,3}}) (?P<flags>-|[A-Z][A-Za-z,]*+) "
     rf'(?:(?P<details>\S++) \S++ "{_QUOTED}" )?(?P<bytes_received>\d{{1,15}}) (?P<bytes>\d{{1,15}}) '
     r'(?P<duration_ms>\d{1,15}|-) (?:\d++|-) "(?P<client>[^",]*+)[^"]*+" "(?P<agent>.*?)" '  # it escapes no quotes
-    r'"(?P<request_id>[^"]*+)" "(?P<vhost>[^"]*+)" "(?P<upstream>[^"]*+)"(?: [^"]*+)?',
+    r'"(?P<request_id>[^"]*+)" "(?P<vhost>[^"]*+)" "(?P<upstream>[^"]*+)"(?P<rest> [^"]*+)?',
     re.ASCII,
 )
 _ENVOY_NUMBERS = ("status", "bytes_received", "bytes", "duration_ms")
@@ -52,6 +53,13 @@ _PAIR = (  # its groups are the name, and the value as one of: an integer, a fra
 _PAIRS = lazy_regex(rf"{_PAIR}(?!\S)\s*+|.++", re.ASCII | re.DOTALL)  # anything else has no name
 _PAIRS_AND_FLAGS = lazy_regex(rf"(?:{_PAIR}|({_NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
 _TRAILING = lazy_regex(rf'{_PAIR}(?![^\s,;])|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
+_LAST_PAIR = rf'{_NAME}=(?!=)(?:(?:{_ENCLOSED})(?=[,;]?(?!\S))|(?!")\S*?(?=[,;]?(?!\S)))'
+_LAST_PAIRS = lazy_regex(rf"({_LAST_PAIR})[,;]?\s*+", re.ASCII)
+# Each round takes the pairs before a word, and that word. What remains are the pairs that no word follows.
+_UP_TO_LAST_PAIRS = lazy_regex(
+    rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
+)
+_OPENING = {")": "(", "]": "[", "}": "{"}
 STARTS_WITH_PAIR = lazy_regex(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = lazy_regex(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
 _LEVEL_NAME = lazy_regex("level|lvl|severity|priority|@l|^(?:s|at)$", re.IGNORECASE)
@@ -83,13 +91,7 @@ def access_line(line: str) -> tuple[dict[str, Any], int | str] | None:
         "agent": None if agent == "-" else agent or None,
     }
     if rest:
-        for name, value in _fields_of(_TRAILING.findall(rest)).items():
-            # A server may log a header without quotes, so a pair neither replaces a field nor sets the level.
-            if name and value != "-" and not _is_level_name(name):
-                if name not in fields:
-                    fields[name] = value
-                elif value != fields[name]:
-                    fields.setdefault(f"{name}_2", value)
+        _add_further_columns(fields, rest)
     if minute:
         time = start_ns + int(second) * 10**9 if (start_ns := _minute_ns(minute, offset)) else ""
     return fields, time
@@ -110,12 +112,54 @@ def logfmt_line(line: str) -> dict[str, Any] | None:
     return _fields_of([(flag, "", "", "", "true", "") if flag else tuple(pair) for *pair, flag in parts])
 
 
+def pairs_at_end(text: str) -> dict[str, Any]:
+    """The fields of the `name=value` with which the first line of a text ends. Empty values are left out.
+
+    The pairs may have commas between them, and brackets around them. Those of an SQL statement are data.
+    """
+    line = without_colours(text.partition("\n")[0]).rstrip()
+    if "=" not in line or len(line) > LINE_CHARACTERS:
+        return {}
+    start = _start_of_pairs(line)
+    if opening := _OPENING.get(line[-1]):
+        last = _LAST_PAIRS.findall(line, start)[-1:]
+        is_of_value = last and opening in last[0]
+        if not is_of_value and (bracket := line.rfind(opening)) >= 0 and not line.count('"', 0, bracket) % 2:
+            line = f"{line[:bracket]} {opening} {line[bracket + 1 : -1]}"
+            start = _start_of_pairs(line)
+    if start == len(line) or SQL.search(line, 0, start):
+        return {}
+    rest = line[start:]
+    if "," in rest or ";" in rest:
+        rest = " ".join(_LAST_PAIRS.findall(rest))
+    fields = _fields_of(_PAIRS.findall(rest))
+    return {name: value for name, value in fields.items() if name and value != ""}
+
+
+def _start_of_pairs(line: str) -> int:
+    match = _UP_TO_LAST_PAIRS.match(line)
+    return match.end() if match else len(line)
+
+
+def _add_further_columns(fields: dict[str, Any], rest: str) -> None:
+    """Add the pairs after an access line. It may have a header without quotes, so none replaces a field or a level."""
+    for name, value in _fields_of(_TRAILING.findall(rest)).items():
+        if name and value != "-" and not _is_level_name(name):
+            if name not in fields:
+                fields[name] = value
+            elif value != fields[name]:
+                fields.setdefault(f"{name}_2", value)
+
+
 def _envoy_line(line: str) -> tuple[dict[str, Any], str] | None:
     if not (match := _ENVOY.fullmatch(line)):
         return None
     fields: dict[str, Any] = {name: None if text in ("", "-") else text for name, text in match.groupdict().items()}
-    time = fields.pop("time")
-    return fields | {name: int(fields[name]) for name in _ENVOY_NUMBERS if fields[name]}, time
+    time, rest = fields.pop("time"), fields.pop("rest")
+    fields |= {name: int(fields[name]) for name in _ENVOY_NUMBERS if fields[name]}
+    if rest:
+        _add_further_columns(fields, rest)
+    return fields, time
 
 
 def _fields_of(pairs: list[tuple[str, ...]]) -> dict[str, Any]:

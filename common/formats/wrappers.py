@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import logfmt_line
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, split_prefix
 from common.formats.values import AS_WINDOWS_1252
@@ -72,13 +73,18 @@ class Layer(Struct, gc=False):
 CRI, JSON, LOGFMT, PLAIN = Syntax
 
 
-def layers(line: str, decode_json: Callable[[str], object], hosts: Container[str] = ()) -> list[Layer]:
+def layers(
+    line: str, decode_json: Callable[[str], object], hosts: Container[str] = (), *, skips_colours: bool = False
+) -> list[Layer]:
     """The layers of a line from the outside in.
 
-    `decode_json` returns a dict if a text is a JSON object. For `hosts`, see `split_prefix`.
+    `decode_json` returns a dict if a text is a JSON object. For `hosts`, see `split_prefix`. Even if it
+    `skips_colours`, the message of a line of JSON keeps them, because it may be stored in place of that line.
     """
     result = []
     for _ in range(LAYERS):
+        if skips_colours and ESCAPE in line and not line.lstrip().startswith("{"):
+            line = without_colours(line)
         source, prefix = split_prefix(line, hosts)
         if "stream" in prefix and source.strip():
             result.append(Layer(CRI, prefix, source, {}, line := source))

@@ -1,6 +1,7 @@
 """Derives `@service` and `@host` from the fields of a message, however its shipper names them, or else from its text.
 
-Nothing is stored for them, so they also work for the messages and segments of earlier releases.
+They work for the messages and segments of earlier releases too, because normally nothing is stored for them. Only if
+a line has given a field that looks like a name but is none, as in `job=4711`, a note stores the right name.
 """
 
 import re
@@ -9,15 +10,21 @@ from collections.abc import Mapping
 from common.formats.colours import without_colours
 from common.formats.prefixes import names_in
 from common.query.dimensions import LEVEL, TOPIC
-from common.query.text import FieldValue, as_text
+from common.query.text import HOST_NOTE, SERVICE_NOTE, FieldValue, as_text
 from common.query.tree import Builtin, Subject
 
 SUBJECTS = {"@service": Builtin.SERVICE, "@host": Builtin.HOST}
 DERIVED = {LEVEL: Builtin.LEVEL, TOPIC: Builtin.TOPIC, **SUBJECTS}  # the term's subject for each of these dimensions
 
+NOTE_OF: dict[Subject, str] = {Builtin.SERVICE: SERVICE_NOTE, Builtin.HOST: HOST_NOTE}
+# The values by which a note says that there is no name, whatever the other fields say. The first one is Loki's.
+DENIALS = {SERVICE_NOTE: "unknown_service", HOST_NOTE: "-"}
+JOB = "job"  # names a service only as a shipper's label
+
 # The first usable field counts. The application knows best, then what runs it, then what has shipped its log.
 FIELDS: dict[Subject, tuple[str, ...]] = {
     Builtin.SERVICE: (
+        SERVICE_NOTE,
         "@service",
         *("resource.service.name", "service.name", "service_name", "serviceName", "service", "Service"),
         *("app", "application", "Application"),
@@ -37,10 +44,11 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
         *("programname", "appname", "app_name", "app-name", "log.syslog.appname", "ident", "syslogtag"),
         *("_SYSTEMD_UNIT", "SYSTEMD_UNIT", "systemd.unit", "systemd_unit", "unit", "_COMM"),
         *("ProviderName", "winlog.provider_name"),
-        "job",
+        JOB,
         "collector.service",  # the collector's guess from the path of a file
     ),
     Builtin.HOST: (
+        HOST_NOTE,
         "@host",
         *("resource.host.name", "_HOSTNAME", "log.syslog.hostname", "prefix.host"),
         # In a pod, `hostname` is the name of the pod.
@@ -58,8 +66,13 @@ def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> 
     """The service or the host of a message, keyed by the field or the text that names it; empty if there is none."""
     for field in FIELDS[subject]:
         if field in fields and (name := name_in(field, as_text(fields[field]))) is not None:
-            return {field: name}
+            return {} if is_denial(field, name) else {field: name}
     return {Builtin.TEXT: name} if (name := name_in_text(subject, text)) else {}
+
+
+def is_denial(field: str, name: str | None) -> bool:
+    """True if a result of `name_in` says that the message has no name at all."""
+    return field in DENIALS and name == DENIALS[field]
 
 
 def name_in_text(subject: Subject, text: str) -> str | None:
@@ -71,7 +84,7 @@ def name_in_text(subject: Subject, text: str) -> str | None:
 
 def name_in(field: str, value: str) -> str | None:
     """The name in the value of one of FIELDS, without what its shipper adds; None if the value names nothing."""
-    if field in SUBJECTS:
+    if field in SUBJECTS or field in DENIALS:
         return value
     if field == "unit" and not value.endswith(".service"):  # it may be a unit of measurement
         return None

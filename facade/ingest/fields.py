@@ -42,7 +42,7 @@ SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay who
 _IMPORTANT = re.compile(
     r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
     r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|@l|(syslog[._-]?)?severity([._-]?(text|number))?|priority"
-    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent)",
+    r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent|threefold\.(service|host))",
     re.IGNORECASE,
 )
 _encode_lines = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(f"{MARK}{numeral.text}{MARK}")).encode_lines

@@ -2,7 +2,10 @@
 
 A line is read from the outside in: the prefix of a container runtime, JSON objects whose text may be a line again, and
 at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
-Only a prefix yields to the line behind it, and its field is then named prefix.NAME.
+Only a prefix yields to the line behind it, and its field is then named prefix.NAME. Colours are skipped.
+
+Pairs at the end of the innermost text come last. They only add fields: the time, the level, the service and the host
+remain what they are without them.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
@@ -11,10 +14,12 @@ then replaces it, provided that it has a usual name and an offset, and can be st
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import groupby
+from types import NoneType
 from typing import Any
 
 from common.config import Limits
-from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line
+from common.formats.colours import ESCAPE, without_colours
+from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line, pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (
@@ -28,13 +33,15 @@ from common.formats.wrappers import (
     pop_logfmt_text,
 )
 from common.protocol.search import NAME_CHARACTERS
-from common.query import levels
-from common.query.level_fields import stated_by
+from common.query import levels, sources
+from common.query.level_fields import is_read, stated_by
+from common.query.sources import JOB
+from common.query.tree import Subject
 from common.regex import lazy_regex
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.maker import ns_of
-from facade.ingest.records import Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
+from facade.ingest.records import NO_FIELDS, Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
 from facade.ingest.turns import checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -54,6 +61,9 @@ _MAY_HAVE_FIELDS = lazy_regex(
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
+_SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
+_PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
+_OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
 _LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
@@ -64,6 +74,7 @@ class LineReader:
         timestamps: reads times without an offset or a year.
         storable_ns: the times that are neither older than retention nor in the future.
         most_fields: the limit on the fields of a message.
+        defaults: the fields that the sender gives to each record that lacks them.
 
     Attributes:
         hosts: the machines that prefixes have named so far. They are recognised even in a prefix without a colon.
@@ -74,10 +85,12 @@ class LineReader:
         timestamps: Timestamps | None = None,
         storable_ns: Container[int] = ANY_TIME,
         most_fields: int = Limits().fields,
+        defaults: Mapping[str, Any] = NO_FIELDS,
     ) -> None:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
         self.hosts: set[str] = set()
+        self._defaults = defaults
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
         self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
 
@@ -110,12 +123,16 @@ class LineReader:
 
     def _dated_line(self, line: str) -> tuple[dict[str, Any], object, str] | None:
         """The fields, the time and its name of an ordinary access line or logfmt; None for any other line."""
+        if ESCAPE in line:
+            return None
         if '] "' in line and (access := access_line(line)):
             fields, logged = access
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
-            return (fields, time, "time") if time and not _may_have_level(fields) else None
+            return (fields, time, "time") if time and not _may_have_level(fields) and JOB not in fields else None
         if pairs := logfmt_line(line):
-            pop_logfmt_text(pairs)
+            message = pop_logfmt_text(pairs)
+            if JOB in pairs or ("=" in message and pairs_at_end(message)):
+                return None
             names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
             if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
                 del pairs[names[0]]
@@ -124,9 +141,10 @@ class LineReader:
 
     def read(self, record: LogRecord) -> LogRecord:
         """Change a record by what its line holds, and return it."""
-        text = record.text
-        if record.reading is not Reading.VERBATIM and _MAY_HAVE_FIELDS.match(text):
-            text = self._take_layers(record)
+        text, given = record.text, record.fields
+        prose = "" if record.reading is Reading.VERBATIM else text
+        if prose and (ESCAPE in text or _MAY_HAVE_FIELDS.match(text)):
+            text, prose = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
         if not record.time:
@@ -135,18 +153,23 @@ class LineReader:
             record.time = time or record.time
         if (_may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
+        doubtful = self._take_pairs(record, prose) if "=" in prose else ()
+        if JOB in record.fields and (record.has_job_of_line or JOB not in given):
+            doubtful = (*doubtful, JOB)
+        if doubtful:
+            self._note_sources(record, doubtful)
         return record
 
-    def _take_layers(self, record: LogRecord) -> str:
-        """Take the fields and the time of each layer, and return the innermost text."""
+    def _take_layers(self, record: LogRecord) -> tuple[str, str]:
+        """Take the fields and the time of each layer. Returns the innermost text, and what may end with pairs."""
         line = text = record.text
         self._replaced.clear()
-        for layer in layers(line, json_in, self.hosts):
+        for layer in layers(line, json_in, self.hosts, skips_colours=True):
             prefix, syntax = layer.prefix, layer.syntax
             access = access_line(layer.source.partition("\n")[0]) if syntax is PLAIN else None
             if prefix:
                 _resolve_prefix_conflicts(prefix, access[0] if access else layer.members)
-                self._take_prefix(record, prefix, text, is_before_text=syntax is PLAIN and not access)
+                self._take_prefix(record, prefix, without_colours(text), is_before_text=syntax is PLAIN and not access)
             if syntax is LOGFMT:
                 self._take_members(record, layer.members, LOGFMT_TIME_NAMES)
             elif syntax is JSON:
@@ -161,6 +184,8 @@ class LineReader:
                 self._take_time(record, time, logged, Dated.LOGGED)
                 self._add(record, fields)
             text = layer.message or text
+        # If the last layer is JSON, its message is what a visitor has sent.
+        prose = layer.message if syntax is LOGFMT else layer.source if syntax is PLAIN and not access else ""
         if self._syslog_line:
             self._take_syslog_time(record)
         for name, time in self._replaced:  # last, so that they displace no field of the line
@@ -168,7 +193,40 @@ class LineReader:
                 self._add(record, {name: time})
             else:
                 record.fields = {**record.fields, name: time}
-        return text
+        return text, prose
+
+    def _take_pairs(self, record: LogRecord, prose: str) -> tuple[str, ...]:
+        """Add the pairs at the end of a text. Returns the added names that might pass for a service or a host."""
+        pairs = pairs_at_end(prose)
+        if len(prose) > CHECKPOINT_CHARACTERS:
+            checkpoint()
+        if not pairs:
+            return ()
+        known = _flat(self._defaults, record.shared, record.fields)
+        room = self._most_fields - len(known) - len(sources.NOTE_OF)  # a pair must not displace another field
+        added: dict[str, Any] = {}
+        for name, value in pairs.items():
+            if len(added) < room and not name.startswith(_OWN_PREFIX):
+                free = name
+                while free in added or (free in known and known[free] not in (value, line_of(value))):
+                    free += "_extracted"
+                if free not in known:
+                    added[free] = value
+        if any(map(is_read, added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
+            added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
+            added = {name: value for name, value in added.items() if name not in known}
+        record.fields = {**record.fields, **added}
+        return tuple(_SOURCE_FIELDS.intersection(added))
+
+    def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
+        """Keep some fields of its line from changing the service or the host of a record."""
+        own = {name: value for name, value in record.fields.items() if name not in doubtful}
+        trusted = _flat(self._defaults, record.shared, own)
+        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in doubtful}
+        for subject, note in sources.NOTE_OF.items():
+            if any(name in sources.FIELDS[subject] for name in doubtful):
+                name = _source(subject, record.text, trusted) or _source(subject, "", plain)
+                record.fields = {**record.fields, note: name or sources.DENIALS[note]}
 
     def _take_prefix(self, record: LogRecord, prefix: dict[str, str], line: str, *, is_before_text: bool) -> None:
         if (written := prefix.pop("time", "")) and not is_before_text:
@@ -253,6 +311,9 @@ def _is_plain(run: RecordRun) -> bool:
     """True if reading would change no record."""
     if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
         return False
+    joined = "".join(run.texts)
+    if ESCAPE in joined or ("=" in joined and any(map(pairs_at_end, run.texts))):
+        return False
     return SERILOG_TIME not in run.time_fields and not any(map(_may_have_level, run.fields))
 
 
@@ -270,6 +331,26 @@ def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str,
             yield from _leaves(value, f"{prefix}{name}.")
         else:
             yield prefix + name, value
+
+
+def _flat(*layers_of_fields: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that some members will become. A later one replaces an earlier one."""
+    flat: dict[str, Any] = {}
+    for members in filter(None, layers_of_fields):
+        is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
+        flat.update(members if is_flat else ((name, value) for name, value in _leaves(members) if value is not None))
+    return flat
+
+
+def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:
+    """The service or the host of a record; "" for none."""
+    names = {name: line_of(fields[name]) for name in _SOURCE_FIELDS.intersection(fields)}
+    return next(iter(sources.source_of(subject, text, names).values()), "")
+
+
+def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:
+    extended = known | added
+    return stated_by(known) != stated_by(extended) and levels.level_of(text, known) != levels.level_of(text, extended)
 
 
 def _may_have_level(fields: Mapping[str, Any]) -> bool:

@@ -70,6 +70,7 @@ class LogRecord(Struct, gc=False):
         key: a valid idempotency key, or "".
         shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
         nearby_time: that of its neighbours in a file, which it gets if its line has none.
+        has_job_of_line: its field `job`, if it has one, is a member of a JSON line, not a shipper's label.
     """
 
     text: str
@@ -81,6 +82,7 @@ class LogRecord(Struct, gc=False):
     reading: Reading = Reading.KEEP
     dated: Dated = Dated.SHIPPED
     nearby_time: object = None
+    has_job_of_line: bool = False
 
 
 class RecordRun(Struct, gc=False):

@@ -15,7 +15,7 @@ from common.formats.timestamps import CLOCK_NAMES
 from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
 from common.query.levels import level_fields
-from common.query.text import SPELLINGS
+from common.query.text import NOTES, SPELLINGS
 from common.times import SINCE_S
 from facade.ingest.fields import CUT, DROPPED, GAP, NAMES, REST, FieldEncoder
 from facade.ingest.lines import SERILOG_TIME, LineReader
@@ -98,8 +98,8 @@ def same_text(retry: Message, stored: Message | None) -> Message:
 
 
 def _without_notes(fields: str) -> dict[str, Any]:
-    """Decoded fields, without the spellings and the whole names, which 0.3.0 did not store."""
-    return {name: value for name, value in json.loads(fields or "{}").items() if name not in (SPELLINGS, NAMES)}
+    """Decoded fields, without the notes and the whole names, which earlier releases did not store."""
+    return {name: value for name, value in json.loads(fields or "{}").items() if name not in (*NOTES, NAMES)}
 
 
 def _have_other_digits(*messages: Message) -> bool:

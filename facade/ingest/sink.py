@@ -212,7 +212,9 @@ class Upload:
         """Make all messages. Each group is a topic with consecutive items for it."""
         batch, maker, options = PreparedBatch(), self._maker, self._options
         for topic, items in groups:
-            reader = LineReader(options.timestamps, maker.storable_ns(topic), maker.limits.fields)
+            reader = LineReader(
+                options.timestamps, maker.storable_ns(topic), maker.limits.fields, options.default_fields
+            )
             records = reader.read_all(items) if options.reads_lines else items
             for run in maker.runs(records, self._producer.token, options.default_fields, topic):
                 batch.add(run)

@@ -8,7 +8,7 @@ import pyarrow.compute as pc
 from common.formats.colours import ESCAPE
 from common.formats.prefixes import MAY_NAME_HOST, MAY_NAME_SERVICE
 from common.query.labels import label_of
-from common.query.sources import FIELDS, SUBJECTS, name_in, name_in_text
+from common.query.sources import FIELDS, SUBJECTS, is_denial, name_in, name_in_text
 from common.query.tree import Builtin, Subject
 from nodes.query import labels
 from nodes.query.staged import StagedBatch
@@ -19,6 +19,7 @@ _MAY_NAME: dict[Subject, str] = {
     Builtin.SERVICE: f"{MAY_NAME_SERVICE}|{ESCAPE}",
     Builtin.HOST: f"{MAY_NAME_HOST}|{ESCAPE}",
 }
+_DENIED = "\ud800"  # stands for the name of a message whose note says that it has none; no stored text has this
 _ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 
@@ -56,7 +57,7 @@ def fields_in(part: PartIndex, subject: Subject) -> list[str]:
 
 def axis(subject: Subject, fields: list[str], cube: Cube) -> tuple[list[str], bytes] | None:
     """The values and codes of a further axis for a cube that has all `fields_in` its part; None if too many."""
-    names = _names(subject, fields, cube)
+    names = [None if name == _DENIED else name for name in _names(subject, fields, cube)]
     values = [name for name in dict.fromkeys(names) if name is not None]
     codes = {name: code for code, name in enumerate([*values, None])}
     return (values, bytes(map(codes.__getitem__, names))) if len(values) <= MOST_VALUES else None
@@ -76,14 +77,22 @@ def _derived(batch: Batch, subject: Subject, *, reads_texts: bool) -> pa.Array:
             values = stored.dictionary_encode()
             if len(values.dictionary) > len(values):  # a small part of a row group
                 values = values.dictionary_decode().dictionary_encode()
-            indices = filled((name_in(field, value) for value in values.dictionary.to_pylist()), values.indices)
+            indices = filled((_name_in(field, value) for value in values.dictionary.to_pylist()), values.indices)
     unnamed = indices.null_count
     if reads_texts and unnamed:
         values = _of_texts(batch, subject, indices.is_null())
         indices = filled(values.dictionary.to_pylist(), values.indices)
     if reads_texts and batch.index and indices.null_count == unnamed:
         batch.index.confirm(_ONLY_FIELDS.format(subject))
+    if _DENIED in codes:
+        names = pa.array([None if name == _DENIED else name for name in codes], pa.string()).dictionary_encode()
+        return names.take(indices)
     return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()))
+
+
+def _name_in(field: str, value: str) -> str | None:
+    name = name_in(field, value)
+    return _DENIED if is_denial(field, name) else name
 
 
 def _names(subject: Subject, fields: list[str], cube: Cube) -> list[str | None]:
@@ -91,7 +100,7 @@ def _names(subject: Subject, fields: list[str], cube: Cube) -> list[str | None]:
     names: list[str | None] = [None] * len(cube.counts)
     for field in filter(fields.__contains__, FIELDS[subject]):
         at = 1 + fields.index(field)
-        of_codes = [*(name_in(field, value) for value in cube.values[at]), None]
+        of_codes = [*(_name_in(field, value) for value in cube.values[at]), None]
         names = [of_codes[code] if name is None else name for name, code in zip(names, cube.codes[at], strict=True)]
     return names
 

@@ -72,11 +72,12 @@ class ParsingSender:
 
     def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
         storable_ns = range(1, time.time_ns() + FUTURE_MS * 1_000_000)
-        reader = LineReader(self._inference.timestamps, storable_ns)
+        reader = LineReader(self._inference.timestamps, storable_ns, defaults=self._fields)
         records: list[Item] = []
         unread: dict[int, LogRecord] = {}  # by index: the originals of records that took the time in their line
         for item in inferred:
             if isinstance(item, LogRecord):
+                item.has_job_of_line = True  # there is no shipper that could have added it
                 before = copy(item) if item.time and item.dated is Dated.SHIPPED else None
                 reader.read(item)
                 if before and before.time != item.time:
@@ -87,7 +88,7 @@ class ParsingSender:
         for index, record in enumerate(records):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}
             if index in unread and "id" not in result:  # only the server knows that a time is older than retention
-                shipped = LineReader(self._inference.timestamps, range(0)).read(unread[index])
+                shipped = LineReader(self._inference.timestamps, range(0), defaults=self._fields).read(unread[index])
                 (result,) = self._results([shipped], storable_ns)
             yield result
         yield from results  # raises the error of a batch that was not confirmed

@@ -13,6 +13,7 @@ from common.formats.decoding import LINE_BYTES
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
 from common.query.levels import level_fields
+from common.query.sources import JOB
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
@@ -124,6 +125,7 @@ class Inference:
             record.time = time
             if time_names:
                 record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
+            record.has_job_of_line = JOB in value and not self._is_job_a_label(value, text_name, time_name)
             if written is not time and says_more(written):
                 record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
             elif time_names[1:]:
@@ -133,6 +135,11 @@ class Inference:
             elif text_name == "log":
                 record.reading = Reading.DOCKER
         return record
+
+    def _is_job_a_label(self, members: Mapping[str, object], text_name: str, time_name: str) -> bool:
+        """True if a shipper has written an object. It has a shipper's name for the text or the time, and no level."""
+        is_shipped = text_name == "log" or Dated.by(time_name, members) is Dated.SHIPPED
+        return is_shipped and type(members[JOB]) is str and not level_fields(tuple(members))
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""
