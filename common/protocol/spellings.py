@@ -13,11 +13,12 @@ import math
 import re
 from decimal import Decimal
 
-from common.query.text import SPELLINGS
+from common.query.text import HOST_NOTE, SERVICE_NOTE, SPELLINGS
 
 MARK = "\0"  # JSON has this character only as an escape
 
 _NOTE_START = f',"{SPELLINGS}":"'
+_SOURCE_NOTE = re.compile(rf',"(?:{re.escape(SERVICE_NOTE)}|{re.escape(HOST_NOTE)})":"(?>(?:[^"\\]++|\\.)*)"')
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 
 
@@ -41,7 +42,19 @@ def as_sent(fields: str) -> str:
     """Stored fields with their numbers as they were sent.
 
     The note is removed, unless it does not fit the fields, or has digits that a client would lose by decoding floats.
+    The notes of the service and the host are removed too.
     """
+    return _without_sources(_respelled(fields))
+
+
+def _without_sources(fields: str) -> str:
+    if SERVICE_NOTE not in fields and HOST_NOTE not in fields:
+        return fields
+    members = _SOURCE_NOTE.sub("", "," + fields[1:-1])
+    return "{" + members[1:] + "}"
+
+
+def _respelled(fields: str) -> str:
     if _NOTE_START not in fields:
         return fields
     before, _, rest = fields.partition(_NOTE_START)

@@ -242,7 +242,9 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
             elif "query" not in rule:
                 mistakes.append(f'[alerts.{name}] needs a query, such as query = "level>=error"')
             else:
-                planned[name] = client.put_alert(name, **{"notify": ()} | rule, dry_run=True)["change"]
+                alert = client.put_alert(name, **{"notify": ()} | rule, dry_run=True)
+                planned[name] = alert["change"]
+                notify("warning", f"{name}: {alert['warning']}" if "warning" in alert else "")
         except (RefusedError, ValueError) as error:
             mistakes.append(f"[alerts.{name}] {error}")
             if isinstance(error, RefusedError):

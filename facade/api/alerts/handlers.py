@@ -36,7 +36,7 @@ from facade.api.alerts.schema import (
     RetireRequest,
 )
 from facade.api.alerts.warnings import recent_warning
-from facade.api.read import hints, table, table_hints
+from facade.api.read import hints, omissions, table, table_hints
 from facade.api.services import Services
 from facade.client import alerts, objects
 from facade.client.client import Client
@@ -77,6 +77,7 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
     found = recent_warning(services.within(rule.topics), rule, request.context.must_end)
+    found = found or _omission(services, request, rule)
     warning = f"{alert.warning or ''} {found}".strip()
     alert = replace(alert, retired_groups=retired or msgspec.UNSET, warning=warning or msgspec.UNSET)
     json_body.answer(response, alert)
@@ -111,7 +112,9 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         log.info("alert rule stored", rule=name, change=change, client=request.context.client)
     report = None if change == "created" or dry_run == "true" else alerts.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
-    json_body.answer(response, replace(alert, change=change, error=alert.error if report else None))
+    warning = f"{alert.warning or ''} {_omission(services, request, rule)}".strip()
+    alert = replace(alert, change=change, error=alert.error if report else None, warning=warning or msgspec.UNSET)
+    json_body.answer(response, alert)
 
 
 def delete(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
@@ -179,7 +182,11 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
         wanted = query.Query(search=rule.search, given={"q": rule.query})
         hint = hints.for_search(within, wanted, must_end, has_matches=answer.matches > 0)
         hint = hint or hints.for_dimensions(within, rule.search, rule.by, must_end)
-    json_body.answer(response, replace(answer, hint=hint or msgspec.UNSET))
+    json_body.answer(response, replace(answer, hint=hint or _omission(services, request, rule) or msgspec.UNSET))
+
+
+def _omission(services: Services, request: falcon.Request, rule: Rule) -> str:
+    return omissions.for_rule(services.within(rule.topics).client, rule.search, request.context.must_end)
 
 
 def _rule(services: Services, request: falcon.Request, name: str) -> Rule:

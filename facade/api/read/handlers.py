@@ -63,13 +63,15 @@ def count_messages(services: Services, request: falcon.Request, response: falcon
     question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
     answer, is_readable = counts.count(services.client, question, context.timing, context.must_end)
     wanted, field = question.messages, question.request.of
-    hint = _hint(services, request, wanted, has_matches=bool(answer.counts), end=answer.next, is_readable=is_readable)
+    has_matches = bool(answer.counts)
+    hint = _mistake(services, request, wanted, has_matches=has_matches, end=answer.next, is_readable=is_readable)
     if field and answer.counts and not (hint or is_readable):
         hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next) or hint
     lacks_numbers = answer.counts and field and not any(step.stats for step in answer.counts)
     if lacks_numbers and not (hint or answer.next):
         hint = f"None of these messages has a number in the field {field}."
-    response.data = msgspec.json.encode(replace(answer, hint=hint))
+    hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=answer.next)
+    response.data = msgspec.json.encode(replace(answer, hint=hint or msgspec.UNSET))
 
 
 def list_fields(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -99,7 +101,21 @@ def _hint(
     end: str | None = None,
     is_readable: bool = False,
 ) -> str | msgspec.UnsetType:
-    """The hint of a response whose `next` is `end`. Only the first and the last one check for missing fields."""
+    """The hint of a response whose `next` is `end`."""
+    hint = _mistake(services, request, wanted, has_matches=has_matches, end=end, is_readable=is_readable)
+    return hint or _omission(services, request, wanted, has_matches=has_matches, end=end) or msgspec.UNSET
+
+
+def _mistake(
+    services: Services,
+    request: falcon.Request,
+    wanted: query.Query,
+    *,
+    has_matches: bool,
+    end: str | None,
+    is_readable: bool,
+) -> str:
+    """The hint for a mistake in a query. Only the first and the last response check for missing fields."""
     must_end = request.context.must_end
     if end and "after" in wanted.given:
         hint = hints.for_text(wanted)
@@ -107,7 +123,16 @@ def _hint(
         hint = hints.for_query(services, wanted, must_end, has_matches=has_matches)
     if not (hint or is_readable):
         hint = unreadable.for_comparisons(services.client, wanted, must_end, end)
-    return hint or msgspec.UNSET
+    return hint
+
+
+def _omission(
+    services: Services, request: falcon.Request, wanted: query.Query, *, has_matches: bool, end: str | None
+) -> str:
+    """The hint for what a query leaves out. Only the first and the last response look for that."""
+    if end and "after" in wanted.given:
+        return ""
+    return hints.for_omissions(services, wanted, request.context.must_end, has_matches=has_matches)
 
 
 def _since(

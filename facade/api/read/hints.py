@@ -37,7 +37,7 @@ from common.query.tree import (
 )
 from common.topics import shown_name
 from facade.api import query
-from facade.api.read import unreadable
+from facade.api.read import omissions, unreadable
 from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
@@ -136,9 +136,18 @@ def for_text(wanted: query.Query) -> str:
 
 
 def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
-    """Like `for_query`, but also searches the range for a value that a comparison cannot read."""
+    """Like `for_query`, but also searches the range for a value that a comparison cannot read, and for omissions."""
     hint = for_query(services, wanted, must_end, has_matches=has_matches)
-    return hint or unreadable.for_comparisons(services.client, wanted, must_end)
+    hint = hint or unreadable.for_comparisons(services.client, wanted, must_end)
+    return hint or for_omissions(services, wanted, must_end, has_matches=has_matches)
+
+
+def for_omissions(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
+    """The hint for messages in the range that a typed query was probably meant to find as well; else ""."""
+    if not _typed(wanted):
+        return ""
+    whole = replace(_range(wanted), search=wanted.search)
+    return omissions.for_search(services.client, whole, must_end, has_matches=has_matches)
 
 
 def _for_stage_as_word(text: str) -> str:
@@ -192,6 +201,8 @@ def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bo
         proven.add(LEVEL)  # `@level=error` needs no such field
     unproven = (field for field in _stored_fields(staged) if field not in proven)
     if name := _missing_field(services, whole, unproven, must_end):
+        if f"@{name}" in SUBJECTS and (hint := for_omissions(services, wanted, must_end, has_matches=has_matches)):
+            return f"No message has a field {name}. {hint}"
         return f"{_for_field(services, whole, name)}To search the text, quote it."
     if re.search(_ESCAPE_IN_PATH, typed):
         return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
@@ -322,7 +333,8 @@ def _alternative(client: Client, whole: query.Query, name: str) -> str:
     lowered = "msg" if name.lower() in ("message", "text", "_msg") else name.lower()
     similar = (other for other in known if other != name and f".{other.lower()}".endswith(f".{lowered}"))
     if (derived := f"@{lowered.lstrip('@')}") in SUBJECTS and not set(FIELDS[SUBJECTS[derived]]).isdisjoint(known):
-        return f"Did you mean {next(similar, derived)}? "
+        given = (other for other in similar if not other.startswith("collector."))  # its guesses are only a fallback
+        return f"Did you mean {next(given, derived)}? "
     return next((f"Did you mean {other}? " for other in similar), "")
 
 

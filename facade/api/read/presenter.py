@@ -30,6 +30,7 @@ from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
+from common.query.sources import NOTE_OF
 from common.query.text import NOTES, SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
@@ -110,6 +111,8 @@ def after_stages(message: DecodedMessage, search: Search, scheduler: Scheduler) 
 def _fields_as_sent(stored: str, row: MessageRow) -> dict[str, Any]:
     """The fields of a row, in which each stored number is spelled as it was sent, also under another name."""
     fields: dict[str, Any] = row.fields()
+    for note in NOTE_OF.values():
+        fields.pop(note, None)
     if SPELLINGS not in stored:
         return fields
     sent = json.loads(as_sent(stored), parse_float=msgspec.Raw, parse_int=msgspec.Raw)

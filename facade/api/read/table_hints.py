@@ -12,15 +12,17 @@ from common.query.plan import Plan, combined, is_changed, on_messages, stored_su
 from common.query.schema import TIME, Schema
 from common.query.tree import EVERYTHING, Condition, Or, terms
 from facade.api import query
-from facade.api.read import hints
+from facade.api.read import hints, unreadable
 from facade.api.services import Services
 
 
 def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]) -> str:
     """The hint for the answer to a plan; "" if nothing looks wrong."""
     wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
-    check = hints.for_query if answer.is_readable else hints.for_search
-    if hint := check(services, wanted, must_end, has_matches=answer.messages > 0):
+    has_matches = answer.messages > 0
+    if hint := hints.for_query(services, wanted, must_end, has_matches=has_matches):
+        return hint
+    if not answer.is_readable and (hint := unreadable.for_comparisons(services.client, wanted, must_end)):
         return hint
     caveats = answer.caveats
     if caveats.unreadable:
@@ -29,7 +31,7 @@ def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answe
         return hint
     if caveats.skipped:
         return caveats.about_skipped(next(iter(caveats.skipped)))
-    return caveats.hint or for_stages(plan)
+    return caveats.hint or for_stages(plan) or hints.for_omissions(services, wanted, must_end, has_matches=has_matches)
 
 
 def with_conditions_of(plan: Plan, search: Search) -> Search:

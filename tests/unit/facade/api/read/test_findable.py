@@ -1,0 +1,125 @@
+"""What a person sees in a line, they can find; or else the answer has a hint."""
+
+import asyncio
+import json
+
+import pytest
+
+from nodes.storage.values import SegmentLimits
+
+RED, RESET = "\x1b[31m", "\x1b[0m"
+ACCESS = '192.0.2.1 - - [24/Nov/2025:09:00:00 +0100] "GET /a HTTP/1.1" 502 5 "-" "curl"'
+COLOURED = f"{RED}ERR{RESET} card declined {RED}user{RESET}=eve took {RED}12{RESET}ms"
+
+
+def ingest(http, *lines, **fields):
+    params = {f"field.{name}": value for name, value in fields.items()}
+    assert 200 == http.simulate_post("/v1/ingest", body="\n".join(lines), params=params).status_code
+
+
+def names(get, by="@service"):
+    return dict(get("table", q=f"| stats count() by {by}")["rows"])
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "ERROR card declined order=7 user=eve",
+        "Nov 24 08:00:00 web-1 billing[7]: ERROR card declined order=7, user=eve",
+        "2025-11-24T08:00:00.1Z stderr F ERROR card declined (order=7 user=eve)",
+        "2025-11-24 08:00:00 ERROR declined order=7 user=eve\n\tat a.B.c(B.java:1) user=bob",
+        '{"level":"error","message":"card declined order=7 user=eve"}',
+        'level=error msg="card declined order=7 user=eve"',
+        f"{RED}ERROR{RESET} card declined {RED}order{RESET}=7 {RED}user={RESET}eve",
+        f'{RED}level{RESET}=error {RED}msg{RESET}="declined" {RED}order{RESET}=7 {RED}user{RESET}=eve',
+        json.dumps({"log": f"ERROR card declined {RED}order{RESET}=7 user=eve\n"}),
+    ],
+)
+def test_pairs_at_the_end_of_a_line_are_fields(http, get, line):
+    ingest(http, line)
+    assert 1 == len(get("messages", q="user=eve order>6 level=error")["messages"])
+
+
+def test_long_sequences_of_lines_get_their_pairs_too(http, get):
+    ingest(http, *[f'ts=2025-11-24T08:00:00Z msg="paid user=eve" job={number}' for number in range(40)])
+    ingest(http, *['ts=2025-11-24T08:00:00Z msg="paid user=eve"'] * 40)
+
+    assert {"eve": 80} == names(get, "user")
+    assert {None: 80} == names(get)
+
+
+def test_pairs_change_nothing_that_the_line_or_its_sender_says(http, get):
+    line = "2025-11-24T08:00:00Z WARN low level=3 time=2020-01-01T00:00:00Z env=dev service=ledger host=db"
+    ingest(http, line, env="prod", app="shop", instance="web-1")
+
+    (message,) = get("messages", q="@service=shop @host=web-1 env=prod service=ledger", **{"with": "level"})["messages"]
+    assert (line, "2025-11-24T08:00:00.000Z", "warn") == (message["msg"], message["time"], message["level"])
+    assert (3, "dev") == (message["fields"]["level_2"], message["fields"]["env_extracted"])
+    assert not any(name.startswith("threefold.") for name in message["fields"])
+
+
+def test_a_job_names_a_service_only_as_a_label(system, http, get, store):
+    lines = ["level=info job=4711", "done job=backup", '{"msg":"done","job":"mail"}', f"{ACCESS} job=7"]
+    ingest(http, *lines)
+    ingest(http, *lines, job="worker")
+    http.simulate_post("/v1/ingest", json={"date": 1_764_057_600, "log": "done", "job": "shipped"})
+    store([{"job": "stored earlier"}])
+    expected = {None: 4, "worker": 4, "shipped": 1, "stored earlier": 1}
+
+    assert expected == names(get)
+    for node in system.nodes.values():
+        node.journal.engine.sizes = SegmentLimits(indexed_rows=0)
+        node.journal.maintenance.sealing = True
+        asyncio.run(node.journal.engine.sealer.seal_all())
+    assert expected == names(get)
+    assert 2 == len(get("messages", q="job=4711")["messages"])
+
+
+@pytest.mark.parametrize(
+    ("q", "marked"),
+    [
+        ('"user=eve"', f"user{RESET}=eve"),
+        ('msg~"d user=e"', f"d {RED}user{RESET}=e"),
+        ("us*ve", f"user{RESET}=eve"),
+        (r'"\u001b[31mERR"', f"{RED}ERR"),
+        ('declined | extract "took <ms>ms" | ms=12', "declined"),
+    ],
+)
+def test_matches_are_found_and_marked_across_colours(get, store, q, marked):
+    store([{"_msg": COLOURED}, {"_msg": "other"}])
+
+    (message,) = get("messages", q=q, **{"with": "matches"})["messages"]
+    assert COLOURED == message["msg"]
+    assert [marked] == [COLOURED[start:end] for start, end in message["matches"]["msg"]]
+    assert [] == get("messages", q="31m")["messages"]
+
+
+@pytest.mark.parametrize(
+    ("q", "hint"),
+    [
+        ("service=billing", "@service=billing"),
+        ("service=billing level>=error", "@service=billing"),
+        ("service=(api, bill*)", "@service"),
+        ("user=eve", '"user=eve"'),
+        ("level>=error", "status>=500"),
+        ("error", "status>=500"),
+        *((q, "") for q in ("service=api", "@service=billing", "-service=billing", "user=ev", "level>=info")),
+        *((q, "") for q in ("level>=error OR status>=500", "level>=error @service=api", 'user=eve OR "user=eve"')),
+    ],
+)
+def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(get, store, q, hint):
+    declined = {"_msg": "ERROR card declined user=eve", "collector.service": "billing"}
+    store([{"service": "api", "user": "ada"}, {"service": "billing"}, declined, {"_msg": ACCESS, "status": 502}])
+
+    for answer in (get("messages", q=q), get("counts", q=q), get("table", q=f"{q} | stats count()")):
+        assert hint in answer["hint"] if hint else "hint" not in answer
+
+
+def test_a_rule_is_warned_of_a_service_that_has_no_match_yet(system, store):
+    store([{"_msg": "INFO started", "collector.service": "billing"}, {"service": "api"}])
+    http = system.http(destinations={"ops": "webhook"})
+    rule = {"query": "service=billing level>=error", "notify": ["ops"]}
+
+    assert "@service=billing" in http.simulate_put("/v1/alerts/a", json=rule).json["warning"]
+    assert "@service=billing" in http.simulate_post("/v1/alerts/a/preview", json=rule).json["hint"]
+    assert "warning" not in http.simulate_put("/v1/alerts/a", json=rule | {"query": "@service=billing"}).json
