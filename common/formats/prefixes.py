@@ -127,7 +127,7 @@ def _without_colon(line: str, hosts: Container[str]) -> re.Match[str] | None:
     if not (match := WITHOUT_COLON.match(line, 0, LINE_CHARACTERS)):
         return None
     priority, stamp, host, program = match.groups()
-    if _is_false(priority, host, program, None, has_pid=False):
+    if host in ("stdout", "stderr") or _is_false(priority, host, program, None, has_pid=False):
         return None
     if "@cee:" in match[0]:
         return match

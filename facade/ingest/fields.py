@@ -10,11 +10,11 @@ what it lost. Both ways give the same bytes for a record that loses nothing, bec
 import json
 import math
 import re
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from graphlib import TopologicalSorter
-from itertools import chain, pairwise, zip_longest
+from itertools import chain, pairwise, repeat, zip_longest
 from types import NoneType
 from typing import Any, NamedTuple
 
@@ -39,7 +39,7 @@ GAP = "[...]"  # replaces the middle of a truncated value
 SHORTEST_BYTES = 48  # values are not truncated below this, so that ids stay whole; fields are dropped instead
 
 # The fields that are dropped last: level, service and trace ids, under the names that loggers and shippers use.
-_IMPORTANT = re.compile(
+IMPORTANT = re.compile(
     r"(resource\.|attributes\.|fields\.|dd\.|otel|@|_)?"
     r"((log[._-]?|detected_)?level([._]?(name|no))?|lvl|@l|(syslog[._-]?)?severity([._-]?(text|number))?|priority"
     r"|(service|app(lication)?)([._-]?name)?|(trace|span)[._-]?id|traceparent|threefold\.(service|host))",
@@ -47,7 +47,6 @@ _IMPORTANT = re.compile(
 )
 _encode_lines = msgspec.json.Encoder(enc_hook=lambda numeral: msgspec.Raw(f"{MARK}{numeral.text}{MARK}")).encode_lines
 
-TOO_DEEP = "nested too deeply"  # replaces such a value
 FEWEST_ROWS = 24  # fewer records are flattened faster one by one
 COLUMNS = 64  # limit on the different members of records that are flattened by column; each takes time in all records
 
@@ -88,6 +87,13 @@ class FieldEncoder:
             return texts, self._ordinary(texts, members)
         results = list(map(self.encode_one, texts, members))
         return [text for text, _ in results], [fields for _, fields in results]
+
+    def are_ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> bool:
+        """True if no record needs repair."""
+        with suppress(ValueError):
+            self._ordinary(texts, members)
+            return True
+        return False
 
     def encode_one(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
         """The same for one record, which is repaired if it needs that."""
@@ -194,9 +200,9 @@ def _fitted(
     if CUT in fields:  # the notes of an earlier truncation are carried over
         cut += str(fields.pop(CUT)).split(",")
     earlier = fields.pop(DROPPED, 0)
-    by_priority = sorted(fields, key=lambda name: not _IMPORTANT.fullmatch(name))
+    by_priority = sorted(fields, key=lambda name: not IMPORTANT.fullmatch(name))
     del by_priority[max(most - 2, 0) :]  # two are CUT and DROPPED
-    if 0 < len(by_priority) < len(fields) and not _IMPORTANT.fullmatch(by_priority[-1]):
+    if 0 < len(by_priority) < len(fields) and not IMPORTANT.fullmatch(by_priority[-1]):
         del by_priority[-1]  # for REST
     given, kept = fields, set(by_priority)
     fields = {name: value for name, value in given.items() if name in kept}
@@ -244,7 +250,7 @@ def _repaired(members: Mapping[str, object]) -> Flat:
                 numbers[stem] = numbers.get(stem, 1) + 1
                 suffix = f"_{numbers[stem]}"
                 name = stem[: NAME_CHARACTERS - len(suffix)] + suffix
-            fields[name] = _scalar(value)
+            fields[name] = scalar(value)
             if len(whole) > len(stem) and name != whole and len(long_names) < LONG_NAMES:
                 long_names[name] = as_unicode(whole)
             if not len(fields) % SLICE_ITEMS:
@@ -254,7 +260,8 @@ def _repaired(members: Mapping[str, object]) -> Flat:
     return merged(fields, {NAMES: canonical(long_names)}) if long_names else fields
 
 
-def _scalar(value: object) -> str | int | float:
+def scalar(value: object) -> str | int | float:
+    """A JSON value as a field stores it."""
     if isinstance(value, int) or (type(value) is float and math.isfinite(value)):
         return value
     if type(value) is Numeral and len(value.text) <= LONG_CHARACTERS:
@@ -338,7 +345,7 @@ def json_of(value: object) -> str:
         is_alike = "null" not in encoded and "0.0000" not in encoded and not _EXPONENT.search(encoded)
         return encoded if is_alike else _json_by_value(value)
     except RecursionError:
-        return TOO_DEEP
+        return _json_in_pieces(value)
 
 
 def _json_by_value(value: object) -> str:
@@ -346,24 +353,28 @@ def _json_by_value(value: object) -> str:
     with suppress(TypeError, UnicodeEncodeError):
         msgspec.json.encode(value)  # refuses a Numeral
         return _encode_any(value)
-    return "".join(_json_pieces(value, []))
+    return _json_in_pieces(value)
 
 
-def _json_pieces(value: object, pieces: list[str]) -> list[str]:
-    if isinstance(value, dict) and value:
-        for index, (name, member) in enumerate(value.items()):
-            pieces += ("," if index else "{", _encode_any(name), ":")
-            _json_pieces(member, pieces)
-        pieces.append("}")
-    elif isinstance(value, list) and value:
-        for index, item in enumerate(value):
-            pieces.append("," if index else "[")
-            _json_pieces(item, pieces)
-        pieces.append("]")
-    else:
-        checkpoint()
-        pieces.append(value.text if isinstance(value, Numeral) else _encode_any(value))
-    return pieces
+def _json_in_pieces(whole: object) -> str:
+    """The same without recursion: a value may be nested as deeply as its decoder allows."""
+    pieces: list[str] = []
+    stack: list[tuple[Iterator[tuple[str, object]], str]] = [(iter([("", whole)]), "")]  # with the closing bracket
+    while stack:
+        for before, value in stack[-1][0]:
+            checkpoint()
+            pieces.append(before)
+            if isinstance(value, dict) and value:
+                starts = (f"{',' if index else '{'}{_encode_any(name)}:" for index, name in enumerate(value))
+                stack.append((zip(starts, value.values(), strict=True), "}"))
+                break
+            if isinstance(value, list) and value:
+                stack.append((zip(chain("[", repeat(",")), value, strict=False), "]"))
+                break
+            pieces.append(value.text if isinstance(value, Numeral) else _encode_any(value))
+        else:
+            pieces.append(stack.pop()[1])
+    return "".join(pieces)
 
 
 def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequence[Any], room: int) -> int:

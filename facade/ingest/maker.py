@@ -204,7 +204,7 @@ class MessageMaker:
             members, run_type = run.fields, MessageRun
             if kind in (_UNREADABLE, _FUTURE):
                 given = zip(run.time_fields, run.times, members, strict=True)
-                members = [_with_time(fields, name or "time", time) for name, time, fields in given]
+                members = [with_time(fields, name or "time", time) for name, time, fields in given]
                 run_type = UndatedRun
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
             yield run_type(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
@@ -228,7 +228,7 @@ def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]
             yield from slices(same_kind)
 
 
-def _with_time(fields: Mapping[str, Any], name: str, time: object) -> dict[str, Any]:
+def with_time(fields: Mapping[str, Any], name: str, time: object) -> dict[str, Any]:
     """The fields of a record, with its unreadable or future time added as the first field."""
     return {name: None} | merged(fields, {name: time})
 

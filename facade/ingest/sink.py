@@ -33,7 +33,7 @@ from facade.ingest import retries
 from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.lines import LineReader
-from facade.ingest.maker import MessageMaker, UndatedRun
+from facade.ingest.maker import MessageMaker, StorableTimes, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
 from facade.ingest.repeats import Attempt, Repeats
@@ -148,6 +148,10 @@ class Upload:
         self._producer, self._options = producer, options
         self._reserve, self._deliver = reserve, deliver
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
+
+    def storable_ns(self) -> StorableTimes:
+        """The times that its topic can store now."""
+        return self._maker.storable_ns(self._producer.topic_of(""))
 
     def store_one(self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None) -> Acknowledgement:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""

@@ -1,5 +1,8 @@
 """Random uploads for every route and format, also damaged and mixed, and the check that nothing of them is lost.
 
+The collector also follows a file with such bodies and with oversized lines. Its times are older than retention, and
+nothing of it may be refused.
+
 Each word and number occurs only once, so no other value can stand in for it. For many seeds:
 
     python -m tests.fuzz.uploads FIRST COUNT
@@ -19,6 +22,8 @@ from typing import NamedTuple
 import cramjam
 import structlog
 
+from common.config import Limits
+from facade.ingest.maker import MessageMaker
 from nodes.storage.db.checksums import compute_checksums
 from nodes.storage.values import SegmentLimits
 from scripts.api import ApiError
@@ -29,6 +34,7 @@ from tests.support.nodes.memory import MemoryJournal
 
 SEND, COLLECT = "send --parse", "/v1/collect"
 ENTRY_END = b"\x1e"
+SMALL_LIMITS = Limits(message_bytes=3_000, fields=24, fields_bytes=3_000)  # so that oversized lines are cheap
 JSON, PROTOBUF = "application/json", "application/x-protobuf"
 TIME, NANOSECONDS = "2025-11-24T08:00:00Z", "1763971200000000000"
 NAMES = (
@@ -272,9 +278,35 @@ def otlp_protobuf(writer):
     return Upload("/v1/logs", field(1, field(1, attributes(1, writer.pairs())) + field(2, logs)), PROTOBUF)
 
 
+def followed_file(writer):
+    """Lines that are requests of other routes, or too long, too wide or too deep for a message."""
+
+    def long_text():
+        return "".join(writer.several(lambda: f"{writer.word()} {'pad ' * 500}\n", 4))
+
+    def oversized():
+        value = writer.choice(
+            (
+                lambda: quoted(long_text()),
+                lambda: array([quoted(long_text())]),
+                lambda: _object((f"wide{index}", "pad " * 9 + writer.word()) for index in range(60)),
+                lambda: f'{{"{"deep " * 9}":' * 120 + f'{{"{writer.word()}":1}}' + "}" * 120,
+                lambda: "[" * (depth := writer.choice((900, 2_000))) + quoted(writer.word()) + "]" * depth,
+            )
+        )()
+        line = f'{writer.object()[:-1]},"{writer.choice(("stack_trace", "msg", "log"))}":{value}}}'
+        docker = f'{{"log":{quoted(line)},"stream":"stdout","time":"{TIME}"}}'
+        return writer.choice((line, line, docker, f"{TIME} {line}", f"{TIME} {long_text()}")).encode()
+
+    requests = (writer.choice((documents, elastic, loki_json, otlp_json))(writer).body for _ in range(2))
+    lines = [*requests, oversized(), oversized(), *writer.several(lambda: writer.encoded(writer.line()))]
+    writer.random.shuffle(lines)
+    return Upload(COLLECT, b"\n".join(lines), "text/plain")
+
+
 FORMATS = (
     *(log_file, table, journal_export, documents, messages, form, elastic),
-    *(loki_json, loki_protobuf, otlp_json, otlp_protobuf, collected_entries),
+    *(loki_json, loki_protobuf, otlp_json, otlp_protobuf, collected_entries, followed_file),
 )
 
 
@@ -297,7 +329,8 @@ def _collected(http, upload):
         return base64.b64encode(data).decode()
 
     def post(**chunk):
-        return http.simulate_post(COLLECT, json={"key": uuid.uuid4().hex, "chunks": [chunk]}).json["chunks"][0]
+        request = {"key": uuid.uuid4().hex, "chunks": [chunk | {"backlog": 0}]}
+        return http.simulate_post(COLLECT, json=request).json["chunks"][0]
 
     body, start = upload.body, 0
     if upload.content_type == JSON:
@@ -372,11 +405,13 @@ def failures(seed):
     system, reports, accepted = MemorySystem(), [], []
     with closing(system.scheduler), structlog.testing.capture_logs():
         http = system.http()
+        of_collector = system.http(maker=MessageMaker(SMALL_LIMITS if seed % 3 else None, retention_days=30))
         for write in FORMATS:
             upload = write(writer := Writer(name := f"seed {seed}, {write.__name__}"))
-            if not (reason := refusal(http, upload)):
+            is_collected = upload.path == COLLECT
+            if not (reason := refusal(of_collector if is_collected else http, upload)):
                 accepted.append((name, upload, _sent_tokens(writer, upload)))
-            elif not writer.is_damaged:
+            elif is_collected or not writer.is_damaged:
                 reports.append(f"{name}: refused: {reason}\n{upload}")
         if seed % 2:
             asyncio.run(_seal(system.tables))

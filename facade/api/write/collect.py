@@ -10,9 +10,8 @@ from common.errors import KeyConflictError
 from facade.api import query
 from facade.api.services import Services
 from facade.api.write.ingest import added_fields, timestamps_of
-from facade.api.write.upload import other_parameters, store_with_random_keys
+from facade.api.write.upload import open_upload_with_random_keys, other_parameters
 from facade.ingest.formats.chunks import ChunkReader, ChunkResult
-from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.table import Format, FormatOptions
 
 
@@ -29,14 +28,14 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     params = other_parameters(services.topics, request)
     query.refuse_unknown(params, ("field.NAME", "tz"))
     options = FormatOptions(default_fields=added_fields(request), timestamps=timestamps_of(params))
-    reader = ChunkReader(Inference(options.timestamps))
-    chunks = Format(lambda body, _, limits: reader.records(body, limits.message_bytes))
+    chunks = Format(lambda body, _, limits: ChunkReader(body, limits, options.timestamps, options.default_fields))
     count = stored = differing = 0
-    for batch in store_with_random_keys(services, request, chunks, options):
-        for index, reason in batch.refused.items():
-            if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was still in the future then
-                differing += 1
-            else:
-                reader.reject(count + index, reason)
-        count, stored = count + batch.count, stored + batch.stored
+    with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
+        for batch in upload.store_keyed(reader.records(upload.storable_ns())):
+            for index, reason in batch.refused.items():
+                if isinstance(batch.outcomes[index], KeyConflictError):  # such as a time that was in the future then
+                    differing += 1
+                else:
+                    reader.reject(count + index, reason)
+            count, stored = count + batch.count, stored + batch.stored
     response.data = msgspec.json.encode(CollectResult(stored + differing, reader.results, differing or UNSET))

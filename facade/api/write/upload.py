@@ -1,6 +1,6 @@
 """Passes an HTTP request to the sink: its body, its token and its topic."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 from contextlib import AbstractContextManager
 from typing import TypeVar
 
@@ -42,13 +42,12 @@ def store_batch(
     return batch
 
 
-def store_with_random_keys(
-    services: Services, request: falcon.Request, body_format: Format[Iterable[Item]], options: FormatOptions
-) -> Iterator[BatchOutcome]:
-    """`Upload.store_keyed` with keys that all tokens share, so that a retry with a new token is still a replay."""
+def open_upload_with_random_keys(
+    services: Services, request: falcon.Request, body_format: Format[T], options: FormatOptions
+) -> AbstractContextManager[tuple[Upload, T]]:
+    """`Sink.open` with keys that all tokens share, so that a retry with a new token is still a replay."""
     producer = Producer("", _TopicChoice(services.topics, request).topic, request.context.timing)
-    with services.sink.open(body_format, _body(request), producer, options) as (upload, items):
-        yield from upload.store_keyed(items)
+    return services.sink.open(body_format, _body(request), producer, options)
 
 
 def open_upload(

@@ -2,37 +2,50 @@
 
 A chunk is cut before its last entry, which may be unfinished, and the collector sends the rest again. The cut and the
 keys of the records depend only on the request, so each facade treats a repeat in the same way.
+
+An entry is one record, whatever it holds: it is never a batch or a request. It is not rejected for its size (`parts`),
+nor for its time unless it is history (`arrivals`).
 """
 
 import codecs
 import hashlib
+import itertools
+import math
 import re
 from bisect import bisect
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, chain
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import text_lines
+from common.formats.prefixes import names_in
+from common.formats.timestamps import Timestamps
 from common.formats.traces import ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
+from facade.ingest.arrivals import with_storable_times
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
+from facade.ingest.maker import StorableTimes
+from facade.ingest.parts import Divider, word_end
 from facade.ingest.records import Item, LogRecord, RecordRun
-from facade.ingest.turns import checkpoint
+from facade.ingest.turns import checkpoint, slices
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # are parsed between two checkpoints
 LAST_LINES = 8  # the last entry usually starts among these
 CUTS = 8  # limit on the places that are tried as the start of the last entry
 KEY_TIME = 12  # characters at the start of a key, which make keys ascend
+COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
+_TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
 _DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash of any runtime joined
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
 # A piece of a container's long line, or an indented line.
@@ -60,6 +73,17 @@ class FileChunk(Struct, frozen=True):
     ] = "close"
     entries: Annotated[tuple[Base64, ...], Meta(description="Messages of syslog, or JSON objects")] = ()
     fields: Annotated[dict[str, str], Meta(description="Fields of each record", max_length=32)] = {}
+    backlog: (
+        Annotated[
+            int,
+            Meta(
+                ge=0,
+                description="Number of its first bytes or entries that were not seen arriving; by default all. "
+                "Only these are rejected if they are older than retention.",
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class CollectRequest(Struct, frozen=True):
@@ -80,62 +104,61 @@ class ChunkResult(Struct):
 
 
 class ChunkReader:
-    """Reads one request. `results` has an item for each chunk when all records have been taken."""
+    """Reads one request; raises RequestError. `results` has an item for each chunk when all records have been taken.
 
-    def __init__(self, inference: Inference) -> None:
-        self._inference = inference
-        self.results: list[ChunkResult] = []
-        self._ends: list[int] = []  # the number of items up to the end of each chunk
+    Args:
+        body: a CollectRequest.
+        limits: on texts and fields.
+        timestamps: reads times without an offset or a year.
+        defaults: fields for the records that lack them.
+    """
 
-    def records(self, body: bytes, message_bytes: int) -> Iterator[Item]:
-        """The records of all chunks, with keys of one series. Raises RequestError."""
+    def __init__(self, body: bytes, limits: Limits, timestamps: Timestamps, defaults: Mapping[str, Any]) -> None:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:
             request = msgspec.json.decode(body, type=CollectRequest)
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
+        self._chunks, self._limits, self._defaults = request.chunks, limits, defaults
+        self._inference = Inference(timestamps, has_batches=False)
         # The hash keeps a reader of stored keys from using their series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
-        key, count = f"{series}{{:08x}}".format, 0
-        for chunk in request.chunks:
+        self._keys = map(f"{series}{{:08x}}".format, itertools.count())
+        self.results: list[ChunkResult] = []
+        self._ends: list[int] = []  # the number of records up to the end of each chunk
+
+    def records(self, storable: StorableTimes) -> Iterator[RecordRun]:
+        """The records of all chunks, with their keys. Their lines are read, and each fits a message."""
+        count = 0
+        for chunk in self._chunks:
             checkpoint()
             self.results.append(result := ChunkResult())
-            for item in _split_oversized(self._of_chunk(chunk, result), message_bytes):
-                size = 1
-                if isinstance(item, RecordRun):
-                    size = len(item.texts)
-                    item.keys = list(map(key, range(count, count + size)))
-                elif isinstance(item, LogRecord):
-                    item.key = key(count)
-                if isinstance(item, LogRecord | RecordRun):
-                    item.shared = {**chunk.fields, **item.shared} if item.shared else chunk.fields
-                count += size
-                yield item
+            divider = Divider(self._limits, chunk.fields, self._defaults)
+            for records in slices(self._of_chunk(chunk, result, storable)):
+                for parts in slices(divider.divided(records)):
+                    run = RecordRun.of(parts)
+                    run.is_read = True
+                    count += len(parts)
+                    yield run
             self._ends.append(count)
 
     def reject(self, index: int, reason: str) -> None:
-        """Count an item that is not stored in the result of its chunk."""
+        """Count a record that is not stored in the result of its chunk."""
         result = self.results[bisect(self._ends, index)]
         result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
 
-    def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
-        texts, values = [], []
-        for entry in chunk.entries:
-            checkpoint()
-            texts.append("\n".join(_decoded(entry.rstrip(b"\0\r\n"))))
-            values.append(json_in(texts[-1]))
-        joined = join_entries(values, is_open=chunk.end == "open")
-        result.left = joined.left or UNSET
-        for index, value in joined.values.items():
-            checkpoint()
-            if value is not None:
-                yield from self._inference.of_value(value)
-            elif texts[index].strip():
-                yield from self._inference.of_entries([LogEntry(texts[index])])
+    def _of_chunk(self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes) -> Iterator[LogRecord]:
+        reader = LineReader(self._inference.timestamps, storable, self._limits.fields)
+        if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
+            reader.hosts |= {own_host, own_host.partition(".")[0]}
 
-    def _of_chunk(self, chunk: FileChunk, result: ChunkResult) -> Iterator[Item]:
-        yield from self._of_entries(chunk, result)
+        def records(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
+            read = self._read(items, reader, chunk.fields)
+            return with_storable_times(read, storable, backlog) if storable.days else read
+
+        if chunk.entries:
+            yield from records(*self._of_entries(chunk, result))
         if chunk.data:
             try:
                 file = _GrowingFile(chunk, self._inference)
@@ -143,7 +166,43 @@ class ChunkReader:
                 result.refused = str(error)
                 return
             result.taken = file.complete_bytes()
-            yield from file.records(chunk.data[: result.taken])
+            reader.hosts |= file.hosts()
+            backlog = file.backlog_records(result.taken) if storable.days else 0
+            yield from records(file.records(chunk.data[: result.taken]), backlog)
+
+    def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
+        """An item for each entry that is complete, and how many of them are backlog."""
+        texts, values = [], []
+        for entry in chunk.entries:
+            checkpoint()
+            texts.append("\n".join(_decoded(entry.rstrip(b"\0\r\n"))))
+            values.append(value if isinstance(value := json_in(texts[-1]), dict) else None)
+        joined = join_entries(values, is_open=chunk.end == "open")
+        result.left = joined.left or UNSET
+        items: list[Item] = []
+        for index, value in joined.values.items():
+            checkpoint()
+            if value is not None:
+                items.append(self._inference.of_object(value))
+            elif texts[index].strip():
+                items += self._inference.of_entries([LogEntry(texts[index])])
+            else:
+                items.append(None)
+        if chunk.backlog is UNSET:  # the journal has a history, but syslog has none
+            return items, math.inf if any(values) else 0
+        is_backlog = (index < chunk.backlog for index, item in zip(joined.values, items, strict=True) if item)
+        return items, sum(is_backlog)
+
+    def _read(self, items: Iterable[Item], reader: LineReader, fields: Mapping[str, str]) -> Iterator[LogRecord]:
+        for item in items:
+            if isinstance(item, LogRecord):
+                item.key, item.shared = next(self._keys), fields
+                yield reader.read(item)
+            elif isinstance(item, RecordRun):
+                item.keys, item.shared = list(itertools.islice(self._keys, len(item.texts))), fields
+                yield from item.records()
+            else:
+                next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
 
 
 class _GrowingFile:
@@ -158,9 +217,22 @@ class _GrowingFile:
             if bytes(4) in head.lstrip(b"\0").partition(b"\n")[0]:  # such as wtmp
                 raise RequestError("the input is a binary file")
         self._ends_with_cr = not self._utf_16 and b"\r" in head[:-1] and b"\n" not in head
-        lines = [] if chunk.is_first or not chunk.head else self._lines(head)
-        self._table_head = lines if lines and Table.find(lines, inference.timestamps, ("", "")) else []
-        self._head = lines
+        self._head = [] if chunk.is_first or not chunk.head else self._lines(head)
+        # A header below other lines is rather something that a program has printed into its log.
+        found = Table.find(self._lines(head) if chunk.is_first else self._head, inference.timestamps, ("", ""))
+        self._is_table = bool(found and (found[0] == 0 or _TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:])))
+        self._table_head = self._head if self._is_table else []
+
+    def hosts(self) -> set[str]:
+        """The machines that the first lines of the file name in their prefixes."""
+        return {host for line in self._head[:FLAT_LINES] if (host := names_in(line)[1])}
+
+    def backlog_records(self, taken: int) -> float:
+        """How many of the records in the first `taken` bytes were not seen arriving."""
+        if self._chunk.backlog is UNSET or self._chunk.backlog >= taken:
+            return math.inf
+        items = self.records(self._chunk.data[: self._chunk.backlog])
+        return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
 
     def complete_bytes(self) -> int:
         """The length of the part that can be stored now."""
@@ -176,7 +248,7 @@ class _GrowingFile:
             cut = self._last_entry(offsets, 0, 0)
         if cut or end == "open":
             return cut
-        return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else _word_end(data))
+        return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else word_end(data))
 
     def records(self, data: bytes) -> Iterator[Item]:
         file = self._new_file(data)
@@ -233,7 +305,7 @@ class _GrowingFile:
 
     def _new_file(self, data: bytes) -> LogFile:
         """A parser for these bytes, in the state that the head of the file leaves."""
-        file = LogFile(self._inference, LineCounts())
+        file = LogFile(self._inference, LineCounts(), may_be_table=self._is_table)
         if self._table_head:
             _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
         elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):
@@ -249,10 +321,7 @@ class _GrowingFile:
     def _lines(self, data: bytes) -> list[str]:
         if self._utf_16:
             data = data.decode(self._utf_16, "replace").encode()
-        lines = _decoded(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
-        if max(map(len, lines), default=0) > ENTRY_BYTES:  # a long fragment of JSON would be rejected
-            return [piece for line in lines for piece in (_pieces(line, ENTRY_BYTES) if line[:1] in "{[" else [line])]
-        return lines
+        return _decoded(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
 
 
 def _decoded(data: bytes) -> list[str]:
@@ -262,30 +331,3 @@ def _decoded(data: bytes) -> list[str]:
 
 def _texts(items: Iterable[Item]) -> set[str]:
     return {item.text if isinstance(item, LogRecord) else "" for item in items}
-
-
-def _split_oversized(items: Iterable[Item], message_bytes: int) -> Iterator[Item]:
-    """The same items, with several records in place of one whose text would be truncated."""
-    for item in items:
-        if isinstance(item, LogRecord) and 4 * len(item.text) > message_bytes:
-            yield from (msgspec.structs.replace(item, text=text) for text in _pieces(item.text, message_bytes))
-        else:
-            yield item
-
-
-def _pieces(text: str, most_bytes: int) -> Iterator[str]:
-    """Split a long text between words. JSON stays whole, because it is yet to be parsed."""
-    data, start = text.encode(errors="replace"), 0
-    if len(data) <= most_bytes or json_in(text) is not None:
-        yield text
-        return
-    while piece := data[start : start + most_bytes]:
-        size = _word_end(piece) if start + most_bytes < len(data) else len(piece)
-        yield piece[:size].decode(errors="replace")
-        start += size
-
-
-def _word_end(data: bytes) -> int:
-    """Where to cut UTF-8 that continues: after a separator in its second half, or else before its last character."""
-    separator = max(data.rfind(mark, len(data) // 2) for mark in b" ,\n")
-    return separator + 1 or max(1, len(data) - 4, len(data.rstrip(bytes(range(0x80, 0xC0)))) - 1)

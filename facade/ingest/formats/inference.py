@@ -47,23 +47,22 @@ class Inference:
     Attributes:
         timestamps: reads times without an offset or a year.
         msg_field, time_field: the members with the text and the time, if the user has named them; as in RecordShape.
+        has_batches: a line may be a batch or a request. If not, each entry is one record, and none is an error.
     """
 
     timestamps: Timestamps = field(default_factory=Timestamps)
     msg_field: str = ""
     time_field: str = ""
+    has_batches: bool = True
 
     def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
         """The records of the entries of a log file; a line that only resembles JSON is text."""
         for text, time_ns in entries:
-            if time_ns is None and (value := json_in(text)) is not None:
+            value = json_in(text) if time_ns is None else None
+            if value is not None and (self.has_batches or isinstance(value, dict)):
                 yield from self.of_value(value)
-            elif text.startswith(('{"', "[{")) and len(text.encode()) > SAFE_BYTES:  # as text it would be truncated
-                yield TooLargeError(
-                    f"a line of JSON is malformed, or over the limit of {LINE_BYTES} bytes or {VALUES} values"
-                )
-            elif _BATCH.match(text):
-                yield RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
+            elif self.has_batches and text.startswith(("{", "[{")) and (error := _broken_json(text)):
+                yield error
             else:
                 yield LogRecord(text, {}, time_ns, dated=Dated.GUESSED)
 
@@ -72,7 +71,8 @@ class Inference:
 
         An empty array counts as a blank line, so that the limit on records applies to it.
         """
-        if type(value) is dict and type(value.get("msg") or value.get("message") or value.get("log")) is str:
+        has_text = type(value) is dict and type(value.get("msg") or value.get("message") or value.get("log")) is str
+        if has_text or not self.has_batches:
             yield self.of_object(value)  # the usual case: an object with a text wraps nothing
         elif isinstance(value, list):
             yield from self.of_array(value or [""])
@@ -193,6 +193,15 @@ class Inference:
             given = pop_member(members.copy(), self.time_field)
             return (self.time_field,), as_time(given, self.timestamps) or given, given
         return time_in(members, self.timestamps)
+
+
+def _broken_json(text: str) -> RequestError | None:
+    """An error for a line that only resembles JSON, if storing it as text would lose something."""
+    if text.startswith(('{"', "[{")) and len(text.encode()) > SAFE_BYTES:  # it would be truncated
+        return TooLargeError(f"a line of JSON is malformed, or over the limit of {LINE_BYTES} bytes or {VALUES} values")
+    if _BATCH.match(text):
+        return RequestError('a batch is not valid JSON like {"logs":[{"msg":"disk full"}]}')
+    return None
 
 
 def _other_protocol(value: object) -> RequestError | None:

@@ -39,16 +39,20 @@ class LogFile:
         inference: makes a record of each entry.
         counts: is added to.
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
+        may_be_table: one of the first lines may be a header.
 
     Attributes:
         latest_time: the time of the last dated record.
     """
 
-    def __init__(self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True) -> None:
+    def __init__(
+        self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True, may_be_table: bool = True
+    ) -> None:
         self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines()
+        self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
         self.latest_time: object = None
@@ -80,7 +84,8 @@ class LogFile:
         inference = self._inference
         if not self._has_started:
             self._has_started = True
-            if found := Table.find(lines, inference.timestamps, (inference.msg_field, inference.time_field)):
+            named = inference.msg_field, inference.time_field
+            if self._may_be_table and (found := Table.find(lines, inference.timestamps, named)):
                 header, self._table = found
                 titles = (line for line in lines[:header] if line.strip(' \t,;|"') and not _NOT_A_TITLE.match(line))
                 yield from inference.of_entries(map(LogEntry, titles))

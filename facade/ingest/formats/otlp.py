@@ -19,7 +19,7 @@ from common.errors import MediaTypeError, RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, merged
 from facade.coding import JSON, PROTOBUF, type_and_charset
 from facade.ingest import jsontext
-from facade.ingest.fields import FEWEST_ROWS, TOO_DEEP
+from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT, Raw
 from facade.ingest.names import object_of
@@ -27,6 +27,7 @@ from facade.ingest.records import Item, LogRecord, Reading, RecordRun, is_blank,
 from facade.ingest.turns import checkpoint
 
 DEPTH = 32  # limit on nested values
+TOO_DEEP = "nested too deeply"  # replaces a deeper one
 CACHED_ATTRIBUTES, CACHED_BYTES = 2_048, 200  # most attributes are short, and repeat from record to record
 
 _BUILT_IN = ("severity", "severity_number", "event", "trace_id", "span_id", "scope")  # the first fields of a record

@@ -38,6 +38,7 @@ class OpenFile:
         version: its size on disk and its modification time in nanoseconds, at the last `refresh`.
         birth_ns: when its inode was created, which no program can backdate; 0 if the file system does not tell.
         created_ns: the same, or when it was last modified if that is earlier.
+        old_bytes: how many of its bytes on disk were there when it was opened.
         changed_s: when it was last written, on the clock of `refresh`.
         damage: why decompression ended early, or "".
     """
@@ -49,6 +50,7 @@ class OpenFile:
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.version = [status.st_size, status.st_mtime_ns]
+        self.old_bytes = status.st_size
         self.birth_ns = _created_ns(descriptor)
         self.created_ns = min(self.birth_ns, status.st_mtime_ns)
         self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
@@ -64,6 +66,7 @@ class OpenFile:
         if (version := [status.st_size, status.st_mtime_ns]) == self.version:
             return False
         self.version, self.changed_s = version, now_s
+        self.old_bytes = min(self.old_bytes, status.st_size)
         self._reset()
         return True
 

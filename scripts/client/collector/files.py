@@ -108,6 +108,7 @@ class Files(Source):
             "is_first": stream.offset == stream.start,
             "end": "limit" if stream.offset + len(data) < stream.length else end,
             "fields": stream.fields,
+            "backlog": self._tracker.backlog_bytes(stream),
         }
 
     def _end(self, file: OpenFile, stream: Stream) -> str:

@@ -14,7 +14,7 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
-from itertools import accumulate
+from itertools import accumulate, takewhile
 from pathlib import Path
 from typing import IO, Any
 
@@ -34,6 +34,7 @@ FOLDERS = ("/var/log/journal", "/run/log/journal")
 _FIELDS = {SERVICE: "journal"}
 _CURSOR = re.compile(rb'"__CURSOR" ?: ?"([^"]+)"')
 _CURSOR_BYTES = 512
+_CURSOR_TIME = re.compile(r"(?:^|;)t=([0-9a-f]+)")  # microseconds since 1970
 
 
 class Journal(QueuedSource):
@@ -44,6 +45,11 @@ class Journal(QueuedSource):
         self._folder, self._state, self._reports, self._follows = folder, state, reports, follows
         self._stored: dict[str | None, str] = state.load("cursors", {})  # by folder
         self._left: list[str] = state.load("left entries", [])  # as in a chunk
+        # By folder: the time of the first start, until the entries from before it are stored.
+        self._backlogs: dict[str | None, int] = state.load("journal backlogs", {})
+        if folder is not None and folder not in self._stored:
+            self._backlogs.setdefault(folder, time.time_ns() // 1_000)
+            state.set("journal backlogs", self._backlogs)
         self._active_s = math.inf  # when an entry was last queued or acknowledged
         self._cursor = ""  # of the last queued entry
         self._losses: deque[str] = deque()
@@ -70,7 +76,8 @@ class Journal(QueuedSource):
             sizes = accumulate(len(entry) * 3 // 4 for entry in self._left)  # a 413 may have lowered the limit
             entries = self._left[: max(1, sum(size <= most_bytes for size in sizes))]
             self._sent = 0
-            return Batch([{"entries": entries, "fields": _FIELDS}], {})
+            backlog = len(entries) if self._folder in self._backlogs else 0
+            return Batch([{"entries": entries, "fields": _FIELDS, "backlog": backlog}], {})
         return super().read(most_bytes - left_bytes) if self._entries else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
@@ -78,6 +85,10 @@ class Journal(QueuedSource):
         sent = batch.chunks[0]["entries"]
         self._left = [sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :]
         self._stored |= batch.position
+        if batch.chunks[0].get("backlog", len(sent)) < len(sent):  # from here on, an old time is that of a wrong clock
+            for folder in self._backlogs.keys() & batch.position.keys():
+                del self._backlogs[folder]
+                self._state.set("journal backlogs", self._backlogs)
         self._active_s = time.monotonic()
         self._state.set("left entries", self._left)
         self._state.set("cursors", self._stored)
@@ -99,6 +110,9 @@ class Journal(QueuedSource):
             self._reports.loss(f"the journal's entry {cursor} is cut to the {most_bytes} bytes that a facade takes")
         chunk = entries_chunk((entry[:most_bytes] for entry, _ in entries), _FIELDS)
         chunk |= {"entries": self._left + chunk["entries"], "end": "open"}
+        if first_start_us := self._backlogs.get(self._folder):
+            older = takewhile(lambda entry: _time_us(entry[1]) < first_start_us, entries)
+            chunk["backlog"] = len(self._left) + len(list(older))
         return Batch([chunk], {self._folder: entries[-1][1]})
 
     def _run(self) -> None:
@@ -215,6 +229,10 @@ def _is_denied(file: Path) -> bool:
     except OSError as error:
         return isinstance(error, PermissionError)
     return False
+
+
+def _time_us(cursor: str) -> int:
+    return int(match[1], 16) if (match := _CURSOR_TIME.search(cursor)) else 0
 
 
 def _entry_id(cursor: str) -> list[str]:

@@ -54,9 +54,12 @@ class Tracker:
     ) -> None:
         self._state, self._reports, self._clock = state, reports, clock
         self._listing = Listing(patterns, [*excluded, f"{glob.escape(str(state.folder.resolve()))}/state.*"], reports)
-        self._first_used_ns = dict.fromkeys(patterns, time.time_ns()) | state.load("patterns", {})
+        self._first_listing_ns: int | None = (now_ns := time.time_ns())  # None after the first update
+        self._first_used_ns = dict.fromkeys(patterns, now_ns) | state.load("patterns", {})
         state.set("patterns", self._first_used_ns)
         self.streams = {saved["id"]: Stream(**saved) for saved in state.load_all("stream ")}
+        # Where each backlog ends, by the id of its stream. It is no part of a Stream, so 0.4.0 can read the state.
+        self._backlogs: dict[str, int] = state.load("backlogs", {})
         self.homes: dict[OpenFile, Stream] = {}
         self._home_of: dict[Stream, OpenFile] = {}
         self._relatives = copies.Relatives(self.streams.values())
@@ -110,6 +113,7 @@ class Tracker:
             elif now_s - since_s >= SEARCH_S:
                 self._give_up(stream)
         self._forget_oldest()
+        self._first_listing_ns = None
 
     def verify(self, file: OpenFile) -> bool:
         """True if a file still holds its stream, which otherwise becomes homeless."""
@@ -128,6 +132,12 @@ class Tracker:
 
     def save(self, stream: Stream) -> None:
         self._state.set(f"stream {stream.id}", vars(stream))
+        if not self.backlog_bytes(stream):
+            self._forget_backlog(stream)
+
+    def backlog_bytes(self, stream: Stream) -> int:
+        """How many of the next bytes of a stream were written before the collector first watched for them."""
+        return max(0, self._backlogs.get(stream.id, 0) - stream.offset)
 
     def close(self) -> None:
         while self._files:
@@ -292,6 +302,17 @@ class Tracker:
         written_ns = max(file.version[1], 0 if file.compression else file.birth_ns)  # history may be compressed later
         return not file.name.is_matched and written_ns < self._first_used_ns.get(file.name.pattern, 0)
 
+    def _is_backlog(self, file: OpenFile) -> bool:
+        """True if a file is older than the first use of its pattern. It may also have been moved here since."""
+        first_used_ns: int = self._first_used_ns.get(file.name.pattern, 0)
+        if file.compression or not file.birth_ns:
+            return file.version[1] < first_used_ns or first_used_ns == self._first_listing_ns
+        return file.created_ns < first_used_ns
+
+    def _forget_backlog(self, stream: Stream) -> None:
+        if self._backlogs.pop(stream.id, None) is not None:
+            self._state.set("backlogs", self._backlogs)
+
     def _settle(self, file: OpenFile, stream: Stream | None) -> None:
         """Give a file a homeless stream, or else a new one."""
         if stream:
@@ -300,8 +321,12 @@ class Tracker:
             start, head = file.head()
             stream = Stream(file.name.label, start, head.decode("latin-1"), start, file.created_ns)
             stream.fields = fields_of(file.name.label)
+            if self._is_backlog(file):
+                self._backlogs[stream.id] = file.length() if file.compression else file.old_bytes
+                self._state.set("backlogs", self._backlogs)
             self._relatives.add(stream)
             self.streams[stream.id] = stream
+        file.old_bytes = 0  # another stream in this file would follow a truncation
         stream.gone_at, stream.is_finished = 0.0, False
         self.homes[file], self._home_of[stream] = stream, file
         self._note(file, stream)
@@ -354,6 +379,7 @@ class Tracker:
         for stream in sorted(gone, key=lambda stream: (not stream.is_finished, stream.gone_at))[:-GONE_STREAMS]:
             self._remove_homeless(self.streams.pop(stream.id))
             self._relatives.remove(stream)
+            self._forget_backlog(stream)
             self._state.set(f"stream {stream.id}", None)
 
 

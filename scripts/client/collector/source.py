@@ -89,7 +89,7 @@ class QueuedSource(Source):
 
 
 def entries_chunk(entries: Iterable[bytes], fields: dict[str, str]) -> Chunk:
-    return {"entries": list(map(encoded, entries)), "fields": fields}
+    return {"entries": list(map(encoded, entries)), "fields": fields, "backlog": 0}
 
 
 def encoded(data: bytes) -> str:

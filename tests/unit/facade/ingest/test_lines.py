@@ -1,5 +1,6 @@
 """Tests of facade.ingest.lines: a line means the same, however it arrives."""
 
+import base64
 import hashlib
 import json
 import random
@@ -127,6 +128,11 @@ def _by_otlp_map(http, lines):
     http.simulate_post("/v1/logs", json={"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]})
 
 
+def _by_collector(http, lines):
+    chunk = {"data": base64.b64encode("\n".join(lines).encode()).decode(), "backlog": 0}
+    http.simulate_post("/v1/collect", json={"key": "0" * 32, "chunks": [chunk]})
+
+
 def _by_command(http, lines):
     def store(records, **_):
         path = f"/v1/messages?msg_field={MSG}&time_field={TIME}&key_field={KEY}&results=all"
@@ -158,7 +164,7 @@ def meanings(http):
 
 @pytest.mark.parametrize("wrap", [None, _docker, _cri, _journal, _compose, _syslog])
 @pytest.mark.parametrize(
-    "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command]
+    "send", [_by_file, _by_fluent_bit, _by_filebeat, _by_loki, _by_otlp, _by_otlp_map, _by_command, _by_collector]
 )
 @pytest.mark.slow
 def test_a_line_means_the_same_by_every_route(http, send, wrap):

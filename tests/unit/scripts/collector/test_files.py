@@ -2,7 +2,10 @@
 
 import gzip
 import json
+import os
 import random
+import time
+from datetime import UTC, datetime
 
 import pytest
 
@@ -18,6 +21,11 @@ PYTHON = 'Traceback (most recent call last):\n  File "a.py", line 1, in f\n    g
 JAVA = "java.lang.IllegalStateException: no\nsecond line" + "\n\tat a.B.c(B.java:1)" * 12
 DATED = [f"{TIME} INFO up", f"{TIME} ERROR failed\n{PYTHON}", f"{TIME} INFO query\nSELECT 1\n\nFROM t", f"{TIME} end"]
 UNDATED = ["up", PYTHON, "INFO next", JAVA, "INFO end"]
+DOTNET = [
+    "info: Shop.Cart[14]\n      up",
+    "fail: Shop.Cart[13]\n      no\n      System.Exception: no\n         at A.B()",
+]
+OLD_ROW = "2019-03-01 10:00:00 | order 7"
 LONG = "x" * 16_383 + " "
 
 
@@ -33,6 +41,7 @@ SAMPLES = {
         f'time,level,message\n{TIME},info,a\n{TIME},error,"b\nc, d\ne"\n{TIME},info,f\n{TIME},info,g\n',
         ["a", "b\nc, d\ne", "f", "g"],
     ),
+    "dotnet": ("\n".join([*DOTNET, ""]), DOTNET),
     "docker": (
         docker("a\n", LONG) + docker("b\n", "c\n", stream="stderr") + docker(LONG, *f"z\n{PYTHON}\n".splitlines(True)),
         ["a", "b", "c", f"{LONG}{LONG}z", PYTHON],
@@ -197,3 +206,99 @@ def test_a_line_names_its_service_and_host_before_its_file_does(machine):
 )
 def test_the_service_of_a_path(path, service):
     assert service == fields_of(path)[SERVICE]
+
+
+def with_retention(machine):
+    machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
+
+
+@pytest.mark.parametrize("before", [None, "", f"{OLD_ROW}1\n"], ids=["new file", "empty file", "old file"])
+def test_a_line_that_was_seen_arriving_is_stored_now_and_keeps_an_old_time(machine, before):
+    """Only the backlog is history, even if both are in one request, after a restart, or with a lost answer."""
+    with_retention(machine)
+    if before is not None:
+        machine.write(before)
+    machine.start()
+    machine.fault = "outage"
+    machine.run(1, 0.1)
+    time.sleep(0.02)  # the clock of files is coarse
+    machine.write(f'{OLD_ROW}\nERROR upload failed\n{{"msg":"updated","created":1500000000}}\n')
+    machine.fault = "lost answer"
+    machine.run()
+    machine.fault = None
+    machine.start()
+    machine.run()
+
+    messages = machine.messages()
+    assert [OLD_ROW, "ERROR upload failed", "updated"] == [message["msg"] for message in messages]
+    assert ["2019-03-01T10:00:00Z", None, None] == [message["fields"].get("time") for message in messages]
+    assert 1_500_000_000 == messages[2]["fields"]["created"]
+    assert bool(before) == bool(machine.losses())
+
+
+def test_the_history_in_a_backlog_ends_with_its_last_old_line_before_a_recent_one(machine):
+    with_retention(machine)
+    kept = ["ERROR in doubt", f"{datetime.now(UTC).isoformat()} INFO up", f"{OLD_ROW}3", "ERROR upload failed"]
+    machine.write("\n".join([f"{OLD_ROW}1", "ERROR long ago", f"{OLD_ROW}2", *kept, ""]))
+    machine.start()
+    machine.run()
+
+    assert sorted(kept) == machine.texts()
+    assert "rejected 3" in machine.losses()[0]
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress])
+def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
+    with_retention(machine)
+    machine.start()
+    machine.run(1)
+    os.utime(machine.write(compress(f"{OLD_ROW}\n".encode())), (1_600_000_000, 1_600_000_000))
+    machine.run()
+
+    assert ([], 1) == (machine.texts(), len(machine.losses()))
+
+
+def test_a_line_is_never_a_batch_a_request_or_a_late_header(machine):
+    lines = [
+        *(
+            "INFO importing",
+            "time,level,message",
+            f"{TIME},info,a",
+            '[{"msg":"a"},{"msg":"b"}]',
+            '{"logs":[{"msg":"a"}]}',
+        ),
+        *('{"logs":[{"msg":"cut', '{"resourceLogs":[]}', '{"streams":[{"values":[]}]}', '{"index":{}}'),
+    ]
+    machine.start()
+    for text in ("\n".join(lines), *lines):
+        machine.write(f"{text}\n")
+        machine.run(3, 0.5)
+
+    assert sorted(lines * 2) == sorted("\n".join(machine.texts()).split("\n"))
+    assert [] == machine.losses()
+
+
+@pytest.mark.parametrize("name", ["msg", "stack_trace", "error"])
+def test_a_value_that_does_not_fit_is_stored_once_in_parts(machine, name):
+    """Each part has the level and the small fields."""
+    trace = "\n\tat a.B.c(B.java:1)".join(["no", *[""] * 2_000, "\nCaused by: disk", *[""] * 2_000])
+    record = {"msg": "failed", "level": "error", "order": 7, name: {"stack": trace} if name == "error" else trace}
+    machine.write(f"{json.dumps(record)}\nnext\n")
+    machine.start()
+    for machine.fault in ("lost answer", None):
+        machine.run(2)
+
+    parts = machine.messages("level=error order=7")
+    assert "".join(part["msg"] for part in parts).endswith(trace)
+    assert f"1/{len(parts)}" == parts[0]["fields"]["threefold.part"]
+    assert 1 == len(machine.texts('"Caused by"')) == len(machine.texts("next"))
+
+
+def test_a_prefix_without_a_colon_may_name_this_machine_or_one_of_the_first_lines(machine, monkeypatch):
+    monkeypatch.setattr("socket.gethostname", lambda: "box.example.org")
+    machine.start()
+    for text in ("mail cron[7]: ran", "box billing invoice sent", "mail billing invoice sent", "some billing problem"):
+        machine.write(f"Nov 24 08:00:00 {text}\n")
+        machine.run(3, 0.5)
+
+    assert ["box", "mail"] == [message["fields"]["host"] for message in machine.messages("@service=billing")]

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from facade.ingest.maker import MessageMaker
 from scripts.client import UnavailableError
 from scripts.client.collector import delivery
 from scripts.client.collector.journal import Journal
@@ -27,10 +28,12 @@ def printed(text, **fields):
 
 def collect(machine, entries, requests=100):
     """Run a collector, and kill it after some requests. True if it has stored everything."""
-    lines = [json.dumps(entry | {"__CURSOR": str(index)}).encode() + b"\n" for index, entry in enumerate(entries)]
+    lines = [json.dumps({"__CURSOR": str(index)} | entry).encode() + b"\n" for index, entry in enumerate(entries)]
 
     def journalctl(*options):
-        start = next((int(option.partition("=")[2]) for option in options if option.startswith("--cursor")), 0)
+        start = next(
+            (int(option.partition("=")[2].partition(";")[0]) for option in options if option.startswith("--cursor")), 0
+        )
         return nullcontext(SimpleNamespace(stdout=io.BytesIO(b"".join(lines[start:])), wait=lambda: 0))
 
     with closing(State(machine.logs / "state")) as state, suppress(UnavailableError):
@@ -101,3 +104,16 @@ def test_a_folder_that_cannot_be_followed_is_reported(machine, capsys, names, wa
 
     output = capsys.readouterr().err
     assert warning in output if warning else not output
+
+
+def test_only_the_entries_from_before_the_first_start_are_history(machine):
+    """Later, an old time is that of a clock that is not set yet."""
+    machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
+    old_us, entries = 1_500_000_000 * 10**6, []
+    for text, time_us in (("history", old_us), ("up", time.time_ns() // 1_000 + 10**7), ("booted", old_us)):
+        entries.append(
+            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": f"{len(entries)};t={time_us:x}"}
+        )
+        assert collect(machine, entries, requests=4)
+
+    assert ["booted", "up"] == machine.texts()

@@ -1,0 +1,133 @@
+"""Divides a record that does not fit a message into several, so that nothing of it is truncated.
+
+The first part has the start of the text. The rest follows, and then each field that is too large, as `name: value`.
+All parts have the time of the record and its small fields, so a search by level or service finds each of them.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
+
+import msgspec
+
+from common.config import Limits
+from common.formats.values import Numeral, unique
+from common.formats.wrappers import as_unicode, layers
+from common.protocol.content import canonical
+from common.protocol.search import NAME_CHARACTERS
+from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
+from facade.ingest.jsontext import json_in
+from facade.ingest.records import LogRecord
+from facade.ingest.turns import checkpoint
+
+PART = "threefold.part"  # such as 2/3
+SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
+SPARE_FIELDS, SPARE_BYTES = 2, 256  # for PART, and for the note on spellings or a time that cannot be stored
+STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
+
+Leaf = tuple[str, Any]  # a dotted name and its value
+
+
+class Divider:
+    """Divides records whose lines have been read.
+
+    Args:
+        limits: on texts and fields.
+        shared, defaults: the further fields of all records, as for FieldEncoder.
+    """
+
+    def __init__(self, limits: Limits, shared: Mapping[str, Any], defaults: Mapping[str, Any]) -> None:
+        self._limits = limits
+        self._encoder = FieldEncoder(limits, shared, defaults)
+        self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
+        self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
+
+    def divided(self, records: list[LogRecord]) -> Iterable[LogRecord]:
+        """The same records, with the parts of each that does not fit in its place."""
+        if self._encoder.are_ordinary([record.text for record in records], [record.fields for record in records]):
+            return records
+        return (part for record in records for part in self._parts(record))
+
+    def _parts(self, record: LogRecord) -> Iterator[LogRecord]:
+        checkpoint()
+        if self._encoder.are_ordinary([record.text], [record.fields]):
+            yield record
+            return
+        leaves, most_bytes = _leaves(record.fields), self._limits.message_bytes
+        texts, fields = [*_pieces(record.text, most_bytes)], record.fields
+        has_room = self._free_fields > 0 and self._free_bytes > 0  # else even the shortest line would be divided
+        if has_room and not self._are_stored_whole(fields, leaves):
+            fields, others = self._chosen(leaves, self._free_bytes)
+            texts += _pieces(_as_text(others, record.text), most_bytes)
+        if len(texts) == 1:
+            yield msgspec.structs.replace(record, fields=fields)
+            return
+        repeated, _ = self._chosen(leaves, min(self._free_bytes, most_bytes // 8))
+        for number, text in enumerate(texts, 1):
+            checkpoint()
+            # The first part keeps the key, and no other record's key depends on how many parts there are.
+            key, own = (record.key, fields) if number == 1 else (f"{record.key}.{number}", repeated)
+            yield msgspec.structs.replace(record, text=text, fields={**own, PART: f"{number}/{len(texts)}"}, key=key)
+
+    def _are_stored_whole(self, fields: Mapping[str, Any], leaves: list[Leaf]) -> bool:
+        """True if no name and no value would be truncated, even beside PART. Excess fields may go into REST."""
+        below_long_names = sum(len(name) + len(json_of(value)) for name, value in leaves if len(name) > STEM_CHARACTERS)
+        if below_long_names > LONG_CHARACTERS // 2:
+            return False
+        stored = json_in(self._encoder.encode_one("-", {**fields, PART: " " * SMALL_BYTES})[1])
+        return bool(stored) and CUT not in stored and (DROPPED not in stored or REST in stored)
+
+    def _chosen(self, leaves: list[Leaf], free_bytes: int) -> tuple[dict[str, Any], list[Leaf]]:
+        """The fields that fit into so many bytes, and the others."""
+        ranks = []
+        for index, (name, value) in enumerate(leaves):
+            checkpoint()
+            if len(name) <= STEM_CHARACTERS:
+                size = len(as_unicode(canonical(as_unicode(name)) + json_of(scalar(value))).encode()) + len(":,_99")
+                size *= 2 if type(value) is Numeral else 1  # a note repeats its spelling
+                ranks.append((max(size, SMALL_BYTES), not IMPORTANT.fullmatch(name), index, size))
+        kept = set[int]()
+        for _, _, index, size in sorted(ranks):
+            if size <= free_bytes and len(kept) < self._free_fields:
+                kept.add(index)
+                free_bytes -= size
+        others = [leaf for index, leaf in enumerate(leaves) if index not in kept]
+        return unique([leaves[index] for index in sorted(kept)]), others
+
+
+def word_end(data: bytes) -> int:
+    """Where to cut UTF-8 that continues: after a line or a word in its second half, or before its last character."""
+    half = len(data) // 2
+    if (line_end := data.rfind(b"\n", half)) >= 0:
+        return line_end + 1
+    separator = max(data.rfind(mark, half) for mark in b" ,")
+    return separator + 1 or max(1, len(data) - 4, len(data.rstrip(bytes(range(0x80, 0xC0)))) - 1)
+
+
+def _pieces(text: str, most_bytes: int) -> Iterator[str]:
+    data, start = as_unicode(text).encode(), 0
+    while piece := data[start : start + most_bytes]:
+        size = word_end(piece) if start + most_bytes < len(data) else len(piece)
+        yield piece[:size].decode(errors="replace")
+        start += size
+
+
+def _leaves(members: Mapping[str, Any], prefix: str = "") -> list[Leaf]:
+    """The values with their dotted names. An object below a name that is too long is one value."""
+    leaves: list[Leaf] = []
+    for name, value in members.items():
+        checkpoint()
+        if isinstance(value, dict) and len(prefix) + len(name) <= STEM_CHARACTERS:
+            leaves += _leaves(value, f"{prefix}{name}.")
+        elif value is not None:
+            leaves.append((prefix + name, value))
+    return leaves
+
+
+def _as_text(leaves: list[Leaf], text: str) -> str:
+    """A line for each field, except those that are in the text of their record anyway."""
+
+    def line(name: str, value: object) -> str:
+        return f"{name}: {value if isinstance(value, str) else json_of(value)}"
+
+    in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _leaves(layer.members)}
+    return "\n".join(written for leaf in leaves if (written := line(*leaf)) not in in_text)
