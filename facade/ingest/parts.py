@@ -14,6 +14,7 @@ from common.formats.values import Numeral, unique
 from common.formats.wrappers import as_unicode, layers
 from common.protocol.content import canonical
 from common.protocol.search import NAME_CHARACTERS
+from common.query.levels import level_of
 from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.jsontext import json_in
 from facade.ingest.records import LogRecord
@@ -21,7 +22,7 @@ from facade.ingest.turns import checkpoint
 
 PART = "threefold.part"  # such as 2/3
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
-SPARE_FIELDS, SPARE_BYTES = 2, 256  # for PART, and for the note on spellings or a time that cannot be stored
+SPARE_FIELDS, SPARE_BYTES = 3, 256  # for PART, a level, and a time that cannot be stored
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
 
 Leaf = tuple[str, Any]  # a dotted name and its value
@@ -62,6 +63,8 @@ class Divider:
             yield msgspec.structs.replace(record, fields=fields)
             return
         repeated, _ = self._chosen(leaves, min(self._free_bytes, most_bytes // 8))
+        if (level := level_of(record.text, fields)) and not level_of("", repeated):  # only the text's start names it
+            repeated.setdefault("level", level)
         for number, text in enumerate(texts, 1):
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
@@ -97,8 +100,9 @@ class Divider:
 def word_end(data: bytes) -> int:
     """Where to cut UTF-8 that continues: after a line or a word in its second half, or before its last character."""
     half = len(data) // 2
-    if (line_end := data.rfind(b"\n", half)) >= 0:
-        return line_end + 1
+    for line_end in (b"\n", rb"\n"):  # the second is that within JSON
+        if (start := data.rfind(line_end, half)) >= 0:
+            return start + len(line_end)
     separator = max(data.rfind(mark, half) for mark in b" ,")
     return separator + 1 or max(1, len(data) - 4, len(data.rstrip(bytes(range(0x80, 0xC0)))) - 1)
 
