@@ -11,9 +11,11 @@ the first record that is recent, and undated lines belong to it only if another 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
+from common.formats.timestamps import EARLIEST_NS
 from common.formats.traces import FLAT_LINES, shows_time
-from facade.ingest.maker import StorableTimes, ns_of, with_time
+from facade.ingest.maker import StorableTimes, ns_of_each, with_time
 from facade.ingest.records import Dated, LogRecord
+from facade.ingest.turns import slices
 
 MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when its message is made
 
@@ -21,8 +23,7 @@ MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when 
 def with_storable_times(records: Iterable[LogRecord], storable: StorableTimes, backlog: float) -> Iterator[LogRecord]:
     """The same records, whose lines have been read. The first `backlog` of them were not seen arriving."""
     held: list[LogRecord] = []  # undated records that have got an old time from a neighbour
-    for index, record in enumerate(records):
-        time_ns = ns_of(record.time)
+    for index, (record, time_ns) in enumerate(_with_times_ns(records)):
         if 0 < time_ns < storable.start + MARGIN_NS:
             storable.verify()
         is_old = storable.days and 0 < time_ns < storable.start + MARGIN_NS
@@ -43,6 +44,11 @@ def with_storable_times(records: Iterable[LogRecord], storable: StorableTimes, b
     yield from map(_dated_now, held)
 
 
+def _with_times_ns(records: Iterable[LogRecord]) -> Iterator[tuple[LogRecord, int]]:
+    for some in slices(records):
+        yield from zip(some, ns_of_each([record.time for record in some]), strict=True)
+
+
 def _has_own_time(record: LogRecord) -> bool:
     return record.dated is not Dated.GUESSED or shows_time(record.text)
 
@@ -50,7 +56,7 @@ def _has_own_time(record: LogRecord) -> bool:
 def _dated_now(record: LogRecord) -> LogRecord:
     if _has_own_time(record):
         written = record.time
-        if type(written) is int and written == ns_of(written):  # a parser has converted it
+        if type(written) is int and written >= EARLIEST_NS:  # a parser has converted it
             seconds, nanoseconds = divmod(written, 10**9)
             fraction = f".{nanoseconds:09}".rstrip("0").rstrip(".")
             written = f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}{fraction}Z"

@@ -183,7 +183,7 @@ class MessageMaker:
     def _of_records(
         self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
     ) -> Iterator[MessageRun | RequestError]:
-        now_ms, times_ns = self._now_ms(), _times_ns(records.times)
+        now_ms, times_ns = self._now_ms(), ns_of_each(records.times)
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
@@ -249,7 +249,7 @@ def _keys(keys: list[str], client: str, topic: str) -> list[str]:
     return keys
 
 
-def _times_ns(given: list[Any]) -> list[int]:
+def ns_of_each(given: list[Any]) -> list[int]:
     """`ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
     kinds = set() if type(given[0]) is str else set(map(type, given))
     if kinds == {int} and min(given) >= SMALLEST_NS:
