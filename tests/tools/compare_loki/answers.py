@@ -6,8 +6,8 @@ from urllib.parse import urlencode
 
 import urllib3
 
-from tests.tools.compare_loki.cases import ALL_LINES, Case, selector_of
-from tests.tools.compare_loki.streams import END_MS, MS, START_MS, push_body
+from tests.tools.compare_loki.cases import selector_of, whole_case
+from tests.tools.compare_loki.streams import MS, push_body
 
 TIMEOUT_S = 120.0
 # A busy machine may fence a node, which then answers 503 for a moment.
@@ -73,7 +73,7 @@ class Server:
 
     def levels(self, stream):
         """The `detected_level` of each line of a stream."""
-        answer = self.ask(Case("query_range", selector_of(stream.labels), START_MS - 1, END_MS + 2, limit=ALL_LINES))
+        answer = self.ask(whole_case(selector_of(stream.labels))._replace(categorize=False))
         assert 200 == answer.status, answer.error
         by_time = {item.time_ns: dict(item.labels).get("detected_level") for item in answer.items}
         return [by_time.get(line.time_ms * MS) or "unknown" for line in stream.lines]

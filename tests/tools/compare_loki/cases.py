@@ -104,10 +104,12 @@ def stream_cases(streams):
         queries.append(selector_of(stream.labels))
         if stream.format in {"json", "logfmt"}:
             queries.append(f"{selector_of(stream.labels)} | {stream.format}")
-    return [
-        Case("query_range", query, START_MS - 1_000, END_MS + 1_000, limit=ALL_LINES, categorize=True)
-        for query in queries
-    ]
+    return [whole_case(query) for query in queries]
+
+
+def whole_case(query):
+    """A request for all lines of a log query."""
+    return Case("query_range", query, START_MS - 1_000, END_MS + 1_000, limit=ALL_LINES, categorize=True)
 
 
 def list_cases(streams):
@@ -260,12 +262,11 @@ class _Pipeline:
             path = rng.choice(paths)
             if rng.random() < 0.2:
                 path = rng.choice(("http", "tags", "tags[0]", "error", "app", "missing")) if parser == "json" else "job"
-            if rng.random() < 0.3 and path.isidentifier():
-                parameters[path] = path
-                self._add({path: values.get(path, "")})
-            else:
-                parameters[name] = f'{name}="{path}"'
-                self._add({name: values.get(path, "")})
+            if path in parameters:  # Loki's logfmt would fill only one of the two names, at random.
+                continue
+            is_short = rng.random() < 0.3 and path.isidentifier()
+            parameters[path] = path if is_short else f'{name}="{path}"'
+            self._add({path if is_short else name: values.get(path, "")})
         return f"| {parser} {', '.join(parameters.values())}"
 
     def _extraction(self):
