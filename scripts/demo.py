@@ -37,7 +37,7 @@ BEFORE_KILL, AFTER_KILL = 200, 400  # messages that the clients post before and 
 TRAFFIC_S = 10.0  # longest wait for these messages
 MAP_S = 30.0  # longest wait for the map to have all messages; the last member needs some seconds after a kill
 ALERT_S = 30.0  # longest wait for the notification
-RULE, QUERY, ERROR = "payments", "service=billing level>=error", "payment 4711 failed: card declined"
+RULE, QUERY, ERROR = "payments", "@service=billing level>=error", "payment 4711 failed: card declined"
 
 
 class Receiver(HTTPServer):

@@ -120,6 +120,8 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     line = without_colours(text.partition("\n")[0]).rstrip()
     if "=" not in line or len(line) > LINE_CHARACTERS:
         return {}
+    if line[-1].isalnum() and "=" not in line.rpartition(" ")[2]:  # a word follows, as in most sentences
+        return {}
     start = _start_of_pairs(line)
     if opening := _OPENING.get(line[-1]):
         last = _LAST_PAIRS.findall(line, start)[-1:]
@@ -133,11 +135,14 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     if "," in rest or ";" in rest:
         rest = " ".join(_LAST_PAIRS.findall(rest))
     fields = _fields_of(_PAIRS.findall(rest))
-    return {name: value for name, value in fields.items() if name and value != ""}
+    if "" in fields or "" in fields.values():
+        return {name: value for name, value in fields.items() if name and value != ""}
+    return fields
 
 
 def _start_of_pairs(line: str) -> int:
-    match = _UP_TO_LAST_PAIRS.match(line)
+    skipped = line.rfind(" ", 0, line.find("=")) + 1  # these words are no pairs, but a quote may begin among them
+    match = _UP_TO_LAST_PAIRS.match(line, 0 if '"' in line[:skipped] else skipped)
     return match.end() if match else len(line)
 
 

@@ -13,6 +13,7 @@ then replaces it, provided that it has a usual name and an offset, and can be st
 
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
+from functools import lru_cache
 from itertools import groupby
 from types import NoneType
 from typing import Any
@@ -204,15 +205,9 @@ class LineReader:
             return ()
         known = _flat(self._defaults, record.shared, record.fields)
         room = self._most_fields - len(known) - len(sources.NOTE_OF)  # a pair must not displace another field
-        added: dict[str, Any] = {}
-        for name, value in pairs.items():
-            if len(added) < room and not name.startswith(_OWN_PREFIX):
-                free = name
-                while free in added or (free in known and known[free] not in (value, line_of(value))):
-                    free += "_extracted"
-                if free not in known:
-                    added[free] = value
-        if any(map(is_read, added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
+        is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
+        added = pairs if is_usual else _beside(known, pairs, room)
+        if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
             added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
             added = {name: value for name, value in added.items() if name not in known}
         record.fields = {**record.fields, **added}
@@ -346,6 +341,24 @@ def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:
     """The service or the host of a record; "" for none."""
     names = {name: line_of(fields[name]) for name in _SOURCE_FIELDS.intersection(fields)}
     return next(iter(sources.source_of(subject, text, names).values()), "")
+
+
+def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> dict[str, Any]:
+    """At most `room` pairs that say something new. One that contradicts a known field is named NAME_extracted."""
+    added: dict[str, Any] = {}
+    for name, value in pairs.items():
+        if len(added) < room and not name.startswith(_OWN_PREFIX):
+            free = name
+            while free in added or (free in known and known[free] not in (value, line_of(value))):
+                free += "_extracted"
+            if free not in known:
+                added[free] = value
+    return added
+
+
+@lru_cache(maxsize=256)
+def _has_level_names(names: tuple[str, ...]) -> bool:
+    return any(map(is_read, names))
 
 
 def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:

@@ -41,7 +41,7 @@ def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str |
 
     \b
     Whose error rate is the highest?
-      'service=api | stats count() as n, count() if (level>=error) as errors
+      '@service=api | stats count() as n, count() if (level>=error) as errors
        by customer | math errors / n as rate | where n>100 | sort rate desc
        | limit 10'
     """  # noqa: D301 (click keeps the lines after a backspace)

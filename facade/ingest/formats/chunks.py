@@ -149,7 +149,7 @@ class ChunkReader:
         result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
 
     def _of_chunk(self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes) -> Iterator[LogRecord]:
-        reader = LineReader(self._inference.timestamps, storable, self._limits.fields)
+        reader = LineReader(self._inference.timestamps, storable, self._limits.fields, self._defaults)
         if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
             reader.hosts |= {own_host, own_host.partition(".")[0]}
 

@@ -137,9 +137,12 @@ class Inference:
         return record
 
     def _is_job_a_label(self, members: Mapping[str, object], text_name: str, time_name: str) -> bool:
-        """True if a shipper has written an object. It has a shipper's name for the text or the time, and no level."""
+        """True if a shipper has written an object. It has a shipper's name for the text or the time, and no level.
+
+        The collector, which has no batches, sends only the lines of applications.
+        """
         is_shipped = text_name == "log" or Dated.by(time_name, members) is Dated.SHIPPED
-        return is_shipped and type(members[JOB]) is str and not level_fields(tuple(members))
+        return self.has_batches and is_shipped and type(members[JOB]) is str and not level_fields(tuple(members))
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""
