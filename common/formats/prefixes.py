@@ -122,27 +122,26 @@ def is_unmistakable(line: str, hosts: Container[str] = ()) -> bool:
     return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
 
 
-def _without_colon(line: str, hosts: Container[str]) -> re.Match[str] | None:
-    """The match of WITHOUT_COLON, if there is evidence that its two words are a host and a program."""
-    if not (match := WITHOUT_COLON.match(line, 0, LINE_CHARACTERS)):
-        return None
-    priority, stamp, host, program = match.groups()
-    if host in ("stdout", "stderr") or _is_false(priority, host, program, None, has_pid=False):
-        return None
-    if "@cee:" in match[0]:
-        return match
-    if _is_prose(f"- {program}"):
-        return None
-    if host in hosts:
-        is_host = True
+def names_host(match: re.Match[str], hosts: Container[str]) -> bool:
+    """True if there is evidence that the two words in a match of WITHOUT_COLON are a host and a program."""
+    priority, stamp, host, program = match.group("bare_priority", "bare_stamp", "bare_host", "bare_program")
+    has_cookie = "@cee:" in match[0]
+    if has_cookie or host in hosts:
+        is_host = host not in ("stdout", "stderr")
     elif priority:  # RFC 3164 has the host here, but some devices leave it out
         is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _is_prose(f"{host} -")
         is_host = bool(_USUAL_HOST.fullmatch(host)) or not is_word
     else:
-        is_host = bool(_OF_DAEMON.fullmatch(stamp) and _USUAL_HOST.fullmatch(host))
-    if not is_host or ((usual := PREFIX.match(line, 0, LINE_CHARACTERS)) and usual["title"]):
-        return None
-    return match
+        is_host = bool(_USUAL_HOST.fullmatch(host) and _OF_DAEMON.fullmatch(stamp))
+    if not is_host or _is_false(priority, host, program, None, has_pid=False):
+        return False
+    has_title = (usual := PREFIX.match(match.string, 0, LINE_CHARACTERS)) and usual["title"]
+    return has_cookie or not (has_title or _is_prose(f"- {program}"))
+
+
+def _without_colon(line: str, hosts: Container[str]) -> re.Match[str] | None:
+    match = WITHOUT_COLON.match(line, 0, LINE_CHARACTERS)
+    return match if match and names_host(match, hosts) else None
 
 
 @lru_cache(maxsize=256)

@@ -21,7 +21,7 @@ from typing import Any
 from common.config import Limits
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line, pairs_at_end
-from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable
+from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable, names_host
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
@@ -55,8 +55,8 @@ SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Informa
 _MAY_HAVE_FIELDS = lazy_regex(
     r"(?![A-Za-z]++ [A-Za-z])"  # rules out most sentences at once
     rf"{PREFIX.pattern}(?(priority)|(?(stamp)|(?(container)|(?:\s*+\{{|{STARTS_WITH_PAIR.pattern}|stdout |stderr ))))"
-    rf"|(?=[<\d]|... [ \d])(?![^ ]++ ++(?:INFO|DEBUG|WARN|WARNING|ERROR) ){WITHOUT_COLON.pattern}"
-    r'|[^"]*+(?:(?<=\] )"|""\ \[)',
+    r'|[^"]*+(?:(?<=\] )"|""\ \[)'
+    rf"|(?=[<\d]|... [ \d])(?![^ ]++ ++(?:INFO|DEBUG|WARN|WARNING|ERROR) ){WITHOUT_COLON.pattern}",
     re.ASCII,
 )
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
@@ -100,7 +100,7 @@ class LineReader:
         for item in items:
             if type(item) is LogRecord:
                 self.read(item)
-            elif type(item) is RecordRun and not item.is_read and not _is_plain(item):
+            elif type(item) is RecordRun and not item.is_read and not _is_plain(item, self.hosts):
                 yield from map(self.read, item.records())
                 continue
             yield item
@@ -144,7 +144,7 @@ class LineReader:
         """Change a record by what its line holds, and return it."""
         text, given = record.text, record.fields
         prose = "" if record.reading is Reading.VERBATIM else text
-        if prose and (ESCAPE in text or _MAY_HAVE_FIELDS.match(text)):
+        if prose and (ESCAPE in text or _has_layers(_MAY_HAVE_FIELDS.match(text), self.hosts)):
             text, prose = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
@@ -302,9 +302,15 @@ def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]
             prefix[name], prefix[f"prefix.{name}"] = value, prefix[name]
 
 
-def _is_plain(run: RecordRun) -> bool:
+def _has_layers(match: re.Match[str] | None, hosts: Container[str]) -> bool:
+    """True for a match of _MAY_HAVE_FIELDS, unless it is only a time before two ordinary words."""
+    return match is not None and (not match["bare_host"] or names_host(match, hosts))
+
+
+def _is_plain(run: RecordRun, hosts: Container[str]) -> bool:
     """True if reading would change no record."""
-    if not all(run.times) or any(map(_MAY_HAVE_FIELDS.match, run.texts)):
+    matches = filter(None, map(_MAY_HAVE_FIELDS.match, run.texts))
+    if not all(run.times) or any(_has_layers(match, hosts) for match in matches):
         return False
     joined = "".join(run.texts)
     if ESCAPE in joined or ("=" in joined and any(map(pairs_at_end, run.texts))):
