@@ -80,8 +80,14 @@ class Search(NamedTuple):
     tree: Annotated[str, Meta(max_length=TREE_CHARACTERS)] = ""
 
     @classmethod
-    def of(cls, condition: Condition | StagedQuery) -> "Search":
-        return cls(tree=msgspec.json.encode(_as_extractions(condition) or condition).decode())
+    def of(cls, query: Condition | StagedQuery, *, is_for_earlier_releases: bool = True) -> "Search":
+        """The search of a query. Nodes of 0.4.0 refuse one that is not for them, which they would misunderstand."""
+        encoded: Expression
+        if is_for_earlier_releases:
+            encoded = _as_extractions(query) or query
+        else:
+            encoded = query if isinstance(query, StagedQuery) else StagedQuery(query, ())
+        return cls(tree=msgspec.json.encode(encoded).decode())
 
     def __bool__(self) -> bool:
         """False if there is no condition."""

@@ -13,12 +13,12 @@ import math
 import re
 from decimal import Decimal
 
-from common.query.text import HOST_NOTE, SERVICE_NOTE, SPELLINGS
+from common.query.text import HIDDEN, SPELLINGS
 
 MARK = "\0"  # JSON has this character only as an escape
 
 _NOTE_START = f',"{SPELLINGS}":"'
-_SOURCE_NOTE = re.compile(rf',"(?:{re.escape(SERVICE_NOTE)}|{re.escape(HOST_NOTE)})":"(?>(?:[^"\\]++|\\.)*)"')
+_HIDDEN_MEMBER = re.compile(rf',"(?:{"|".join(map(re.escape, sorted(HIDDEN)))})":"(?>(?:[^"\\]++|\\.)*)"')
 _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})?")
 
 
@@ -42,15 +42,15 @@ def as_sent(fields: str) -> str:
     """Stored fields with their numbers as they were sent.
 
     The note is removed, unless it does not fit the fields, or has digits that a client would lose by decoding floats.
-    The notes of the service and the host are removed too.
+    The HIDDEN notes are always removed.
     """
-    return _without_sources(_respelled(fields))
+    return _without_hidden(_respelled(fields))
 
 
-def _without_sources(fields: str) -> str:
-    if SERVICE_NOTE not in fields and HOST_NOTE not in fields:
+def _without_hidden(fields: str) -> str:
+    if '"threefold.' not in fields:
         return fields
-    members = _SOURCE_NOTE.sub("", "," + fields[1:-1])
+    members = _HIDDEN_MEMBER.sub("", "," + fields[1:-1])
     return "{" + members[1:] + "}"
 
 

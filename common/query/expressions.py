@@ -21,7 +21,7 @@ class Value(PlanNode, frozen=True):
         function: a scalar function of one text that is applied to the cell, such as "seconds"; or "".
     """
 
-    source: Name | Builtin
+    source: Annotated[str, Meta(min_length=1)] | Builtin  # a label of LogQL may be longer than a Name
     function: _FunctionName = ""
 
     def __post_init__(self) -> None:

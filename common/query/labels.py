@@ -9,6 +9,7 @@ import re
 from collections.abc import Container, Iterable, Mapping
 from typing import NamedTuple
 
+from common.query.loki.parsers import sanitised
 from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import LABEL_MARK, Builtin, Subject
 
@@ -17,7 +18,7 @@ SERVICE_NAME, DETECTED_LEVEL = "service_name", "detected_level"
 SERVICE_LABELS = (SERVICE_NAME, "service", "app", "container", "job")  # the first of them names the service
 DEFAULTS = {SERVICE_NAME: "unknown_service", DETECTED_LEVEL: "unknown"}
 
-_SUBJECT = re.compile(r"\0label:(|line|json|logfmt):(\w*):(.*)", re.DOTALL)
+_SUBJECT = re.compile(rf"{LABEL_MARK}(|line|json|logfmt):(\w*):([^\0]*)\0?(.*)", re.DOTALL)
 
 
 class Label(NamedTuple):
@@ -27,16 +28,20 @@ class Label(NamedTuple):
         or_label: the name of a stored label that stands in for an absent value.
         or_text: the last fallback. "line" is the whole text. "json" is the message inside the text if that is a JSON
             object, and else the whole text. "logfmt" does the same for any wrapper.
+        reading: what a record from Loki's push route has instead; see `common.query.loki.readings`.
+            Facades of 0.4.0 send none, and treat such a record as any other.
     """
 
     name: str
     or_label: str = ""
     or_text: str = ""
+    reading: str = ""
 
     @property
     def subject(self) -> str:
         """What stands for the label wherever a term, a stage or a table takes the name of a field."""
-        return f"{LABEL_MARK}{self.or_text}:{self.or_label}:{self.name}"
+        subject = f"{LABEL_MARK}{self.or_text}:{self.or_label}:{self.name}"
+        return f"{subject}\0{self.reading}" if self.reading else subject
 
     @property
     def wrapper_start(self) -> str | None:
@@ -61,8 +66,8 @@ class Label(NamedTuple):
 def label_of(subject: Subject) -> Label | None:
     """The label that a subject stands for; None for any other subject."""
     if isinstance(subject, str) and (parts := _SUBJECT.fullmatch(subject)):
-        or_text, or_label, name = parts.groups()
-        return Label(name, or_label, or_text)
+        or_text, or_label, name, reading = parts.groups()
+        return Label(name, or_label, or_text, reading)
     return None
 
 
@@ -84,7 +89,7 @@ def is_in_line(field: str, stream_labels: Container[str]) -> bool:
 @functools.lru_cache(maxsize=16_384)
 def label_name(field: str) -> str:
     """The name of a field as a label: `resource.k8s.pod.name` becomes `k8s_pod_name`, and `2xx` becomes `_2xx`."""
-    return re.sub(r"[^A-Za-z0-9_]|^(?=[0-9])", "_", composed(field.removeprefix("resource.") or field))
+    return sanitised(composed(field.removeprefix("resource.") or field))
 
 
 def labels_of(fields: Mapping[str, FieldValue], level: str) -> dict[str, str]:

@@ -14,8 +14,10 @@ from common.formats.wrappers import unwrapped
 from common.query import sources, tree
 from common.query.labels import is_in_line, label_of, labels_of
 from common.query.levels import level_of
+from common.query.loki import notes
+from common.query.loki.readings import decode_reading
 from common.query.masking import error_of, form_of, with_error
-from common.query.text import NOTES, FieldValue, as_text, composed, fields_of, folded
+from common.query.text import LAYOUT, NOTES, FieldValue, as_text, composed, fields_of, folded
 from common.query.tree import (
     Builtin,
     Condition,
@@ -61,6 +63,11 @@ class DecodedMessage:
     def labels(self) -> dict[str, str]:
         """The stored fields, the service and the level, as Loki's API names them."""
         return labels_of(self.fields, self.level)
+
+    @cached_property
+    def pushed(self) -> notes.PushedEntry:
+        """What a shipper has pushed through Loki's API. Only a message with the field LAYOUT has that."""
+        return notes.restore(self._text, self.fields, self.level)
 
     def strings_in_line(self, stream_labels: tuple[str, ...]) -> list[str]:
         """The values of the fields that a line filter of LogQL searches."""
@@ -216,13 +223,16 @@ class DecodedMessage:
                 return {subject: shown_name(self._topic)}
             case Builtin.SERVICE | Builtin.HOST:
                 return sources.source_of(subject, self._text, self.fields)
-            case Builtin.ANY_TEXT:
+            case Builtin.ANY_TEXT | Builtin.ANY_VALUE:
                 return self._texts
             case _:
                 return self._values_named(subject)
 
     def _values_named(self, subject: str) -> dict[Subject, str]:
         if label := label_of(subject):
+            if label.reading and LAYOUT in self.fields:
+                found = decode_reading(label.reading).of_entry(self.pushed)
+                return {subject: found} if found else {}
             found = self.labels.get(label.name) or self.labels.get(label.or_label)
             if label.or_text and not found:
                 unwraps = label.wrapper_start is not None and self._text.startswith(label.wrapper_start)

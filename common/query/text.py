@@ -9,10 +9,11 @@ import re
 import unicodedata
 
 SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`
-LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.loki.notes`
+LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.query.loki.notes`
 SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of `common.query.sources.NOTE_OF`
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
 NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE))
+HIDDEN = NOTES - {SPELLINGS}  # responses never have these
 
 FieldValue = str | int | float | bool
 

@@ -96,6 +96,7 @@ _Cursor = Annotated[str, Meta(pattern=f"^({UUID})?$")]
 _Position = Annotated[str, Meta(pattern=r"^\s*(now|p1\.[A-Za-z0-9_-]+)?\s*$")]
 _Wanted = Annotated[str, Meta(max_length=CONTAINS_CHARACTERS)]
 _Extras = Literal["level", "matches", "text", "level,matches", "level,text", "matches,text", "level,matches,text"]
+_PUSHED_TIME = {"time": (Literal["auto", "sender"], "`sender` keeps each pushed time, whatever time its line has")}
 _PARSE = {"parse": (Literal["auto", "none"], "`none` stores each line verbatim, without the fields that it holds")}
 _Name = Annotated[str, Meta(max_length=NAME_CHARACTERS)]
 _Batch = Annotated[list[NewRecord], Meta(min_length=1, max_length=Limits().batch_messages)]
@@ -632,7 +633,7 @@ ROUTES: Mapping[str, Route] = {
             {204: {}},
             _WRITE_FAILS,
             {JSON: loki.LokiPush, PROTOBUF: bytes},
-            query=_PARSE | _INTO_TOPIC,
+            query=_PARSE | _PUSHED_TIME | _INTO_TOPIC,
             headers=_TENANT,
             response_headers=_NODE,
         ),

@@ -247,6 +247,7 @@ class LineReader:
             may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
             is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
+            is_same = is_same or _rounds_pushed_time(record, time)
             if is_same and (written is time or not says_more(written)):
                 for name in names:
                     del members[name]
@@ -262,6 +263,8 @@ class LineReader:
             self._take_syslog_time(record)
         if record.time and record.dated is Dated.SHIPPED:
             if not is_exact(written) or (time_ns := ns_of(time)) not in self._storable_ns:
+                return False
+            if _rounds_pushed_time(record, time_ns):  # the pushed one is more precise, and orders the stream
                 return False
             time = time_ns
             if abs(time_ns - ns_of(record.time)) >= SAME_TIME_NS:
@@ -293,6 +296,17 @@ class LineReader:
                     fields[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
+
+
+def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
+    """True if a time is that of Loki's shipper with fewer digits, such as whole seconds."""
+    if not record.push:
+        return False
+    time_ns = ns_of(time)
+    unit_ns = 10**9
+    while time_ns % unit_ns:
+        unit_ns //= 10
+    return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns
 
 
 def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]) -> None:

@@ -24,6 +24,7 @@ from common.errors import RequestError
 from common.formats.values import Numeral, merged
 from common.protocol.content import Message
 from common.topics import key_prefix
+from facade.ingest import layouts
 from facade.ingest.fields import FieldEncoder
 from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint, slices
@@ -207,7 +208,10 @@ class MessageMaker:
                 members = [with_time(fields, name or "time", time) for name, time, fields in given]
                 run_type = UndatedRun
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            yield run_type(made, *encoder.encode(run.texts, members), _keys(run.keys, client, topic), topic=topic)
+            texts, fields = encoder.encode(run.texts, members)
+            if run.pushes:
+                fields = layouts.with_notes(run.pushes, texts, fields)
+            yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
 
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:

@@ -61,6 +61,14 @@ class Dated(enum.Enum):
         return Dated.SHIPPED if is_shipped else Dated.LOGGED
 
 
+class Push(Struct, gc=False):
+    """What a shipper has sent through Loki's API, before any parsing."""
+
+    line: str
+    labels: Mapping[str, Any]
+    metadata: Mapping[str, Any]
+
+
 class LogRecord(Struct, gc=False):
     """A record of a shipper. Invalid values are converted or truncated; the record is kept.
 
@@ -71,6 +79,7 @@ class LogRecord(Struct, gc=False):
         shared: further fields, such as labels. They are encoded once for consecutive records with the same object.
         nearby_time: that of its neighbours in a file, which it gets if its line has none.
         has_job_of_line: its field `job`, if it has one, is a member of a JSON line, not a shipper's label.
+        push: what its notes must restore, if it comes from Loki's API.
     """
 
     text: str
@@ -83,6 +92,7 @@ class LogRecord(Struct, gc=False):
     dated: Dated = Dated.SHIPPED
     nearby_time: object = None
     has_job_of_line: bool = False
+    push: Push | None = None
 
 
 class RecordRun(Struct, gc=False):
@@ -98,6 +108,7 @@ class RecordRun(Struct, gc=False):
     keys: list[str]
     shared: Mapping[str, Any] = NO_FIELDS
     is_read: bool = False  # `lines` has made it
+    pushes: list[Push] | None = None
 
     @classmethod
     def of(cls, records: list[LogRecord]) -> Self:
@@ -109,6 +120,7 @@ class RecordRun(Struct, gc=False):
             [record.time_field for record in records],
             [record.key for record in records],
             records[0].shared,
+            pushes=[record.push for record in records if record.push] if records[0].push else None,
         )
 
     def records(self) -> Iterator[LogRecord]:
@@ -120,7 +132,13 @@ class RecordRun(Struct, gc=False):
             return self
         rows = slice(start, end)
         return RecordRun(
-            self.texts[rows], self.fields[rows], self.times[rows], self.time_fields[rows], self.keys[rows], self.shared
+            self.texts[rows],
+            self.fields[rows],
+            self.times[rows],
+            self.time_fields[rows],
+            self.keys[rows],
+            self.shared,
+            pushes=self.pushes and self.pushes[rows],
         )
 
 

@@ -8,7 +8,9 @@ import lark
 from lark import Token
 
 from common.errors import RequestError
-from common.loki.stages import (
+from common.query import quantities
+from common.query.labels import LABEL_NAME
+from common.query.loki.stages import (
     Comparison,
     Decolorize,
     Drop,
@@ -27,8 +29,6 @@ from common.loki.stages import (
     Template,
     TextParser,
 )
-from common.query import quantities
-from common.query.labels import LABEL_NAME
 from facade.logql import literals, syntax
 from facade.logql.metrics.operators import of_numbers
 from facade.logql.syntax import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
@@ -116,10 +116,10 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return label, label if path is None else self.name(path)
 
     def json(self, *paths: tuple[str, str]) -> FieldParser:
-        return FieldParser("json", tuple((label, literals.field_of_path(path)) for label, path in paths))
+        return FieldParser("json", tuple((label, literals.keys_of_path(path)) for label, path in paths))
 
     def logfmt(self, *paths: tuple[str, str]) -> FieldParser:
-        return FieldParser("logfmt", paths)
+        return FieldParser("logfmt", tuple((label, (key,)) for label, key in paths))
 
     def text_parser(self, kind: Token, expression: str) -> TextParser:
         return TextParser(kind.value.lower(), expression)

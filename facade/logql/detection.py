@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from common.query import quantities
+from common.query.loki.line import LabelledLine
 from facade.logql.lines import LABEL_BYTES
-from facade.logql.pipeline import LabelledLine
 from facade.logql.source import LogSource
 
 FieldType = Literal["string", "int", "float", "boolean", "duration", "bytes"]
@@ -55,7 +55,7 @@ def fields(source: LogSource, lines: Iterable[LabelledLine]) -> dict[str, Detect
     """The structured metadata of some lines, and the labels that their pipeline has made or that a parser would."""
     detected = defaultdict[str, DetectedField](DetectedField)
     for line in source.paced(lines):
-        for name, value, parser, json_path in source.paced(_fields_of(source, line)):
+        for name, value, parser, json_path in source.paced(_fields_of(line)):
             entry = detected[name]
             if value not in entry.values:
                 source.memory.add(LABEL_BYTES + len(value))
@@ -66,9 +66,9 @@ def fields(source: LogSource, lines: Iterable[LabelledLine]) -> dict[str, Detect
     return dict(detected)
 
 
-def _fields_of(source: LogSource, line: LabelledLine) -> Iterator[tuple[str, str, str, tuple[str, ...]]]:
+def _fields_of(line: LabelledLine) -> Iterator[tuple[str, str, str, tuple[str, ...]]]:
     for name, value in line.labels.items():
-        if name in line.parsed or name not in source.labels:
+        if name in line.parsed or name not in line.stream:
             yield name, value, "", ()
 
 

@@ -1,19 +1,25 @@
 """The labels in use, and their values: what Grafana's label browser and variables list."""
 
+import json
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import closing
 
 from common.errors import RequestError, TableLimitError
-from common.loki.stages import FilterGroup, LabelMatcher, LogQuery
+from common.protocol.messages import Read
+from common.protocol.search import Search
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.labels import Label
-from common.query.plan import Plan
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import LogQuery
+from common.query.message import DecodedMessage
+from common.query.plan import Plan, StagedQuery, combined
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
-from facade.logql.lines import LABEL_BYTES, LineScanner
-from facade.logql.pipeline import LogPipeline
+from common.query.tree import Condition, Contains, Not, Or
+from facade.logql.lines import LABEL_BYTES
 from facade.logql.source import LogSource
-from facade.logql.translation import Translation
+from facade.logql.translation import IS_PUSHED, NO_LABEL, Translation, either, selected_subject
 
 COMBINATIONS = 100_000
 _TOO_MANY = (
@@ -23,45 +29,65 @@ _TOO_MANY = (
 
 
 def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[str]:
-    """The configured labels that some selected line has, in ascending order.
+    """The names of the labels of the selected streams, in ascending order."""
+    selected = Translation(query).query
+    of_pushed = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
+    rows = _distinct(source, [of_pushed], [_search(selected, IS_PUSHED)], after, before)
+    found = {name for (encoded,) in rows for name in json.loads(encoded)}
 
-    Each search continues to the next line with a label that is still missing, so indexes skip most of the range.
-    """
-    missing = set(source.labels)
-    while missing:
-        has_any = FilterGroup("or", tuple(LabelMatcher(name, "!=", "") for name in sorted(missing)))
-        pipeline = LogPipeline(LogQuery(query.selector, (has_any,)))
-        if not (entries := LineScanner(source, pipeline).first(after, before, 1)):
+    # In other records, each search continues to the next one with a label that is still missing, so indexes skip most.
+    while missing := sorted(set(source.labels) - found):
+        has_any = Or(tuple(Contains(Label(name).subject, "") for name in missing))
+        request = Read(after=after, before=before, search=_search(selected, Not(IS_PUSHED), has_any), limit=1)
+        with closing(source.pages(request, 1)) as pages:
+            message = next((message for page in pages for message in page.entries), None)
+        if not message:
             break
-        after, line = entries[0]
-        missing -= line.labels.keys()
-    return sorted(set(source.labels) - missing)
+        after = message.id
+        found.update(DecodedMessage(message.msg, message.fields).labels.keys() & missing)
+    return sorted(found)
 
 
-def combinations(
-    source: LogSource, labels: Sequence[str], queries: Iterable[LogQuery], after: str, before: str
+def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
+    """The values of a label in the selected streams, in ascending order."""
+    rows = _distinct(source, [selected_subject(label)], [Translation(query).search], after, before)
+    return [value for (value,) in rows if value]
+
+
+def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
+    """The labels of each stream that any of the queries selects."""
+    subjects = [either(Label(name).subject, PushReading(Asked.NOTHING)) for name in source.labels]
+    subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
+    searches = (Translation(query).search for query in queries)
+    label_sets = set[tuple[tuple[str, str], ...]]()
+    for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
+        labels = {name: value for name, value in zip(source.labels, of_others, strict=True) if value}
+        label_sets.add(tuple((json.loads(of_pushed) if of_pushed else labels).items()))
+    return list(map(dict, sorted(label_sets)))
+
+
+def _search(*conditions: Condition | StagedQuery) -> Search:
+    return Search.of(combined(conditions), is_for_earlier_releases=False)
+
+
+def _distinct(
+    source: LogSource, subjects: Sequence[str], searches: Iterable[Search], after: str, before: str
 ) -> list[tuple[str, ...]]:
-    """The distinct values that some labels have together in the lines of any query, ascending; "" for an absent one.
+    """The values that some subjects have together in the matches of any search, ascending; "" for an absent one.
 
     Raises:
         RequestError: there are too many.
     """
-    by = tuple(Dimension(name, Value(Label(name).subject)) for name in labels)
+    by = tuple(Dimension(f"key{index}", Value(subject)) for index, subject in enumerate(subjects))
     plan = Plan((Stats((Aggregate("count()", "count"),), by), Limit(COMBINATIONS + 1)))
     distinct: dict[tuple[str, ...], None] = {}  # unlike a set it keeps the order of the table, which is quick to sort
-    for query in source.paced(queries):
+    for search in source.paced(searches):
         try:
-            for *values, _count in source.rows(Translation(query, source.labels).search, after, before, plan):
-                source.memory.add(sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
-                distinct[tuple(value or "" for value in values)] = None
+            for *keys, _count in source.rows(search, after, before, plan):
+                source.memory.add(sum(LABEL_BYTES + sys.getsizeof(key) for key in keys))
+                distinct[tuple(key or "" for key in keys)] = None
         except TableLimitError as error:  # its advice is in the language of tables
             raise RequestError(_TOO_MANY) from error
         if len(distinct) > COMBINATIONS:
             raise RequestError(_TOO_MANY)
     return sorted(distinct)
-
-
-def streams(source: LogSource, selectors: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
-    """The label sets of the streams that any selector finds. Raises RequestError if there are too many."""
-    rows = combinations(source, source.labels, selectors, after, before)
-    return [{name: value for name, value in zip(source.labels, row, strict=True) if value} for row in rows]

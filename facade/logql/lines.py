@@ -9,13 +9,14 @@ from itertools import islice
 from typing import NamedTuple
 
 from common.errors import RequestError
-from common.loki.stages import Drop, FilterGroup, Keep, LabelMatcher, LineFilter, PipelineStage, TextParser
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Read
 from common.query.cost import cost_of
+from common.query.loki import extraction, filters
+from common.query.loki.line import LabelledLine
+from common.query.loki.stages import Drop, FilterGroup, Keep, LabelMatcher, LineFilter, PipelineStage, TextParser
 from common.query.tree import Builtin
-from facade.logql import extraction, filters
-from facade.logql.pipeline import LabelledLine, LogPipeline
+from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.offload import offloaded
 from facade.scheduler import connection_closed

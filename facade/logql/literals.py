@@ -4,7 +4,7 @@ import re
 
 from common import durations
 from common.errors import RequestError
-from common.loki.stages import Placeholder, Template
+from common.query.loki.stages import Placeholder, Template
 from facade.logql.syntax import UnsupportedError
 
 PLACEHOLDERS = 200  # limit for one template
@@ -37,13 +37,13 @@ def duration_ms(text: str) -> int:
     return milliseconds
 
 
-def field_of_path(path: str) -> str:
-    """The dotted name under which ingestion stores a JSON path such as `request.headers["User-Agent"]`."""
+def keys_of_path(path: str) -> tuple[str, ...]:
+    """The keys in a JSON path such as `request.headers["User-Agent"]`."""
     if re.search(r"\[\s*[0-9]+\s*\]", rest := _PATH_STEP.sub("", path)):
         raise UnsupportedError(f"the array index in the json path {path[:100]!r}", "an array is one field")
     if rest or not path:
         raise RequestError(f'expected a json path such as request.headers["User-Agent"], not {path[:100]!r}')
-    return ".".join(plain or quoted for plain, quoted in _PATH_STEP.findall(path))
+    return tuple(plain or quoted for plain, quoted in _PATH_STEP.findall(path))
 
 
 def template_of(text: str) -> Template:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, cast
 from msgspec.structs import astuple
 
 from common.errors import QueryError, RequestError
-from common.loki.stages import LogQuery, Node
+from common.query.loki.stages import LogQuery, Node
 from facade.logql.syntax import Query, UnsupportedError, Unwrap
 
 if TYPE_CHECKING:

@@ -1,4 +1,4 @@
-"""The syntax tree of metric queries; `common.loki.stages` has that of log queries.
+"""The syntax tree of metric queries; `common.query.loki.stages` has that of log queries.
 
 Both have only the supported constructs. `facade.logql.parser` refuses the others.
 """
@@ -6,7 +6,7 @@ Both have only the supported constructs. `facade.logql.parser` refuses the other
 from typing import Literal
 
 from common.errors import RequestError
-from common.loki.stages import Comparison, LogQuery, Node
+from common.query.loki.stages import Comparison, LogQuery, Node
 
 BinaryOperator = Literal["+", "-", "*", "/", "%", "^", "or", "and", "unless"] | Comparison
 LineFunction = Literal["count_over_time", "rate", "bytes_over_time", "bytes_rate", "absent_over_time"]

@@ -1,8 +1,11 @@
 """Translates a log query to a search.
 
-The translation walks through the stages, and tracks from which subject the line and each label come. A filter on such
-values becomes a condition for the nodes. A filter on a value that only the facade can format is left to
-`facade.logql.pipeline`, which gives each stage the same meaning for a single line.
+A search covers two kinds of records at once:
+
+- For those from Loki's push route, the nodes apply the stages themselves; see `common.query.loki.readings`.
+- For all others, ingestion has made the fields. The translation walks through the stages, and tracks from which subject
+  the line and each label come. A filter on such values becomes a condition for the nodes. A filter on a value that only
+  the facade can format is left to `facade.logql.pipeline`.
 """
 
 import enum
@@ -12,7 +15,12 @@ from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.formats.wrappers import TEXT_NAMES
-from common.loki.stages import (
+from common.protocol.search import TREE_CHARACTERS, Search
+from common.query.labels import Label, extracted_name, label_name, label_of, may_read_text
+from common.query.loki import extraction, filters
+from common.query.loki.line import ERROR_LABELS
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import (
     SAME_LINE,
     Decolorize,
     Drop,
@@ -30,26 +38,24 @@ from common.loki.stages import (
     Template,
     TextParser,
 )
-from common.protocol.search import TREE_CHARACTERS, Search
-from common.query.labels import Label, extracted_name, label_name, label_of, may_read_text
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.stages.base import RowStage
 from common.query.stages.extract import Extract
 from common.query.stages.where import Where
 from common.query.syntax.conditions import TERMS
-from common.query.tree import EVERYTHING, And, Builtin, Condition, Subject
-from facade.logql import extraction, filters
-from facade.logql.syntax import UnsupportedError
+from common.query.text import LAYOUT
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
 
 MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # after a parser, the text replaces a missing one
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
-ERROR_LABELS = ("__error__", "__error_details__")  # always empty
 # No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
+NO_LABEL = Label("no label").subject  # nor this one
+IS_PUSHED = Contains(LAYOUT, "")
 
 
 class Derived(enum.Enum):
-    """A value that the nodes do not have."""
+    """A value that the nodes do not have for the records of other routes."""
 
     ABSENT = enum.auto()  # no line has it
     FORMATTED = enum.auto()  # the facade computes it for each line
@@ -70,20 +76,33 @@ def stored_subject(label: str, parsers: set[str]) -> str:
     return Label(label).subject
 
 
+def either(stored: str, pushed: PushReading) -> str:
+    """The subject that gives a reading for pushed records, and the subject of a label for all others."""
+    return (label_of(stored) or Label(stored))._replace(reading=pushed.encoded()).subject
+
+
+def selected_subject(label: str) -> str:
+    """The subject of a label as a selector sees it."""
+    return either(Label(label).subject, PushReading(Asked.STREAM_LABEL, label))
+
+
 class Translation:
     """What the nodes can do for a log query. The constructor raises RequestError.
 
     Attributes:
         query, search: find all lines of the log query. Unless `is_exact`, they also find others.
         stream_labels: the given labels and those in the selector, which line filters do not search.
-        line: the source of the line after the last stage.
-        remaining: the stages without the filters that the search applies.
+        remaining, stages_for_pushed: for each kind of record, the stages that the facade must apply to what it finds.
+        refusal: the construct that cannot work on a record of another route, with advice. Pushed records allow it.
     """
 
     def __init__(self, log: LogQuery, stream_labels: Iterable[str] = ()) -> None:
         self.stream_labels = tuple(sorted({*stream_labels, *(matcher.label for matcher in log.selector)}))
-        self.line: Source = Builtin.TEXT
+        self._line: Source = Builtin.TEXT
         self.remaining: list[PipelineStage] = []
+        self.stages_for_pushed = [stage for stage in log.stages if not isinstance(stage, LineFilter | LabelMatcher)]
+        self.refusal: tuple[str, str] | None = None
+        self._all_stages = log.stages
         self._sources: dict[str, Source] = dict.fromkeys(ERROR_LABELS, Derived.ABSENT)  # of the changed labels
         self._kept: set[str] | None = None  # after `keep`, the unchanged labels that still exist
         self._named: list[str] = []
@@ -95,19 +114,14 @@ class Translation:
 
         if sum(map(_size, (*log.selector, *log.stages))) > TERMS:
             raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
-        for stage in (*log.selector, *log.stages):
-            if isinstance(stage, LineFilter):
-                self._filter(stage)
-            elif isinstance(stage, LabelFilter):
-                self._filter(self._with_text_fallback(stage))
-            else:
-                self._transform(stage)
+        self._select(log.selector)
+        self._add_stages(log.stages)
         first, *later = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
         for stage_of_search, condition in zip(self._stages, later, strict=True):
             stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
-        self.search = Search.of(self.query)
+        self.search = Search.of(self.query, is_for_earlier_releases=False)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
 
@@ -121,11 +135,39 @@ class Translation:
         """The labels that the stages make or keep by name, without those that are dropped later."""
         return [label for label in dict.fromkeys(self._named) if self.source(label) is not Derived.ABSENT]
 
+    def subject(self, label: str, asked: Asked = Asked.LABEL) -> str | None:
+        """The subject of a label after the last stage; None if only the facade can compute it."""
+        return self._with_reading(self.source(label), PushReading.after(self._all_stages, asked, label))
+
+    def line_subject(self) -> str | None:
+        """The same for the line."""
+        if isinstance(self._line, Derived):
+            return None
+        stored = self._line if isinstance(self._line, str) else WHOLE_LINE
+        return either(stored, PushReading.after(self._all_stages, Asked.LINE))
+
+    def key(self, label: str, *, of_pushed: bool, of_others: bool) -> str | None:
+        """Like `subject`, but the label may count for only one kind of records."""
+        reading = PushReading.after(self._all_stages, Asked.LABEL, label) if of_pushed else PushReading(Asked.NOTHING)
+        return self._with_reading(self.source(label) if of_others else Derived.ABSENT, reading)
+
+    def key_of_all_labels(self, without: Iterable[str]) -> str:
+        """The subject for all labels of a pushed record, except for some."""
+        stages = (*self._all_stages, Drop(tuple(sorted(without))))
+        return either(NO_LABEL, PushReading.after(stages, Asked.ALL_LABELS))
+
     def source(self, label: str) -> Source:
-        """The source of a label after the last stage."""
+        """The source of a label after the last stage, in records of other routes."""
+        if self.refusal:
+            return Derived.FORMATTED
         if label in self._sources:
             return self._sources[label]
         return self._subject(label) if self._kept is None or label in self._kept else Derived.ABSENT
+
+    def _with_reading(self, source: Source, reading: PushReading) -> str | None:
+        if source is Derived.FORMATTED:
+            return None
+        return either(source if isinstance(source, str) else NO_LABEL, reading)
 
     def _subject(self, label: str) -> str:
         return stored_subject(label, self._parsers)
@@ -146,20 +188,53 @@ class Translation:
                     return FilterGroup("and", (stage, FilterGroup("or", fallback)))
         return stage
 
+    def _select(self, selector: Iterable[LabelMatcher]) -> None:
+        for matcher in selector:
+            self._conditions[0].append(filters.label_condition(matcher, selected_subject))
+
+    def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
+        needs_pipeline = False
+        for index, stage in enumerate(stages):
+            if not isinstance(stage, LineFilter | LabelFilter):
+                self._transform(stage)
+            elif isinstance(stage, LabelMatcher) and self._is_as_sent(stage.label, stages[:index]):
+                self._filter_both_kinds(stage)
+            else:
+                self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
+                needs_pipeline = True
+        if needs_pipeline:
+            passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
+            self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
+
+    def _is_as_sent(self, label: str, earlier: tuple[PipelineStage, ...]) -> bool:
+        return not PushReading.after(earlier, Asked.LABEL, label).stages and self.source(label) == Label(label).subject
+
+    def _filter_both_kinds(self, matcher: LabelMatcher) -> None:
+        """One condition serves all records, so cubes can count its matches."""
+        subject = either(Label(matcher.label).subject, PushReading(Asked.LABEL, matcher.label))
+        self._conditions[-1].append(filters.label_condition(matcher, lambda _: subject))
+
     def _filter(self, stage: LineFilter | LabelFilter) -> None:
+        """Filter the records of other routes, on the nodes if they can."""
+
         def subject_of(label: str) -> Subject | None:
             return None if isinstance(source := self.source(label), Derived) else source
 
         if isinstance(stage, LineFilter):
-            if not isinstance(self.line, Derived):
-                subject = Builtin.ANY_TEXT if self.line is Builtin.TEXT else self.line
-                self._conditions[-1].append(filters.line_condition(stage, subject, self.stream_labels))
-            elif filters.line_condition(stage, Builtin.TEXT) != EVERYTHING:
-                self.remaining.append(stage)
-        elif Derived.FORMATTED in map(self.source, filters.labels_in(stage)):
+            subject = Builtin.ANY_TEXT if self._line is Builtin.TEXT else self._line
+            is_formatted = isinstance(subject, Derived)
+            condition = filters.line_condition(
+                stage, Builtin.TEXT if isinstance(subject, Derived) else subject, self.stream_labels
+            )
+        else:
+            is_formatted = any(self.source(test.label) is Derived.FORMATTED for test in filters.tests_in(stage))
+            condition = filters.label_condition(stage, str if is_formatted else subject_of)
+        if condition == EVERYTHING:
+            return
+        if is_formatted:
             self.remaining.append(stage)
         else:
-            self._conditions[-1].append(filters.label_condition(stage, subject_of))
+            self._conditions[-1].append(Or((IS_PUSHED, condition)))
 
     def _transform(self, stage: PipelineStage) -> None:
         self.remaining.append(stage)
@@ -169,10 +244,10 @@ class Translation:
             case TextParser():
                 self._extract(stage)
             case LineFormat(template) if template != SAME_LINE:
-                self.line = self._source_of_template(template)
-                self._is_line_ingested = self._is_stored_message(self.line)
+                self._line = self._source_of_template(template)
+                self._is_line_ingested = self._is_stored_message(self._line)
             case Decolorize():
-                self.line = Derived.FORMATTED
+                self._line = Derived.FORMATTED
             case LabelFormat(assignments):
                 for label, value in assignments:
                     self._assign(label, value)
@@ -182,17 +257,17 @@ class Translation:
                 self._keep(choices)
 
     def _parse_fields(self, parser: FieldParser) -> None:
+        reason = "lines that did not come through Loki's API were parsed when they were stored"
         if not self._is_line_ingested:
-            raise UnsupportedError(
-                f"`{parser.kind}` after `line_format`", "lines are parsed when they are stored; use regexp or pattern"
-            )
-        if self._remover and not parser.paths:
-            raise UnsupportedError(
-                f"`{parser.kind}` after `{self._remover}`", f"write | {parser.kind} | {self._remover} …"
+            self.refusal = f"`{parser.kind}` after `line_format`", f"{reason}; use regexp or pattern"
+        elif self._remover and not parser.paths:
+            self.refusal = (
+                f"`{parser.kind}` after `{self._remover}`",
+                f"{reason}; write | {parser.kind} | {self._remover} …",
             )
         self._parsers.add(parser.kind)
-        for label, field in parser.paths:
-            subject = self._subject(label_name(field))
+        for label, path in parser.paths:
+            subject = self._subject(label_name(".".join(path)))
             self._sources[label] = Derived.FORMATTED if self._is_extracted(subject) else subject
             self._named.append(label)
 
@@ -204,9 +279,10 @@ class Translation:
 
     def _extract(self, parser: TextParser) -> None:
         """On the nodes, a stage overwrites the subjects of its labels in the lines that fit it."""
-        stage = extraction.stage_of(parser, self.line if isinstance(self.line, str) else WHOLE_LINE)
+        line = self._line if isinstance(self._line, str) else WHOLE_LINE
+        stage = extraction.stage_of(parser, either(line, PushReading(Asked.NOTHING)))
         self._named += stage.names
-        if isinstance(self.line, Derived) or len(self._stages) == SEARCH_STAGES:
+        if isinstance(self._line, Derived) or len(self._stages) == SEARCH_STAGES:
             self._sources |= dict.fromkeys(stage.names, Derived.FORMATTED)
             return
         self._stages.append(stage)
@@ -220,8 +296,8 @@ class Translation:
         for label in (*aliases, *stage.names):
             if not self._is_unchanged(label):
                 self._sources[label] = Derived.FORMATTED
-        if is_overwritten(self.line):
-            self.line = Derived.FORMATTED
+        if is_overwritten(self._line):
+            self._line = Derived.FORMATTED
 
     def _assign(self, label: str, value: str | Template) -> None:
         if isinstance(value, str):
@@ -250,7 +326,7 @@ class Translation:
             case (Placeholder(str(label)),):
                 return self.source(label)
             case (Placeholder(None),):
-                return WHOLE_LINE if self.line is Builtin.TEXT else self.line
+                return WHOLE_LINE if self._line is Builtin.TEXT else self._line
         return Derived.FORMATTED
 
     def _drop(self, choices: tuple[str | LabelMatcher, ...]) -> None:

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from common import ids
 from common.errors import RequestError, TableLimitError
-from common.loki.stages import LabelMatcher, LogQuery
 from common.query.expressions import Aggregate, Dimension, Value
-from common.query.labels import Label
+from common.query.loki.readings import Asked, PushReading
+from common.query.loki.stages import LabelMatcher, LogQuery
 from common.query.plan import Plan
 from common.query.schema import TIME
 from common.query.stages.math import Math
@@ -25,7 +25,7 @@ from facade.logql.metrics.ranges import SERIES_LABELS
 from facade.logql.metrics.vectors import Labels
 from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
-from facade.logql.translation import WHOLE_LINE, Translation
+from facade.logql.translation import WHOLE_LINE, Translation, either, selected_subject
 
 SAMPLED_LINES = 100  # at each end of the range, for the mean size of a line
 
@@ -115,8 +115,8 @@ def _sizes(
     """The bytes for each time and each combination of values. Unlike a range function, a period includes its start."""
     if len(names) > SERIES_LABELS:
         raise RequestError(f"a volume has over {SERIES_LABELS} labels; {_FEWER}")
-    keys = tuple(Dimension(f"key{index}", Value(Label(name).subject)) for index, name in enumerate(names))
-    total = (Aggregate("size", "sum", Value(WHOLE_LINE, "length")),)
+    keys = tuple(Dimension(f"key{index}", Value(selected_subject(name))) for index, name in enumerate(names))
+    total = (Aggregate("size", "sum", Value(either(WHOLE_LINE, PushReading(Asked.LINE)), "length")),)
     if periods.step_ms:
         Grid.covering(*periods)  # refuses too many steps
         stats = Stats(total, (*keys, Dimension("start", Value(TIME))))

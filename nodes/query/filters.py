@@ -17,10 +17,13 @@ from common.query import tree, words
 from common.query.arrow import strings
 from common.query.arrow.columns import constant
 from common.query.cost import STEP_WORK, TimeBudget, term_cost
-from common.query.labels import is_in_line, label_of
-from common.query.text import NOTES, composed
+from common.query.labels import Label, is_in_line, label_of
+from common.query.loki import required
+from common.query.loki.readings import Asked, decode_reading
+from common.query.text import LAYOUT, NOTES, composed
 from common.query.tree import Builtin
 from nodes.query import colours, masking, parsing_terms, pruning, sources, substrings
+from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
@@ -95,7 +98,7 @@ class Evaluator:
 
     def _test_subject(self, term: tree.Term, wanted: pa.Array) -> Iterator[pa.Array]:
         """The results of a term for the columns that its subject stands for."""
-        batch, index = self._batch, self._index
+        index = self._index
 
         def may_pass(column: str) -> bool:
             return not index or column in pruning.columns_for(term, index)
@@ -103,25 +106,40 @@ class Evaluator:
         if isinstance(term.subject, str):
             if not index or pruning.may_pass(term, index):
                 yield from self._test_named(term, term.subject, wanted)
-        elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT):
+        elif term.subject not in (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.ANY_VALUE):
             yield self._test_column(term, self._derived_column(term.subject))
         elif may_pass(TEXT_COLUMN):
             yield self._test_texts(term, wanted)
-        if term.subject is Builtin.ANY_TEXT:
-            is_searched = partial(_searches_field, term)
-            for name in filter(is_searched, batch.columns):
-                if may_pass(FIELD + name) and (mask := self._test_field(term, batch, name, wanted)).true_count:
-                    yield pc.and_(mask, batch.is_text(name))
-            if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
-                members = batch.overflow()
-                members = members.filter(pc.and_(mask, members.is_text))
-                searched = pa.array(map(is_searched, members.names.dictionary.to_pylist()), pa.bool_())
-                yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(searched.take(members.names.indices)))
+        if term.subject in (Builtin.ANY_TEXT, Builtin.ANY_VALUE):
+            yield from self._test_all_fields(term, wanted, may_pass)
+
+    def _test_all_fields(
+        self, term: tree.Term, wanted: pa.Array, may_pass: Callable[[str], bool]
+    ) -> Iterator[pa.Array]:
+        batch, is_searched = self._batch, partial(_searches_field, term)
+        needs_strings = term.subject is Builtin.ANY_TEXT
+        for name in filter(is_searched, batch.columns):
+            if may_pass(FIELD + name) and (mask := self._test_field(term, batch, name, wanted)).true_count:
+                yield pc.and_(mask, batch.is_text(name)) if needs_strings else mask
+        if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
+            members = batch.overflow()
+            members = members.filter(pc.and_(mask, members.is_text) if needs_strings else mask)
+            searched = pa.array(map(is_searched, members.names.dictionary.to_pylist()), pa.bool_())
+            yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(searched.take(members.names.indices)))
 
     def _test_named(self, term: tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
-        if label_of(name):
-            return (self._test_column(term, column) for column in sources.columns_of(self._fields, name))
+        if label := label_of(name):
+            return iter([self._test_label(term, label, wanted)])
         return (self._test_field(term, self._fields, stored, wanted) for stored in spellings_of(self._fields, name))
+
+    def _test_label(self, term: tree.Term, label: Label, wanted: pa.Array) -> pa.Array:
+        if _runs_stages(term) and (layouts := self._batch.field(LAYOUT)) is not None:
+            # Restoring a line takes many times as long as looking for words in its stored values.
+            wanted = pc.and_(wanted, layouts.is_valid())
+            wanted = pc.and_(wanted, self.evaluate(required.for_term(term, label), wanted))
+            if not wanted.true_count:
+                return wanted
+        return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget))
 
     def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
         batch, index, masks = self._batch, self._index, []
@@ -283,6 +301,8 @@ def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition
     """Simple terms on fields, then words, which shapes often decide, then the others; otherwise in written order."""
 
     def rank(term: tree.Term) -> int:
+        if _runs_stages(term):
+            return 3
         if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
             return 1 if isinstance(term, tree.Contains) and not _is_verbatim(term) else 2
         return 0 if pruning.is_cheap(term) and term.subject not in (Builtin.SERVICE, Builtin.HOST) else 2
@@ -290,8 +310,16 @@ def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition
     return sorted(operands, key=lambda operand: max((rank(term) for term, _ in tree.terms(operand)), default=0))
 
 
+def _runs_stages(term: tree.Term) -> bool:
+    """True for the term that applies the stages of LogQL. Only pushed records can pass it."""
+    label = label_of(term.subject)
+    return bool(label and label.reading and decode_reading(label.reading).asked is Asked.PASSES)
+
+
 def _searches_field(term: tree.Term, name: str) -> bool:
-    """True if a term on ANY_TEXT tests the strings of a field."""
+    """True if a term on ANY_TEXT or ANY_VALUE tests a field."""
+    if term.subject is Builtin.ANY_VALUE:
+        return True
     return name not in NOTES and (not isinstance(term, tree.LineRegex) or is_in_line(name, term.stream_labels))
 
 

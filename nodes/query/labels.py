@@ -21,7 +21,7 @@ def first_values(length: int, columns: Iterable[pa.Array]) -> pa.Array:
     """The first value of each row that is not empty. A column is taken only while some rows have no value."""
     values = pa.nulls(length, pa.string())
     for candidates in map(_without_empty, columns):
-        values = candidates if values.null_count == length else _coalesced(values, candidates)
+        values = candidates if values.null_count == length else coalesced(values, candidates)
         if not values.null_count:
             break
     return values
@@ -95,7 +95,7 @@ def _without_empty(values: pa.Array) -> pa.Array:
     return pa.DictionaryArray.from_arrays(indices, values.dictionary, safe=False)
 
 
-def _coalesced(first: pa.Array, second: pa.Array) -> pa.Array:
+def coalesced(first: pa.Array, second: pa.Array) -> pa.Array:
     """Like `pc.coalesce`, which would decode dictionaries."""
     if not (isinstance(first, pa.DictionaryArray) and isinstance(second, pa.DictionaryArray)):
         return pc.coalesce(first.cast(pa.string()), second.cast(pa.string()))

@@ -1,6 +1,7 @@
 """Uses the index of a part to skip rows and columns that cannot match. It never skips a possible match."""
 
 import functools
+import re
 from collections.abc import Callable
 from typing import TypeVar
 from weakref import WeakKeyDictionary
@@ -14,8 +15,9 @@ from common.protocol.search import Search, condition_of
 from common.query import tree, words
 from common.query.cost import term_cost
 from common.query.labels import Label, label_of
+from common.query.loki import required as loki_required
 from common.query.sources import name_in
-from common.query.text import composed, folded
+from common.query.text import LAYOUT, composed, folded
 from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
@@ -29,6 +31,7 @@ PYTHON_COST, PYTHON_VALUES = 32, 32  # limits on a term that is tested on each v
 KeyT = TypeVar("KeyT")
 T = TypeVar("T")
 
+_IN_NUMBER_OR_BOOLEAN = re.compile("[-+.0-9e]+|[true]+|[false]+")
 _FALSE = pa.scalar(value=False)
 
 
@@ -59,6 +62,8 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
             return all(may_match(operand, part) for operand in operands)
         case tree.Or(operands):
             return any(may_match(operand, part) for operand in operands)
+        case tree.Not(tree.Contains(str(field), "")):
+            return not part.has_everywhere(field)
         case tree.Not():
             return True
     return may_pass(condition, part)
@@ -88,13 +93,23 @@ def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
     """The columns in which a number, or a term about the text or all texts, may match."""
     if isinstance(term, tree.IsNumber):
         return _columns_with_number(term, part)
-    columns = part.entry.text_columns if term.subject is Builtin.ANY_TEXT else [TEXT_COLUMN]
+    columns = [TEXT_COLUMN] if term.subject is Builtin.TEXT else part.entry.text_columns
     if isinstance(term, tree.Contains):  # the usual search rules out most columns by this alone
         columns = part.candidates_for_word(columns, term.text)
+        if term.subject is Builtin.ANY_VALUE and _IN_NUMBER_OR_BOOLEAN.fullmatch(term.text):
+            columns += [FIELD + name for name in part.entry.fields if FIELD + name not in part.entry.text_columns]
     return [column for column in columns if may_pass_column(term, column, part)]
 
 
 def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
+    if not label.reading or part.lacks(LAYOUT):
+        return _may_pass_stored_label(term, label, part)
+    if may_match(loki_required.for_term(term, label), part):
+        return True
+    return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
+
+
+def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     if label.wrapper_start is not None:  # the index knows the message only with the escapes of its wrapper
         return True
     if label.default and (not is_cheap(term) or term.accepts(label.default)):

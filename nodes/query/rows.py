@@ -14,6 +14,7 @@ from common.query.caveats import EXAMPLE_CHARACTERS, Caveats, UnreadableValue
 from common.query.cost import TimeBudget
 from common.query.dimensions import PATTERN, is_field
 from common.query.functions.base import CellFunction
+from common.query.labels import label_of
 from common.query.readability import lenient, unreadable_tests
 from common.query.rows import Rows
 from common.query.schema import ID, INTERNAL, NOW, TIME, column_name, is_internal
@@ -23,6 +24,7 @@ from common.query.tree import Condition, Subject
 from nodes.query import dimensions
 from nodes.query.filters import FOLDED_SLICES, Evaluator
 from nodes.query.parsing_terms import RELATIONS
+from nodes.query.pushed import subjects as pushed_subjects
 from nodes.query.staged import StagedBatch, WrittenField
 from nodes.storage.batch import Batch, MessageBatch, lack_fraction
 
@@ -98,6 +100,8 @@ class BatchRows(Rows):
         return self._read[subject]
 
     def field(self, name: str) -> pa.Array:
+        if label := label_of(name):
+            return self._selected(pushed_subjects.column(self.batch, label, self.batch.mask, self.budget))
         texts = self.batch.field(name)
         return pa.nulls(len(self), pa.string()) if texts is None else self._selected(texts)
 
@@ -199,8 +203,15 @@ class BatchRows(Rows):
             return self._selected(batch.ids())
         if not isinstance(subject, str):
             return batch.texts_where(batch.mask) if batch.mask.false_count else batch.texts()
+        return self._named(subject)
+
+    def _named(self, subject: str) -> pa.Array:
+        batch = self.batch
         # The stored batch has its index, and the columns that it has cached.
         is_changed = bool(batch.written) or batch.is_changed(subject)
+        if label := label_of(subject):
+            values = pushed_subjects.column(batch if is_changed else batch.stored, label, batch.mask, self.budget)
+            return dimensions.first_of([values], batch.mask)
         cells = dimensions.column(batch if is_changed else batch.stored, subject, batch.mask)
         if subject == PATTERN:
             return pa.array(map(masking.spelled, cells.dictionary.to_pylist()), pa.string()).take(cells.indices)

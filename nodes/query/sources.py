@@ -24,7 +24,7 @@ _ONLY_FIELDS = "only fields name {}"  # a claim about a part
 
 
 def columns_of(batch: Batch, name: str) -> list[pa.Array]:
-    """Like `columns_named`, but `@service`, `@host` and labels are derived."""
+    """Like `columns_named`, but `@service`, `@host` and labels are derived. A label's reading is ignored."""
     if label := label_of(name):
         return [batch.field(name) if isinstance(batch, StagedBatch) else labels.column(batch, label)]
     return [column(batch, SUBJECTS[name])] if name in SUBJECTS else columns_named(batch, name)

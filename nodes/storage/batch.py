@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.content import Message
+from common.protocol.content import Content, Message
 from common.query.level_fields import is_read, names_read
 from common.query.text import composed
 from common.topics import shown_name
@@ -75,6 +75,10 @@ class Batch(ABC):
     @abstractmethod
     def messages(self, rows: Sequence[int]) -> list[Message]:
         """The whole messages at some indices."""
+
+    def contents(self, rows: Sequence[int]) -> Sequence[Content]:
+        """The texts and the encoded fields at some indices. Unlike `messages`, it works in any permitted thread."""
+        return self.messages(rows)
 
     def times(self) -> pa.Array:
         """The times in the ids, in milliseconds since 1970."""

@@ -99,6 +99,10 @@ class PartIndex:
         others = self.entry.overflow_names
         return field not in self.entry.fields and others is not None and field not in others
 
+    def has_everywhere(self, field: str) -> bool:
+        """True if each message has a field."""
+        return field in self.entry.fields and self.values(field).messages == self.entry.length
+
     def levels(self) -> Collection[str]:
         """The levels that its messages may have."""
         return self.entry.levels if self.has_current_levels() else LEVELS

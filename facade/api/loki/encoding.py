@@ -1,6 +1,6 @@
 """Lines and series as the content of JSON arrays. It comes in pieces, so that other requests can run in between."""
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.json import encode
@@ -10,15 +10,15 @@ from facade.logql.lines import StreamEntry
 from facade.logql.metrics.evaluation import Series, sample_text
 
 
-def streams(entries: Iterable[StreamEntry], labels: Collection[str] | None = None) -> Iterator[bytes]:
-    """Entries grouped by their fields. With `labels`, only these make a stream, and each entry lists the others."""
+def streams(entries: Iterable[StreamEntry], *, is_categorized: bool = False) -> Iterator[bytes]:
+    """Entries grouped by their fields. If `is_categorized`, each entry lists those that are not its stream's."""
     by_stream: dict[bytes, list[bytes]] = {}
     for message_id, line in entries:
         stream = dict(sorted(line.labels.items()))
         value: list[object] = [str(ids.time_ns(message_id)), line.text]
-        if labels is not None:
+        if is_categorized:
             parsed = {name: stream.pop(name) for name in list(stream) if name in line.parsed}
-            metadata = {name: stream.pop(name) for name in list(stream) if name not in labels}
+            metadata = {name: stream.pop(name) for name in list(stream) if name not in line.stream}
             value.append({"structuredMetadata": metadata, "parsed": parsed})
         by_stream.setdefault(encode(stream), []).append(encode(value))
     for number, (key, values) in enumerate(by_stream.items()):

@@ -10,7 +10,7 @@ from msgspec.json import encode
 from common import VERSION, durations
 from common.durations import NS_PER_MS
 from common.errors import RequestError
-from common.loki.stages import LogQuery
+from common.query.loki.stages import LogQuery
 from facade.api.loki import encoding
 from facade.api.loki.context import for_tenants, reading
 from facade.api.loki.parameters import (
@@ -90,8 +90,7 @@ def label_values(services: Services, request: falcon.Request, response: falcon.R
     given = Parameters(request)
     selector, span = _selector(given.text("query")), given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
-        rows = label_lists.combinations(source, [label], [selector], span.after, span.before)
-        _send_list(source, request, response, (value for (value,) in rows if value))
+        _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
 def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -189,7 +188,7 @@ def _streams(
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
     is_categorized = wants_categories(request)
     data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
-    return data, encoding.streams(source.scheduler.paced(entries), source.labels if is_categorized else None)
+    return data, encoding.streams(source.scheduler.paced(entries), is_categorized=is_categorized)
 
 
 def _log_query(text: str) -> LogQuery:

@@ -1,7 +1,7 @@
 """`/loki/api/v1/tail`: the latest lines of a query, and then every line that arrives, over a WebSocket."""
 
 import time
-from collections.abc import Collection, Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from contextlib import ExitStack, closing
 
 import falcon
@@ -40,7 +40,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     """
     pipeline, scheduler = LogPipeline(parser.parse_log(given.query()), services.loki_labels), services.client.scheduler
     after, limit = ids.previous(ids.first_id_at(given.start_ns())), given.limit()
-    labels = services.loki_labels if wants_categories(request) else None
+    is_categorized = wants_categories(request)
     feed = Feed(
         services.client,
         services.subscriptions,
@@ -59,14 +59,16 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
             memory = source.memory.kept_for_sending()
         with memory:
             sent, pinged_s = {entry.id for entry in history}, time.monotonic()
-            yield from _messages(scheduler.paced(reversed(history)), labels) if history else [PING]
+            yield from (
+                _messages(scheduler.paced(reversed(history)), is_categorized=is_categorized) if history else [PING]
+            )
         del history  # the stream may stay open for days
         for batch in batches:
             if batch.truncated:
                 raise ConnectionAbortedError("lines were deleted by retention before this client had read them")
             arrived = [message for message in batch.entries if message.id not in sent]
             try:
-                yield from _messages(live.applied(arrived), labels)
+                yield from _messages(live.applied(arrived), is_categorized=is_categorized)
             except (RequestError, ServiceError) as error:
                 raise ConnectionAbortedError(str(error)) from error
             if time.monotonic() - pinged_s >= KEEP_ALIVE_S:
@@ -74,8 +76,8 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
                 yield PING
 
 
-def _messages(entries: Iterable[StreamEntry], labels: Collection[str] | None) -> Iterator[bytes]:
+def _messages(entries: Iterable[StreamEntry], *, is_categorized: bool) -> Iterator[bytes]:
     """Messages of limited size. Each line is a stream of its own, so that clients show them in this order."""
-    streams = (b"," + b"".join(encoding.streams([entry], labels)) for entry in entries)
-    flags = b"" if labels is None else b',"encodingFlags":' + encode([CATEGORIZE])
+    streams = (b"," + b"".join(encoding.streams([entry], is_categorized=is_categorized)) for entry in entries)
+    flags = b',"encodingFlags":' + encode([CATEGORIZE]) if is_categorized else b""
     return (b'{"streams":[%b]%b}' % (chunk[1:], flags) for chunk in joined(streams))

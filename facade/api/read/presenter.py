@@ -30,8 +30,7 @@ from common.protocol.spellings import as_sent
 from common.query.cost import INLINE_WORK, TimeBudget
 from common.query.message import DecodedMessage, Span, merged
 from common.query.message_row import MessageRow
-from common.query.sources import NOTE_OF
-from common.query.text import NOTES, SPELLINGS, fields_of
+from common.query.text import HIDDEN, NOTES, SPELLINGS, fields_of
 from common.query.tree import Builtin, Subject, terms
 from facade.api.schema import Highlights, MessageBody
 from facade.auth.seal import NO_SEAL, Seal
@@ -49,8 +48,8 @@ _highlights_thread = ThreadPoolExecutor(1, thread_name_prefix="highlights")
 
 def message_body(entry: Message, default_topic: str | UnsetType = UNSET) -> MessageBody:
     """A message in the form of the HTTP interface; `default_topic` is what it shows if it is in `default`."""
-    is_valid = bool(fields_of(entry.fields))
-    fields = cast("dict[str, Any]", msgspec.Raw(as_sent(entry.fields).encode())) if is_valid else UNSET
+    sent = as_sent(entry.fields)
+    fields = cast("dict[str, Any]", msgspec.Raw(sent.encode())) if fields_of(sent) else UNSET
     return MessageBody(
         entry.id, ids.time_text(entry.id), entry.msg, fields, entry.node or UNSET, entry.topic or default_topic
     )
@@ -110,9 +109,7 @@ def after_stages(message: DecodedMessage, search: Search, scheduler: Scheduler) 
 
 def _fields_as_sent(stored: str, row: MessageRow) -> dict[str, Any]:
     """The fields of a row, in which each stored number is spelled as it was sent, also under another name."""
-    fields: dict[str, Any] = row.fields()
-    for note in NOTE_OF.values():
-        fields.pop(note, None)
+    fields: dict[str, Any] = {name: value for name, value in row.fields().items() if name not in HIDDEN}
     if SPELLINGS not in stored:
         return fields
     sent = json.loads(as_sent(stored), parse_float=msgspec.Raw, parse_int=msgspec.Raw)

@@ -12,7 +12,7 @@ from facade.ingest import jsontext
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
 from facade.ingest.names import object_of
-from facade.ingest.records import Item, LogRecord, Reading, is_blank, line_of
+from facade.ingest.records import Dated, Item, LogRecord, Push, Reading, is_blank, line_of
 from facade.ingest.turns import checkpoint
 
 EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
@@ -88,12 +88,21 @@ def parse_protobuf(body: bytes) -> Iterator[Item]:
             yield _record(entry.time.seconds * 10**9 + entry.time.nanos, _text(entry.line), metadata, labels)
 
 
-def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord | None:
-    if not line.strip():
-        if is_blank(line, metadata):
-            return None
-        return LogRecord(line_of(metadata), metadata, time, "timestamp", "", labels, Reading.VERBATIM)
-    return LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
+def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
+    """The same records, in which no time inside a line replaces the pushed one."""
+    for item in items:
+        if isinstance(item, LogRecord):
+            item.dated = Dated.LOGGED
+        yield item
+
+
+def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord:
+    record = LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
+    record.push = Push(line, labels, metadata)
+    if not line.strip():  # Loki stores a blank line too, but our texts are never empty
+        record.text = record.text or " " if is_blank(line, metadata) else line_of(metadata)
+        record.reading = Reading.VERBATIM
+    return record
 
 
 def _labels(text: str) -> dict[str, str]:

@@ -26,6 +26,7 @@ class FormatOptions(Struct, frozen=True):
         timestamps: reads times without an offset or a year.
         shape: the members with the text, the time and the key, if the producer has named them.
         index, document_id: of Elasticsearch, for documents that name none.
+        keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
         counts: the format adds the lines that it could not read fully.
     """
 
@@ -37,6 +38,7 @@ class FormatOptions(Struct, frozen=True):
     index: str = ""
     document_id: str = ""
     counts: LineCounts | None = None
+    keeps_times: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,10 +65,14 @@ def _detect(body: bytes, options: FormatOptions, _limits: Limits) -> Iterator[It
     )
 
 
+def _pushed(items: Iterator[Item], options: FormatOptions) -> Iterator[Item]:
+    return loki.with_senders_times(items) if options.keeps_times else items
+
+
 DETECTED = Format(_detect)  # a log file, CSV, JSON of any layout, or a form
 OTLP = Format(lambda body, options, _: otlp.parse(options.content_type, body))
-LOKI_JSON = Format(lambda body, *_: loki.parse_json(body))
-LOKI_PROTOBUF = Format(lambda body, *_: loki.parse_protobuf(body), is_snappy=True)
+LOKI_JSON = Format(lambda body, options, _: _pushed(loki.parse_json(body), options))
+LOKI_PROTOBUF = Format(lambda body, options, _: _pushed(loki.parse_protobuf(body), options), is_snappy=True)
 # Our own API: one record for `Upload.store_one`. MESSAGES may also be a batch.
 MESSAGE = Format(lambda body, options, limits: native.parse_legacy(options.content_type, body, limits), is_single=True)
 MESSAGES = Format(lambda body, options, limits: native.parse(options.content_type, body, limits, options.shape))

@@ -93,7 +93,7 @@ class _Evaluation(NamedTuple):
                 return self._absent(query)
             case syntax.RangeAggregation():
                 function = RangeFunction(query, self.grid, self.source, sketches=self.sketches)
-                return function.vectors(_grouped(function.stream_labels() | named, query.grouping))
+                return function.vectors(named, query.grouping)
             case syntax.VectorAggregation():
                 return self._aggregated(query, named)
             case syntax.LabelReplacement():
@@ -108,7 +108,7 @@ class _Evaluation(NamedTuple):
         equalities = (matcher for matcher in selector if matcher.operator == "=" and mentions[matcher.label] == 1)
         labels = frozenset((matcher.label, matcher.value) for matcher in equalities if matcher.value)
         function = RangeFunction(query, self.grid, self.source)
-        return ({} if vector else {labels: 1.0} for vector in function.vectors(()))
+        return ({} if vector else {labels: 1.0} for vector in function.vectors(set(), syntax.LabelGrouping(())))
 
     def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
         grouping, operand = query.grouping or syntax.LabelGrouping(()), query.operand
@@ -119,7 +119,7 @@ class _Evaluation(NamedTuple):
         ):
             function = RangeFunction(operand, self.grid, self.source, sketches=self.sketches)
             if function.absorbs(query.function):
-                return function.vectors(_grouped(function.stream_labels() | named, grouping))
+                return function.vectors(named, grouping)
         named = _grouped(named, grouping) | (named if query.function in _RANKINGS else set())
         aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
         return map(aggregator.apply, self.vectors(operand, named))

@@ -4,24 +4,30 @@ If its windows do not overlap, each is one bucket of a table (see `plans`). Othe
 Only a value that the pipeline formats makes the facade read the lines themselves.
 """
 
+import json
 import math
 import sys
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from common.errors import QuerySizeError, RequestError, TableLimitError
 from common.query import functions, quantities
 from common.query.caveats import Caveats
 from common.query.expressions import Value
 from common.query.functions.base import StateAggregate, is_huge
+from common.query.labels import DETECTED_LEVEL
+from common.query.loki import conversions, filters
+from common.query.loki.line import ERROR, ERROR_LABELS, FILTER_ERROR, LabelledLine
+from common.query.loki.readings import Asked, encode_labels
+from common.query.loki.stages import LabelFilter, LabelMatcher, LogQuery, NumberFilter
 from common.query.plan import Plan
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid, millisecond_of
 from facade.logql.metrics.sliding import Sample
 from facade.logql.metrics.vectors import INNER_SERIES, Labels, Vector
-from facade.logql.pipeline import LabelledLine, LogPipeline
+from facade.logql.pipeline import LogPipeline, StoredLine
 from facade.logql.source import LogSource
-from facade.logql.syntax import RangeAggregation
+from facade.logql.syntax import LabelGrouping, RangeAggregation
 from facade.logql.translation import Derived
 from facade.memory import LogqlMemory
 
@@ -44,7 +50,7 @@ _FUNCTIONS: dict[str, str] = {
     "rate": "sum",
     "absent_over_time": "max",  # any result shows that a window has a number
 }
-_READERS = {"": quantities.number, "seconds": quantities.seconds, "bytes": quantities.size}
+_KINDS = {"": Asked.NUMBER, "seconds": Asked.DURATION, "bytes": Asked.SIZE}  # by the unit of an `unwrap`
 
 
 class RangeFunction:
@@ -62,35 +68,58 @@ class RangeFunction:
         self._aggregate = functions.aggregates()[self._function](self._parameter)
         self._label = query.unwrap.label if query.unwrap else ""
 
-    def stream_labels(self) -> set[str]:
-        """The labels that tell its series apart if the query names no others."""
-        unwrapped = {self._query.unwrap.label} if self._query.unwrap else set()
-        return {*self._source.labels, *self._translation.created} - unwrapped
-
     def absorbs(self, aggregation: str) -> bool:
         """True if aggregating its series gives the same as joining their lines, as for a sum of counts."""
         if not isinstance(self._aggregate, StateAggregate) or self._aggregate.partial or self._aggregate.picks_row:
             return False
         return set(self._aggregate.merges.values()) == {aggregation}
 
-    def vectors(self, labels: Collection[str]) -> Iterator[Vector]:
-        """The vector of each point, with a series for each combination of some labels."""
-        names = [name for name in sorted(labels) if self._translation.source(name) is not Derived.ABSENT]
-        if len(names) > SERIES_LABELS:
+    def vectors(self, named: set[str], grouping: LabelGrouping | None) -> Iterator[Vector]:
+        """The vector of each point. Unless `by` names them, a series has all its labels and the `named` fields."""
+        if grouping and not grouping.without:
+            series = _SeriesLabels(sorted(grouping.labels), None, self._source.memory)
+        else:
+            without = set(grouping.labels if grouping else ())
+            created = {*self._source.labels, *self._translation.created} - {self._label}
+            names = [
+                name
+                for name in sorted((created | named) - without)
+                if self._translation.source(name) is not Derived.ABSENT
+            ]
+            series = _SeriesLabels(names, without | {self._label}, self._source.memory)
+        if len(series.names) > SERIES_LABELS:
             raise RequestError(f"a series has over {SERIES_LABELS} labels; name fewer, such as sum by (host) (…)")
-        vectors = self._totals(names)
+        if DETECTED_LEVEL in series.names:
+            # Explore asks for both, and prefers `level`. In other records, that is a field such as pino's "30".
+            series.only_pushed = {"level"}
+        if ERROR not in series.names:
+            self._leave_out_errors()
+        vectors = self._totals(series)
         if self._query.function not in ("rate", "bytes_rate"):
             return vectors
         seconds = self._query.range_ms / 1_000
         return ({series: total / seconds for series, total in vector.items()} for vector in vectors)
 
-    def _totals(self, names: list[str]) -> Iterator[Vector]:
-        measured, series = self._measured(), _SeriesLabels(names, self._source.memory)
-        if measured is Derived.ABSENT and self._query.unwrap:
-            return self._slide(iter(()))
-        subjects = map(self._translation.source, names)
-        keys = [Value(subject) for subject in subjects if not isinstance(subject, Derived)]
-        if isinstance(measured, Derived) or len(keys) < len(names) or not self._translation.is_exact:
+    def _leave_out_errors(self) -> None:
+        """A pushed line passes a comparison that cannot read its value. Loki refuses to count it; we skip it."""
+        log = self._query.log
+        tests = [test for stage in log.stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage)]
+        if any(isinstance(test, NumberFilter) for test in tests) and all(test.label != ERROR for test in tests):
+            stages = (*log.stages, LabelMatcher(ERROR, "!=", FILTER_ERROR))
+            self._pipeline = LogPipeline(LogQuery(log.selector, stages), self._source.labels)
+            self._translation = self._pipeline.translation
+
+    def _totals(self, series: "_SeriesLabels") -> Iterator[Vector]:
+        translation, measured = self._translation, self._measured()
+        is_whole = series.without is not None
+        subjects = [
+            translation.key(name, of_pushed=not is_whole, of_others=name not in series.only_pushed)
+            for name in series.names
+        ]
+        if series.without is not None:
+            subjects.append(translation.key_of_all_labels(series.without))
+        keys = [Value(subject) for subject in subjects if subject]
+        if isinstance(measured, Derived) or len(keys) < len(subjects) or not translation.is_exact:
             return self._slide(self._samples_of_lines(series))
 
         if not self._windows.overlap:
@@ -108,8 +137,10 @@ class RangeFunction:
         if self._function == "count":
             return None
         unwrap = self._query.unwrap
-        subject = self._translation.source(unwrap.label) if unwrap else self._translation.line
-        return subject if isinstance(subject, Derived) else Value(subject, unwrap.unit if unwrap else "length")
+        subject = (
+            self._translation.subject(unwrap.label, _KINDS[unwrap.unit]) if unwrap else self._translation.line_subject()
+        )
+        return Value(subject, unwrap.unit if unwrap else "length") if subject else Derived.FORMATTED
 
     def _by_window(self, samples: Iterator[Sample]) -> Iterator[Vector]:
         """The vectors of windows that are one bucket each."""
@@ -148,7 +179,7 @@ class RangeFunction:
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
         starts_ms, length_ms, _ = self._windows
-        labels = slice(1, 1 + len(series.names))
+        labels = slice(1, 1 + len(series.names) + (series.without is not None))
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
                 if (row[0] - starts_ms.start) % starts_ms.step < length_ms:
@@ -165,14 +196,17 @@ class RangeFunction:
         check_formatted(matches)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
             if (number := self._number_of(line)) is not None:
-                yield millisecond_of(message_id), series[tuple(map(line.value, series.names))], number, 1
+                yield millisecond_of(message_id), series.of_line(line), number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
         """What a line contributes, with the caveats that a table would have; None if it has no number."""
         if not self._query.unwrap:
             return 1 if self._function == "count" else len(line.text.encode())
         text = line.value(self._label)
-        number = _READERS[self._query.unwrap.unit](text)
+        kind = _KINDS[self._query.unwrap.unit]
+        if not isinstance(line, StoredLine):
+            text = conversions.respelled(kind, text) or ""
+        number = quantities.READERS[kind](text)
         if number is None or not math.isfinite(number):
             if text:  # in LogQL, an empty label is absent
                 self._source.caveats.skip(self._label, 1, text)
@@ -183,15 +217,39 @@ class RangeFunction:
 
 
 class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
-    """The labels of each series by their values, so that all its samples share one object."""
+    """The labels of each series by their values, so that all its samples share one object.
 
-    def __init__(self, names: Sequence[str], memory: LogqlMemory) -> None:
-        self.names, self._memory = names, memory
+    Attributes:
+        names: of the labels.
+        without: unless it is None, a pushed line has all its labels instead, except for these. They are a further
+            value, encoded by `encode_labels`.
+        only_pushed: the names that the series of other records omit.
+    """
+
+    def __init__(self, names: Sequence[str], without: set[str] | None, memory: LogqlMemory) -> None:
+        self.names = names
+        self.without = without
+        self.only_pushed: set[str] = set()
+        self._memory = memory
+
+    def of_line(self, line: LabelledLine) -> Labels:
+        if isinstance(line, StoredLine):
+            return self[tuple(None if name in self.only_pushed else line.get(name) for name in self.names)]
+        if self.without is None:
+            return self[tuple(map(line.get, self.names))]
+        left_out = {*self.without, *ERROR_LABELS}
+        labels = {name: value for name, value in line.labels.items() if name not in left_out}
+        return self[(*[None] * len(self.names), encode_labels(labels))]
 
     def __missing__(self, values: tuple[str | None, ...]) -> Labels:
         if len(self) == INNER_SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"a range function has over {INNER_SERIES:,} series; {advice}")
         self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values if value))
-        self[values] = frozenset((name, value) for name, value in zip(self.names, values, strict=True) if value)
+        if len(values) > len(self.names) and (of_pushed := values[-1]):
+            labels = json.loads(of_pushed)
+            self._memory.add(LABEL_BYTES * len(labels))
+        else:
+            labels = {name: value for name, value in zip(self.names, values, strict=False) if value is not None}
+        self[values] = frozenset(labels.items())
         return self[values]

@@ -59,12 +59,13 @@ def _line(line: Message) -> dict[str, object]:
     text = line.msg[:LINE_BYTES]
     while (size := len(msgspec.json.encode(text)) - len('""')) > LINE_BYTES:
         text = text[: len(text) * LINE_BYTES // size]
-    fields_fit = len(line.fields.encode()) <= LINE_BYTES
+    fields = as_sent(line.fields) or "{}"
+    fields_fit = len(fields.encode()) <= LINE_BYTES
     return {
         "id": line.id,
         "time": ids.time_text(line.id),
         "topic": shown_name(line.topic),
         "msg": text,
-        "fields": msgspec.Raw(as_sent(line.fields)) if line.fields and fields_fit else {},
+        "fields": msgspec.Raw(fields) if fields_fit else {},
         "truncated": text != line.msg or not fields_fit,
     }

@@ -21,6 +21,7 @@ from common.query.tree import Builtin
 from common.query.value_shapes import shape_of
 from common.topics import shown_name
 from nodes.query import labels, pruning, sources
+from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.index import MINUTE_MS, Cube, PartIndex
 
 KEPT_VALUES = 256  # limit on the values whose results a term keeps; most parts have the same ones
@@ -81,7 +82,7 @@ class CubeCounter:
         needed += [name for source in self._sources for name in sources.fields_in(part, source)]
         label_sources: dict[Label, list[tree.Subject]] = {}
         for label in self._labels:
-            if (subjects := labels.sources_in(part, label)) is None:
+            if (subjects := pushed_subjects.sources_in(part, label)) is None:
                 return None
             label_sources[label] = subjects
             needed += subjects

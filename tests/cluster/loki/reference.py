@@ -240,7 +240,7 @@ def over_time(function, log, range_ms, *, offset_ms=0, unwrap=None, by=None, qua
     """A range aggregation. `unwrap` is a label and its conversion; additive functions get `by` through `sum`."""
     text, samples = log.text, []
     for line in log.lines:
-        names = STREAM_LABELS | log.named if by is None else set(by)
+        names = STREAM_LABELS | log.named if by is None else _grouped_by(by)
         value = len(line.text.encode()) if function.startswith("bytes") else 1
         if unwrap:
             names, value = names - {unwrap[0]}, converted(line.labels.get(unwrap[0], ""), unwrap[1])
@@ -271,7 +271,7 @@ def over_time(function, log, range_ms, *, offset_ms=0, unwrap=None, by=None, qua
 
 def aggregation(function, inner, word="by", names=()):
     def group(key):
-        return _only(key, names) if word == "by" else key - _only(key, names)
+        return _only(key, _grouped_by(names)) if word == "by" else key - _only(key, names)
 
     def at(time_ms):
         return _reduced(((group(key), value) for key, value in inner.at(time_ms).items()), AGGREGATES[function])
@@ -331,6 +331,10 @@ def duration(ms):
 
 def _rendered(template, line):
     return re.sub(r"\{\{ *\.(\w+) *\}\}", lambda match: line.labels.get(match[1], ""), template)
+
+
+def _grouped_by(names):
+    return set(names) - {"level"} if "detected_level" in names else set(names)
 
 
 def _only(pairs, names):

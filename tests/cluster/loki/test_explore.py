@@ -40,7 +40,7 @@ def test_volume_chart(loki, shop, step_ms):
 
     points = loki.matrix(query, **RANGE, step=step, direction="backward", limit=1_000)
 
-    counts = reference.over_time("count_over_time", shop, step_ms, by=["level", "detected_level"])
+    counts = reference.over_time("count_over_time", shop, step_ms, by=["detected_level"])
     assert reference.points(counts, START_MS, END_MS, step_ms) == points
     assert len(shop.lines) == sum(points.values())
 

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.content import Message
+from common.protocol.content import Content, Message
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
@@ -158,6 +158,9 @@ class FileBatch(Batch):
         self._arrays.clear()
         self._texts.clear()
         return list(map(self._message, self._reader.stored(self._in_file(rows)))) if rows else []
+
+    def contents(self, rows: Sequence[int]) -> Sequence[Content]:
+        return [stored.record for stored in self._reader.stored(self._in_file(rows))]
 
     @cached_property
     def _overflow(self) -> FieldArrays:

@@ -63,7 +63,7 @@ def test_show_context_finds_the_neighbours_in_the_stream(shop):
 def test_a_list_at_a_moment_serves_the_five_minutes_for_which_grafana_keeps_it(shop):
     moment = {"start": BEGIN + 299 * S, "end": BEGIN + 299 * S}
 
-    assert ["a", "b"] == [labels["host"] for labels in get(shop, "series", **moment, **{"match[]": TILL})["data"]]
+    assert {"a", "b"} == {labels["host"] for labels in get(shop, "series", **moment, **{"match[]": TILL})["data"]}
     assert ["a", "b"] == get(shop, "label/host/values", **moment)["data"]
     assert ["job", "service_name"] == get(shop, "label", query=MAIL, **moment)["data"]
     assert [] == get(shop, "labels", start=BEGIN + 300 * S, end=BEGIN + 300 * S)["data"]

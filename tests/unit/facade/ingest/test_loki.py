@@ -11,7 +11,7 @@ PATH, NS, TIME = "/loki/api/v1/push", "1763971200123000000", "2025-11-24T08:00:0
 
 
 def test_labels_metadata_and_json_lines_become_fields(http):
-    """A member of a line does not replace a label, and a blank line is skipped."""
+    """A member of a line does not replace a label, and a blank line is stored, as in Loki."""
     values = [[NS, "a\n", {"trace_id": "t"}], [NS, " "], [NS, '{"msg":"b","level":50,"n":1}'], [NS, '{"n":2}']]
     early = {"labels": r'{path="C:\Users"}', "entries": [{"ts": TIME, "line": "c"}]}
     response = http.simulate_post(PATH, json={"streams": [{"stream": {"level": "error"}, "values": values}, early]})
@@ -19,6 +19,7 @@ def test_labels_metadata_and_json_lines_become_fields(http):
     assert (204, b"") == (response.status_code, response.content)
     assert [
         ("a", TIME, {"level": "error", "trace_id": "t"}),
+        (" ", TIME, {"level": "error"}),
         ("b", TIME, {"level": "error", "level_extracted": 50, "n": 1}),
         ('{"n":2}', TIME, {"level": "error", "n": 2}),
         ("c", TIME, {"path": r"C:\Users"}),

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from common.errors import RequestError
-from common.loki.stages import LabelMatcher, LogQuery, NumberFilter
+from common.query.loki.stages import LabelMatcher, LogQuery, NumberFilter
 from facade import problem
 from facade.logql import syntax
 from facade.logql.parser import parse
@@ -56,8 +56,6 @@ def test_a_range_function_has_all_its_parts():
         ("vector(1) or 1 + 1", "or vector(0)"),
         ('{} | line_format "{{.a | upper}}"', "upper"),
         ('{} | json a="b[0]"', "array index"),
-        ('{} | line_format "{{.a}}" | json', "`json` after `line_format`"),
-        ("{} | keep a | logfmt", "`logfmt` after `keep`"),
         ('{} | label_format a="{{.b}}", b="{{.a}}"', "two stages"),
         ("{} | label_format a=b, a=c", "twice"),
         ("", "the query ends"),

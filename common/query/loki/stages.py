@@ -44,12 +44,20 @@ class LineFilter(Node, frozen=True):
     operator: Literal["|=", "!=", "|~", "!~"]
     values: tuple[str, ...]
 
+    @property
+    def is_negated(self) -> bool:
+        return self.operator.startswith("!")
+
+    @property
+    def is_regex(self) -> bool:
+        return self.operator.endswith("~")
+
 
 class FieldParser(Node, frozen=True):
-    """`| json` or `| logfmt`. `paths` has each label of `| json code="response.status"`, with the name of its field."""
+    """`| json` or `| logfmt`. `paths` has each label of `| json code="response.status"`, with the keys to its value."""
 
     kind: Literal["json", "logfmt"]
-    paths: tuple[tuple[str, str], ...] = ()
+    paths: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 class TextParser(Node, frozen=True):

@@ -1,12 +1,14 @@
 """Translates `| regexp` and `| pattern` to the stages of a search."""
 
+import functools
 import re
 
 import re2
 
 from common.errors import RequestError
-from common.loki.stages import TextParser
 from common.query.labels import LABEL_NAME
+from common.query.loki.parsers import LinePattern
+from common.query.loki.stages import TextParser
 from common.query.stages.extract import Extract
 from common.query.stages.regexp import from_regexp
 from common.query.text import composed
@@ -15,6 +17,17 @@ from common.query.tree import Subject, compiled
 _EXAMPLES = {"regexp": "took (?P<ms>[0-9]+)ms", "pattern": "<method> <_> took <ms>ms"}
 
 
+def names_of(parser: TextParser) -> tuple[str, ...]:
+    """The labels that a valid parser makes."""
+    return stage_of(parser, "line").names
+
+
+def regexp_of(parser: TextParser) -> Extract:
+    """The expression and the names of a valid `| regexp`."""
+    return stage_of(parser, "line")
+
+
+@functools.lru_cache(maxsize=256)
 def stage_of(parser: TextParser, source: Subject) -> Extract:
     """The stage that extracts the labels of a parser from a source; raises RequestError."""
     build = _from_regexp if parser.kind == "regexp" else _from_pattern
@@ -36,12 +49,11 @@ def _from_regexp(source: Subject, expression: str) -> Extract:
 
 def _from_pattern(source: Subject, pattern: str) -> Extract:
     """A pattern starts at the first character. A capture ends before the text that follows it, or with the line."""
-    first, *rest = re.split(f"<({LABEL_NAME})>", pattern)
-    captures, delimiters = rest[::2], rest[1::2]
-    if not all(delimiters[:-1]):
+    first, captures = LinePattern.of(pattern)
+    if not all(delimiter for _, delimiter in captures[:-1]):
         raise ValueError("two captures need a text between them")
     expression, names = f"(?s-i)^{re2.escape(first)}", list[str]()
-    for name, delimiter in zip(captures, delimiters, strict=True):
+    for name, delimiter in captures:
         value = ".*?" if delimiter else ".*"
         if len(delimiter) == 1:  # the same meaning, but RE2 need not backtrack
             value = f"[^{re2.escape(delimiter)}]*"

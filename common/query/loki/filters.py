@@ -1,5 +1,6 @@
 """Translates the filters of LogQL to conditions. In LogQL, case matters, and a missing label equals ""."""
 
+import functools
 import re
 from collections.abc import Callable, Iterable
 from typing import Literal
@@ -7,8 +8,8 @@ from typing import Literal
 import re2
 
 from common.errors import RequestError
-from common.loki.stages import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
 from common.query import quantities, tree
+from common.query.loki.stages import FilterGroup, LabelFilter, LabelMatcher, LineFilter, NumberFilter
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Regex, Subject
 
@@ -18,11 +19,11 @@ _LITERAL = r"(?:[^\\.+*?()|\[\]{}^$]|\\[ -/:-@\[-`{-~])*+"  # a regular expressi
 _MATCH_ANY_LINE = ("", ".*", "(?i)")  # as dashboards send them for an empty search box
 
 
-def labels_in(label_filter: LabelFilter) -> list[str]:
-    """The label of each test in a filter."""
+def tests_in(label_filter: LabelFilter) -> list[LabelMatcher | NumberFilter]:
+    """The tests that a filter joins."""
     if isinstance(label_filter, FilterGroup):
-        return [label for operand in label_filter.operands for label in labels_in(operand)]
-    return [label_filter.label]
+        return [test for operand in label_filter.operands for test in tests_in(operand)]
+    return [label_filter]
 
 
 def label_condition(label_filter: LabelFilter, subject_of: Callable[[str], Subject | None]) -> Condition:
@@ -39,18 +40,37 @@ def label_condition(label_filter: LabelFilter, subject_of: Callable[[str], Subje
     return _negated(condition) if label_filter.operator.startswith("!") else condition
 
 
+@functools.lru_cache(maxsize=256)
 def line_condition(line_filter: LineFilter, subject: Subject, stream_labels: tuple[str, ...] = ()) -> Condition:
     """The condition of a filter on the line that a subject has; raises RequestError. An empty filter is dropped."""
     if not any(line_filter.values):
         return EVERYTHING
-    search = _regex_search if line_filter.operator.endswith("~") else _text_search
+    search = _regex_search if line_filter.is_regex else _text_search
     condition = _any_of([search(subject, value, stream_labels) for value in line_filter.values])
-    return _negated(condition) if line_filter.operator.startswith("!") else condition
+    return _negated(condition) if line_filter.is_negated else condition
+
+
+@functools.lru_cache(maxsize=256)
+def line_expressions(line_filter: LineFilter) -> list[str]:
+    """The values of a filter as RE2 expressions."""
+    return [value if line_filter.is_regex else re2.escape(value) for value in line_filter.values]
+
+
+def matches(matcher: LabelMatcher, value: str) -> bool:
+    """Whether the value of a label passes a matcher."""
+    if matcher.operator in ("=", "!="):
+        return (value == matcher.value) == (matcher.operator == "=")
+    return holds(_condition_of(matcher), lambda _: (value,))
 
 
 def holds(condition: Condition, values_of: Callable[[Subject], Iterable[str]]) -> bool:
     """Evaluate a condition from this module. Empty values count as missing."""
     return tree.holds(condition, lambda term: any(term.accepts(value) for value in values_of(term.subject) if value))
+
+
+@functools.lru_cache(maxsize=256)
+def _condition_of(matcher: LabelMatcher) -> Condition:
+    return label_condition(matcher, str)
 
 
 def _whole_match(matcher: LabelMatcher, subject: Subject) -> Condition:

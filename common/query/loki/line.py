@@ -1,0 +1,232 @@
+"""The meaning of LogQL's stages, for one line. `nodes.query.pushed` computes the usual ones for whole columns."""
+
+import functools
+from collections.abc import Iterable, Mapping
+
+from common.errors import RequestError
+from common.formats.colours import without_colours
+from common.query.loki import conversions, extraction, filters, parsers
+from common.query.loki.notes import EXTRACTED, PushedEntry
+from common.query.loki.stages import (
+    Decolorize,
+    Drop,
+    FieldParser,
+    FilterGroup,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    NumberFilter,
+    PipelineStage,
+    Placeholder,
+    Template,
+    TextParser,
+)
+from common.query.tree import compiled
+
+ERROR, ERROR_DETAILS = ERROR_LABELS = ("__error__", "__error_details__")
+JSON_ERROR, FILTER_ERROR = "JSONParserErr", "LabelFilterErr"
+# Templates could double a line in each stage. Together they may write GROWTH times its size, plus EXTRA_CHARACTERS.
+GROWTH, EXTRA_CHARACTERS = 16, 16_384
+
+
+class LabelledLine:
+    """A line on its way through a pipeline.
+
+    Attributes:
+        labels: all of them. As in Loki, a parser or a template may make an empty one.
+        stream: the names of its stream's labels, even if a stage has removed them.
+        parsed: the names of the labels that a stage has made. All others are structured metadata.
+    """
+
+    def __init__(self, text: str, stream: Mapping[str, str], metadata: Mapping[str, str]) -> None:
+        self.text = text
+        self.stream = set(stream)
+        self.parsed: set[str] = set()
+        self.labels = {**stream, **metadata}
+        self._made: set[str] = set()  # like `parsed`, with the labels that were removed later
+        self._room = GROWTH * (len(text) + sum(map(len, self.labels.values()))) + EXTRA_CHARACTERS
+
+    @classmethod
+    def of(cls, entry: PushedEntry) -> "LabelledLine":
+        return cls(entry.line, entry.stream, entry.metadata)
+
+    def get(self, label: str) -> str | None:
+        """The value of a label, which may be empty; None if it is absent."""
+        return self.labels.get(label)
+
+    def value(self, label: str) -> str:
+        """The value of a label, or ""."""
+        return self.get(label) or ""
+
+    def apply(self, stage: PipelineStage) -> bool:
+        """Apply a stage; False if it is a filter that rejects the line. Raises RequestError beyond a limit."""
+        if isinstance(stage, LineFilter):
+            return self._has(stage)
+        if isinstance(stage, LabelFilter):
+            return self._passes(stage)
+        self._transform(stage)
+        return True
+
+    def _transform(self, stage: PipelineStage) -> None:
+        match stage:
+            case FieldParser():
+                self._parse_fields(stage)
+            case TextParser():
+                self._parse_text(stage)
+            case LineFormat(template):
+                self._format(template)
+            case Decolorize():
+                self.text = without_colours(self.text)
+            case LabelFormat(assignments):
+                self._assign(assignments)
+            case Drop(choices):
+                for label in self._chosen(choices):
+                    self._remove(label)
+            case Keep(choices):
+                for label in self._all_names() - self._chosen(choices) - set(ERROR_LABELS):
+                    self._remove(label)
+
+    # Filters
+
+    def _has(self, line_filter: LineFilter) -> bool:
+        is_found = any(compiled(expression).search(self.text) for expression in filters.line_expressions(line_filter))
+        return is_found != line_filter.is_negated
+
+    def _passes(self, label_filter: LabelFilter) -> bool:
+        match label_filter:
+            case FilterGroup("or", operands):
+                return any(map(self._passes, operands))
+            case FilterGroup(_, operands):
+                results = list(map(self._passes, operands))  # each may set an error
+                return all(results)
+            case LabelMatcher(label):
+                return filters.matches(label_filter, self.value(label))
+        return self._compares(label_filter)
+
+    def _compares(self, number_filter: NumberFilter) -> bool:
+        """A value that cannot be converted passes, and gives the line an error."""
+        if (value := self.get(number_filter.label)) is None:
+            return False
+        try:
+            return conversions.compare(number_filter, value)
+        except ValueError as error:
+            if not self.value(ERROR):
+                self._fail(FILTER_ERROR, str(error))
+            return True
+
+    # Parsers
+
+    def _parse_fields(self, parser: FieldParser) -> None:
+        if parser.paths:
+            take = self._take_json_paths if parser.kind == "json" else self._take_logfmt_keys
+            take(parser.paths)
+        elif parser.kind == "logfmt":
+            self._add((name, value) for name, value in parsers.logfmt_pairs(self.text) if value)
+        else:
+            members, error = parsers.parse_json(self.text)
+            self._add(parsers.json_labels(members))
+            if error:
+                self._fail(JSON_ERROR, error)
+
+    def _take_json_paths(self, paths: Iterable[tuple[str, tuple[str, ...]]]) -> None:
+        """Unlike plain `json`, it replaces what earlier parsers have made, and notices only a wrong first character."""
+        if not self.text:
+            return
+        if self.text[0] not in '"{[':
+            self._fail(JSON_ERROR, self.value(ERROR_DETAILS))
+            return
+        members = {member.path: member for member in reversed(parsers.parse_json(self.text).members)}
+        for label, path in paths:
+            if path in members:
+                self._set(self._free_name(label), parsers.value_of(members[path]))
+            elif label not in self.labels:
+                self._set(label, "")
+
+    def _take_logfmt_keys(self, paths: Iterable[tuple[str, tuple[str, ...]]]) -> None:
+        labels = {key: label for label, (key,) in paths}
+        for label in labels.values():
+            if not self._is_sent(label):
+                self._set(label, "")
+        for key, value in parsers.logfmt_pairs(self.text):
+            if (label := labels.get(key, key)) in labels.values():
+                self._set(self._free_name(label), value)
+
+    def _parse_text(self, parser: TextParser) -> None:
+        if parser.kind == "pattern":
+            self._add(_pattern(parser.expression).labels(self.text))
+            return
+        stage = extraction.regexp_of(parser)
+        if found := compiled(stage.expression, captures=True).search(self.text.encode()):  # bytes need no offsets
+            self._add(zip(stage.names, (text.decode() if text else "" for text in found.groups()), strict=True))
+
+    def _add(self, found: Iterable[tuple[str, str]]) -> None:
+        """Add what a parser has found. The first value of a name stays."""
+        for key, value in found:
+            if (name := self._free_name(key)) not in self._made:
+                self._set(name, value)
+
+    def _free_name(self, name: str) -> str:
+        """A line's content never replaces a label or the metadata of its sender."""
+        return name + EXTRACTED if self._is_sent(name) else name
+
+    def _is_sent(self, name: str) -> bool:
+        return name in self.stream or (name in self.labels and name not in self.parsed)
+
+    def _fail(self, error: str, details: str) -> None:
+        self._set(ERROR, error)
+        self._set(ERROR_DETAILS, details)
+
+    # Formatting
+
+    def _format(self, template: Template) -> None:
+        self.text = self._rendered(template)
+
+    def _assign(self, assignments: Iterable[tuple[str, str | Template]]) -> None:
+        for label, source in assignments:
+            if isinstance(source, str):
+                self._rename(source, label)
+            else:
+                self._set(label, self._rendered(source))
+
+    def _rename(self, source: str, label: str) -> None:
+        if (value := self.get(source)) is not None:
+            self._set(label, value)
+            self._remove(source)
+
+    def _rendered(self, template: Template) -> str:
+        parts = [part if isinstance(part, str) else self._filled(part) for part in template]
+        self._room -= sum(map(len, parts))
+        if self._room < 0:
+            raise RequestError(
+                f"line_format and label_format make a line over {GROWTH} times as long; use shorter templates"
+            )
+        return "".join(parts)
+
+    def _filled(self, placeholder: Placeholder) -> str:
+        return self.text if placeholder.label is None else self.value(placeholder.label)
+
+    def _chosen(self, choices: Iterable[str | LabelMatcher]) -> set[str]:
+        """The labels that `drop` or `keep` names, by themselves or with a value that they have."""
+        return {
+            choice if isinstance(choice, str) else choice.label
+            for choice in choices
+            if isinstance(choice, str) or self._passes(choice)
+        }
+
+    def _all_names(self) -> set[str]:
+        return set(self.labels)
+
+    def _set(self, label: str, value: str) -> None:
+        self.labels[label] = value
+        self.parsed.add(label)
+        self._made.add(label)
+
+    def _remove(self, label: str) -> None:
+        self.labels.pop(label, None)
+        self.parsed.discard(label)
+
+
+_pattern = functools.lru_cache(maxsize=64)(parsers.LinePattern.of)

@@ -1,0 +1,227 @@
+"""Restores what a shipper has pushed through Loki's API from the stored record: labels, metadata and the line.
+
+Ingestion turns a JSON line into a text and fields, and mixes those with the labels. Storing the line a second time
+would double the disk. So a record gets two notes, which are its last fields (`facade.ingest.layouts` writes them):
+
+    pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7}}
+    text      paid
+    fields    order.id=7  app=web
+    LAYOUT    [["app"],[]]{"ts":"$r","msg":"$t","order":{"id":$f}}
+    REMAINDER 2026-11-24T08:00:00Z
+
+The layout lists the stream's labels and the structured metadata, each as the name of the field that has its value, or
+as a pair of name and value if no field has. Then follows the line, with a `Hole` in place of each value. Many records
+have the same layout, so it takes almost no space in a segment. The remainder has the values that are stored nowhere
+else, one in each line.
+"""
+
+import enum
+import functools
+import json
+import re
+from collections.abc import Container, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME
+from common.query.loki import parsers
+from common.query.loki.parsers import JsonMember, JsonType
+from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text
+
+EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
+# The first of these labels of a stream gives it the label `service_name`, as by Loki's `discover_service_name`.
+SERVICE_LABELS = (
+    *("service", "app", "application", "app_name", "name", "app_kubernetes_io_name"),
+    *("container", "container_name", "k8s_container_name", "component", "workload", "job", "k8s_job_name"),
+)
+# Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
+LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
+LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
+LEVELS |= {"err": "error"}
+MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number
+
+_HOLE = re.compile(r"\$(.)")
+_SWAPPED_QUOTES = str.maketrans("\"'", "'\"")  # a layout is stored inside JSON, where each " would need an escape
+
+
+class Hole(enum.StrEnum):
+    """Where a value of a line is stored. In a layout, its letter follows a `$`; the character itself is `$$`."""
+
+    FIELD = "f"  # in the field with the dotted path of its member
+    RENAMED = "x"  # the same with EXTRACTED
+    ARRAY = "a"  # the same as FIELD, but that also has the brackets around the hole
+    TEXT = "t"
+    REMAINDER = "r"
+
+
+class HoleSource(NamedTuple):
+    """The stored value that fills a hole.
+
+    Attributes:
+        field: its name, for the holes that have one.
+        position: of the value in the remainder.
+        is_escaped: the line has the value as the content of a JSON string.
+    """
+
+    hole: Hole
+    field: str = ""
+    position: int = 0
+    is_escaped: bool = False
+
+
+Part = str | HoleSource  # a text that is the same in all records of a layout, or where each has its own
+SentLabel = str | tuple[str, str]  # the name of a field, or a name with its value
+
+
+class PushLayout(NamedTuple):
+    """A decoded LAYOUT.
+
+    Attributes:
+        stream, metadata: the value of each label, by its name in LogQL.
+        line: its parts.
+        remainders: the number of values in the remainder.
+        members: if the line is a JSON object with holes, those of its `sample`. A hole's number follows a MARKER.
+    """
+
+    stream: dict[str, Part]
+    metadata: dict[str, Part]
+    line: tuple[Part, ...]
+    remainders: int
+    members: list[JsonMember] | None
+
+    @property
+    def sources(self) -> list[HoleSource]:
+        """Those of the holes, in their order."""
+        return [part for part in self.line if isinstance(part, HoleSource)]
+
+
+class PushedEntry(NamedTuple):
+    """A line as Loki would have stored it."""
+
+    line: str
+    stream: dict[str, str]
+    metadata: dict[str, str]
+
+
+def restore(text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEntry:
+    """What was pushed, given a record that has a LAYOUT, and its normalised level or ""."""
+    layout = decode_layout(as_text(fields[LAYOUT]))
+    remainders = as_text(fields.get(REMAINDER, "")).split("\n", layout.remainders - 1)
+
+    def filled(part: Part) -> str:
+        if isinstance(part, str):
+            return part
+        if part.hole is Hole.REMAINDER:
+            return remainders[part.position] if part.position < len(remainders) else ""
+        value = text if part.hole is Hole.TEXT else as_text(fields.get(part.field, ""))
+        if part.hole is Hole.ARRAY:
+            return value[1:-1]
+        return escaped(value) if part.is_escaped else value
+
+    stream = {name: filled(part) for name, part in layout.stream.items()}
+    metadata = {name: filled(part) for name, part in layout.metadata.items()}
+    if DETECTED_LEVEL not in stream:
+        metadata.setdefault(DETECTED_LEVEL, level or DEFAULTS[DETECTED_LEVEL])
+    return PushedEntry("".join(map(filled, layout.line)), stream, metadata)
+
+
+def compact(value: object) -> str:
+    """A value as JSON, in the spelling of stored fields."""
+    return msgspec.json.encode(value).decode()
+
+
+def escaped(value: str) -> str:
+    """A value as the content of a JSON string."""
+    return compact(value)[1:-1]
+
+
+def encode_labels(stream: Sequence[SentLabel], metadata: Sequence[SentLabel]) -> str:
+    """The first half of a layout."""
+    return compact([stream, metadata]).translate(_SWAPPED_QUOTES)
+
+
+def encode_line(literals: Sequence[str], holes: Sequence[Hole]) -> str:
+    """The second half of a layout, given the texts before, between and after the holes."""
+    first, *others = (literal.replace("$", "$$") for literal in literals)
+    line = first + "".join(f"${hole}{literal}" for hole, literal in zip(holes, others, strict=True))
+    return line.translate(_SWAPPED_QUOTES)
+
+
+@functools.lru_cache(maxsize=1_024)
+def decode_layout(note: str) -> PushLayout:
+    """The layout of a note. One that a client has made up is read as that of a plain line without labels."""
+    try:
+        return _decode_layout(note.translate(_SWAPPED_QUOTES))
+    except (ValueError, TypeError, RecursionError):
+        return _decode_layout("[[],[]]$t")
+
+
+def sample_members(literals: Sequence[str]) -> list[JsonMember] | None:
+    """The members of a line with a MARKER in each hole; None unless it is JSON in which each hole is one value.
+
+    If so, each line with these literals has the same members, because no value can change the structure.
+    """
+    if any(MARKER in literal for literal in literals):
+        return None
+    sample = literals[0] + "".join(f"{MARKER}{number}{literal}" for number, literal in enumerate(literals[1:]))
+    members, error = parsers.parse_json(sample)
+    numbers = [number for member in members if (number := hole_number(member)) is not None]
+    return members if not error and numbers == list(range(len(literals) - 1)) else None
+
+
+def hole_number(member: JsonMember) -> int | None:
+    """The number of the hole that is the whole value of a member of a sample, or its whole array."""
+    content = member.source[1:-1] if member.kind is JsonType.ARRAY else member.source
+    number = content.removeprefix(MARKER)
+    return int(number) if number != content and number.isdecimal() else None
+
+
+def members_of_holes(members: Sequence[JsonMember]) -> list[JsonMember]:
+    """The member of each hole, given `sample_members`."""
+    return [member for member in members if hole_number(member) is not None]
+
+
+def _decode_layout(note: str) -> PushLayout:
+    (stream_labels, metadata_labels), end = json.JSONDecoder().raw_decode(note)
+    stream = _labels(stream_labels, taken=())
+    service = next(filter(stream.__contains__, SERVICE_LABELS), None)
+    stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
+    metadata = _labels(metadata_labels, taken=stream)
+
+    literals, holes = _split_line(note[end:])
+    members = sample_members(literals)
+    of_holes: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
+    line: list[Part] = [literals[0]]
+    remainders = 0
+    for hole, member, literal in zip(holes, of_holes, literals[1:], strict=True):
+        if hole is Hole.REMAINDER:
+            source = HoleSource(hole, position=remainders)
+            remainders += 1
+        else:
+            field = ".".join(member.path) + (EXTRACTED if hole is Hole.RENAMED else "") if member else ""
+            source = HoleSource(hole, field, is_escaped=bool(member and member.kind is JsonType.STRING))
+        line += source, literal
+    return PushLayout(stream, metadata, tuple(filter(None, line)), remainders, members)
+
+
+def _labels(sent: list[SentLabel], taken: Container[str]) -> dict[str, Part]:
+    labels: dict[str, Part] = {}
+    for label in sent:
+        key, value = (label, HoleSource(Hole.FIELD, label)) if isinstance(label, str) else map(str, label)
+        name = parsers.sanitised(str(key))
+        labels[name + EXTRACTED if name in taken else name] = value
+    return labels
+
+
+def _split_line(line: str) -> tuple[list[str], list[Hole]]:
+    """The inverse of `encode_line`."""
+    first, *rest = _HOLE.split(line)
+    pieces, holes = [[first]], list[Hole]()
+    for letter, literal in zip(rest[::2], rest[1::2], strict=True):
+        if letter == "$":
+            pieces[-1] += "$", literal
+        else:
+            holes.append(Hole(letter))
+            pieces.append([literal])
+    return list(map("".join, pieces)), holes

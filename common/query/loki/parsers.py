@@ -1,0 +1,248 @@
+"""What LogQL's parsers `json`, `logfmt` and `pattern` find in one line.
+
+They are not those of ingestion (`common.formats`), because they must give Loki's results: they keep what precedes a
+mistake in JSON, take pairs from the middle of a sentence, and never convert a value.
+"""
+
+import enum
+import functools
+import json
+import re
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from common.formats.wrappers import as_unicode
+
+DEEPEST = 100  # limit on the objects around a member
+
+# The reasons that Loki gives in the label `__error_details__`. Programs compare them.
+NO_OBJECT = "Value looks like object, but can't find closing '}' symbol"
+_NO_ARRAY = "Value is array, but can't find closing ']' symbol"
+_NO_STRING = "Value is string, but can't find closing '\"' symbol"
+_NO_JSON = "Malformed JSON error"
+_NO_VALUE = "Unknown value type"
+_NO_KEY = "Encountered an invalid escape sequence in a string"
+
+_QUOTED = r'"((?:[^"\\]++|\\.)*+)"'
+_STRING = re.compile(_QUOTED, re.DOTALL)
+_BLANKS = re.compile(r"[ \n\r\t]*+")
+_BARE_VALUE = re.compile(r"[^ \n\r\t,}\]]*+")
+_BRACKET_OR_STRING = re.compile(rf'{_QUOTED}|["\[\]{{}}]', re.DOTALL)
+_PAIR = re.compile(
+    rf'([^\0- ="]++)=(?:{_QUOTED}|([^\0- ="]*+)(?![^\0- ]))'
+    r'|[^\0- ="]++=".*'  # a quote that is never closed takes the rest of the line
+    r"|[^\0- ]++",  # any other word
+    re.DOTALL,
+)
+_CAPTURE = re.compile("<([A-Za-z_][A-Za-z0-9_]*)>")
+_decode = json.JSONDecoder(strict=False).decode
+
+
+class JsonType(enum.Enum):
+    """The type of a JSON value."""
+
+    STRING = enum.auto()
+    SCALAR = enum.auto()  # a number or a boolean
+    NULL = enum.auto()
+    ARRAY = enum.auto()
+    OBJECT = enum.auto()
+
+
+class JsonMember(NamedTuple):
+    """A member of a JSON object at any depth. `source` is its value as it is written, a string without its quotes."""
+
+    path: tuple[str, ...]
+    kind: JsonType
+    source: str
+
+
+class ParsedJson(NamedTuple):
+    """The members of a line in their order, up to its first mistake. `error` names that, or is ""."""
+
+    members: list[JsonMember]
+    error: str
+
+
+class _MistakeError(Exception):
+    """Raised at the first mistake in JSON, with the reason."""
+
+
+def parse_json(line: str) -> ParsedJson:
+    """The members of the object with which a line begins."""
+    members: list[JsonMember] = []
+    start = _after_blanks(line, 0)
+    try:
+        if not line.startswith("{", start):
+            return ParsedJson(members, NO_OBJECT)
+        _read_object(line, start, (), members)
+    except _MistakeError as mistake:
+        return ParsedJson(members, str(mistake))
+    return ParsedJson(members, "")
+
+
+def json_labels(members: Sequence[JsonMember]) -> Iterator[tuple[str, str]]:
+    """The name and the value of each label of `| json`. It skips arrays and null."""
+    for member in members:
+        if member.kind in (JsonType.STRING, JsonType.SCALAR) and (name := name_of_path(member.path)):
+            yield name, value_of(member)
+
+
+def value_of(member: JsonMember) -> str:
+    """A member as the value of a label."""
+    if member.kind is JsonType.NULL:
+        return ""
+    return member.source if member.kind is JsonType.OBJECT else label_value(member.source)
+
+
+def label_value(source: str) -> str:
+    """The value of a label, given the content of a JSON string. It is empty if an escape is invalid."""
+    return valid_in_label(_unescaped(source) or "")
+
+
+def valid_in_label(value: str) -> str:
+    """A value without the replacement character, which Prometheus refuses."""
+    return value.replace("\ufffd", " ")
+
+
+@functools.lru_cache(maxsize=16_384)
+def name_of_path(path: tuple[str, ...]) -> str:
+    """The name of a member as a label: `{"http": {"user-agent": …}}` gives `http_user_agent`."""
+    return sanitised("_".join(filter(None, map(str.strip, path))))
+
+
+@functools.lru_cache(maxsize=16_384)
+def sanitised(key: str) -> str:
+    """A key as the name of a label: `k8s.pod` becomes `k8s_pod`, and `2xx` becomes `_2xx`."""
+    return re.sub(r"[^A-Za-z0-9_]|^(?=[0-9])", "_", key)
+
+
+def logfmt_pairs(line: str) -> Iterator[tuple[str, str]]:
+    """The name and the value of each pair anywhere in a line. A value may be empty."""
+    for key, quoted, bare in _PAIR.findall(line):
+        if key and "\ufffd" not in key and (value := _unescaped(quoted) if quoted else bare) is not None:
+            yield sanitised(key), valid_in_label(value)
+
+
+class LinePattern(NamedTuple):
+    """The argument of `| pattern`: its first text, and then each name with the text that follows it."""
+
+    prefix: str
+    captures: list[tuple[str, str]]
+
+    @classmethod
+    def of(cls, text: str) -> "LinePattern":
+        prefix, *rest = _CAPTURE.split(text)
+        return cls(prefix, list(zip(rest[::2], rest[1::2], strict=True)))
+
+    def labels(self, line: str) -> Iterator[tuple[str, str]]:
+        """The captures in a line. If the text after one is missing, it takes the rest of the line."""
+        if not line or not line.startswith(self.prefix):
+            return
+        rest = line.removeprefix(self.prefix)
+        for name, delimiter in self.captures:
+            value, found, rest = rest.partition(delimiter) if delimiter else (rest, "", "")
+            if name != "_":
+                yield name, value
+            if not found:
+                return
+
+
+def _read_object(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
+    """Add the members of the object at `start`, and return its end. As in Loki, it may end with a comma."""
+    position = _after_blanks(line, start + 1)
+    if position == len(line):
+        raise _MistakeError(_NO_JSON)
+    while line[position] != "}":
+        key, position = _read_key(line, position)
+        position = _after_blanks(line, _read_value(line, position, (*path, key), members))
+        if line.startswith(",", position):
+            position = _after_blanks(line, position + 1)
+        elif position < len(line) and line[position] != "}":
+            raise _MistakeError(NO_OBJECT)
+        if position == len(line):
+            raise _MistakeError(_NO_ARRAY)  # sic
+    return position + 1
+
+
+def _read_key(line: str, start: int) -> tuple[str, int]:
+    """The key at `start`, and the start of its value."""
+    if line[start] != '"':
+        raise _MistakeError(NO_OBJECT)
+    if not (quoted := _STRING.match(line, start)):
+        raise _MistakeError(_NO_JSON)
+    if (key := _unescaped(quoted[1])) is None:
+        raise _MistakeError(_NO_KEY)
+    colon = _after_blanks(line, quoted.end())
+    value_start = _after_blanks(line, colon + 1)
+    if not line.startswith(":", colon) or value_start >= len(line):
+        raise _MistakeError(_NO_JSON)
+    return key, value_start
+
+
+def _read_value(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
+    """Add the value at `start` with its members, and return its end."""
+    match line[start]:
+        case '"':
+            if not (quoted := _STRING.match(line, start)):
+                raise _MistakeError(_NO_STRING)
+            members.append(JsonMember(path, JsonType.STRING, quoted[1]))
+            return quoted.end()
+        case "[":
+            end = _end_of_block(line, start, "]", _NO_ARRAY)
+            members.append(JsonMember(path, JsonType.ARRAY, line[start:end]))
+            return end
+        case "{":
+            return _read_inner_object(line, start, path, members)
+    source = _BARE_VALUE.match(line, start)[0]  # type: ignore[index]
+    if source not in ("true", "false", "null") and line[start] not in "-0123456789":
+        raise _MistakeError(_NO_VALUE)
+    members.append(JsonMember(path, JsonType.NULL if source == "null" else JsonType.SCALAR, source))
+    return start + len(source)
+
+
+def _read_inner_object(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
+    if len(path) > DEEPEST:
+        raise _MistakeError(NO_OBJECT)
+    known = len(members)
+    try:
+        end = _read_object(line, start, path, members)
+    except _MistakeError:
+        if len(path) == 1:  # Loki looks for the end of an object first, and takes nothing from one that has none
+            inner = members[known:]
+            del members[known:]
+            _end_of_block(line, start, "}", NO_OBJECT)
+            members += inner
+        raise
+    members.append(JsonMember(path, JsonType.OBJECT, line[start:end]))
+    return end
+
+
+def _end_of_block(line: str, start: int, closing: str, reason: str) -> int:
+    """The end of the array or the object at `start`, by counting its brackets."""
+    depth = 0
+    for token in _BRACKET_OR_STRING.finditer(line, start):
+        if token[0] == '"':  # a string without an end
+            break
+        if token[0] == line[start]:
+            depth += 1
+        elif token[0] == closing:
+            depth -= 1
+            if not depth:
+                return token.end()
+    raise _MistakeError(reason)
+
+
+def _after_blanks(line: str, position: int) -> int:
+    return _BLANKS.match(line, position).end()  # type: ignore[union-attr]
+
+
+def _unescaped(source: str) -> str | None:
+    """The text of a JSON string, given without its quotes; None if an escape is invalid."""
+    if "\\" not in source:
+        return source
+    if '"' in source:  # in an array, quotes are not escaped
+        source = re.sub(r'\\.|"', lambda found: found[0] if len(found[0]) > 1 else '\\"', source)
+    try:
+        return as_unicode(_decode(f'"{source}"'))
+    except ValueError:
+        return None

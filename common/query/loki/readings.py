@@ -1,0 +1,124 @@
+"""What a search or a table reads of a pushed line: a label, or the line itself, after some stages.
+
+A reading travels inside the subject of a `common.query.labels.Label`. So one search covers all records: a pushed one
+gives the result of the reading, and any other one the value of the label.
+"""
+
+import enum
+import functools
+from collections.abc import Mapping, Sequence
+from typing import Annotated
+
+import msgspec
+from msgspec import Meta, Struct
+
+from common.errors import RequestError
+from common.query.loki import conversions, extraction, filters
+from common.query.loki.line import ERROR_LABELS, LabelledLine
+from common.query.loki.notes import EXTRACTED, PushedEntry, compact
+from common.query.loki.stages import (
+    Decolorize,
+    Drop,
+    FieldParser,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LineFilter,
+    LineFormat,
+    NumberFilter,
+    PipelineStage,
+    TextParser,
+)
+
+STAGES = 200  # limit on the stages of a reading; LogQL's own is lower
+YES = "yes"
+
+
+class Asked(enum.StrEnum):
+    """What a reading gives. Sets of labels and of names are JSON."""
+
+    NOTHING = "nothing"
+    PASSES = "passes"  # YES if no filter among the stages rejects the line
+    LINE = "line"
+    LABEL = "label"
+    # A label for `unwrap`, by `conversions.respelled`.
+    NUMBER, DURATION, SIZE = "number", "duration", "size"
+    ALL_LABELS = "all labels"  # without those of an error
+    STREAM_LABEL = "stream label"  # as a selector sees it
+    STREAM = "stream"
+    STREAM_NAMES = "stream names"
+
+
+class PushReading(Struct, frozen=True, array_like=True):
+    """Something about a pushed line. Except for PASSES, it is asked only of lines that pass the stages."""
+
+    asked: Asked
+    label: str = ""
+    stages: Annotated[tuple[PipelineStage, ...], Meta(max_length=STAGES)] = ()
+
+    @classmethod
+    def after(cls, stages: Sequence[PipelineStage], asked: Asked, label: str = "") -> "PushReading":
+        """A reading without the stages that cannot change its result."""
+        if label and not any(may_change(stage, label) for stage in stages):
+            return cls(asked, label)
+        if asked is Asked.LINE and not any(isinstance(stage, LineFormat | Decolorize) for stage in stages):
+            return cls(asked)
+        return cls(asked, label, tuple(stage for stage in stages if not isinstance(stage, LineFilter)))
+
+    def encoded(self) -> str:
+        return msgspec.json.encode(self).decode()
+
+    def of_entry(self, entry: PushedEntry) -> str | None:  # noqa: PLR0911 (one for each kind)
+        """The result for one record; None if it is absent."""
+        if self.asked is Asked.NOTHING:
+            return None
+        line = LabelledLine.of(entry)
+        try:
+            results = list(map(line.apply, self.stages))
+        except RequestError:  # a template has outgrown its limit. The facade says so when it formats this line.
+            results = []
+        match self.asked:
+            case Asked.PASSES:
+                return YES if all(results) else None
+            case Asked.LINE:
+                return line.text
+            case Asked.LABEL:
+                return line.get(self.label)
+            case Asked.NUMBER | Asked.DURATION | Asked.SIZE:
+                return conversions.respelled(self.asked, line.value(self.label))
+            case Asked.ALL_LABELS:
+                return encode_labels({name: value for name, value in line.labels.items() if name not in ERROR_LABELS})
+            case Asked.STREAM_LABEL:
+                return entry.stream.get(self.label)
+            case Asked.STREAM:
+                return encode_labels(entry.stream)
+        return compact(sorted(entry.stream))
+
+
+@functools.lru_cache(maxsize=256)
+def decode_reading(encoded: str) -> PushReading:
+    """The inverse of `PushReading.encoded`; raises ValueError."""
+    return msgspec.json.decode(encoded, type=PushReading)
+
+
+def encode_labels(labels: Mapping[str, str]) -> str:
+    """Some labels as a text that is equal for equal labels."""
+    return compact(dict(sorted(labels.items())))
+
+
+def may_change(stage: PipelineStage, label: str) -> bool:
+    """False if a stage leaves a label as it is in every line."""
+    match stage:
+        case FieldParser(paths=paths):
+            made = [name for name, _ in paths]
+            return not made or label in (*made, *ERROR_LABELS) or label.removesuffix(EXTRACTED) in made
+        case TextParser():
+            return not {label, label.removesuffix(EXTRACTED)}.isdisjoint(extraction.names_of(stage))
+        case LabelFormat(assignments):
+            return any(label in assignment for assignment in assignments)
+        case Drop(choices):
+            return any(label == (choice if isinstance(choice, str) else choice.label) for choice in choices)
+        case Keep(choices):
+            return label not in (*choices, *ERROR_LABELS)
+    is_comparison = isinstance(stage, LabelFilter) and NumberFilter in map(type, filters.tests_in(stage))
+    return is_comparison and label in ERROR_LABELS

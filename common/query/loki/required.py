@@ -1,0 +1,100 @@
+"""The words that a pushed record has somewhere if its line passes some filters. Indexes and columns find them quickly.
+
+A restored line consists of the text, the values of fields and the notes. So each part of a wanted text that cannot span
+two of those must be inside one of them.
+"""
+
+import functools
+import re
+
+from common.query import words
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
+from common.query.loki import filters
+from common.query.loki.line import ERROR_LABELS
+from common.query.loki.notes import EXTRACTED
+from common.query.loki.readings import Asked, decode_reading
+from common.query.loki.stages import (
+    Decolorize,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    PipelineStage,
+)
+from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
+from common.query.words import Words
+
+MOST_WORDS = 32
+WORDS_OF_TEXT = 3  # the longest ones
+SHORTEST_WORD = 2
+
+# Only ASCII, because folding may join other characters. A layout respells $ and quotes, and the rest ends a value.
+_INSIDE_VALUE = re.compile(r"[!#%&(-+\--9;-Z^-z|~]+")
+_NEVER_ESCAPED = re.compile("[A-Za-z0-9]+")
+_ESCAPED_ASCII = Contains(Builtin.ANY_VALUE, "\\u00")
+
+
+@functools.lru_cache(maxsize=256)
+def for_term(term: Term, label: Label) -> Condition:
+    """A condition on Builtin.ANY_VALUE that a pushed record meets if it passes a term on a label with a reading."""
+    reading = decode_reading(label.reading)
+    condition: Condition = EVERYTHING
+    if reading.asked is Asked.PASSES:
+        condition = _of_stages(reading.stages)
+    elif isinstance(term, OneOf) and not reading.stages:
+        condition = _any_of([_of_value(reading.label, value) for value in term.values])
+    return condition if sum(1 for _ in terms(condition)) <= MOST_WORDS else EVERYTHING
+
+
+def _of_stages(stages: tuple[PipelineStage, ...]) -> Condition:
+    conditions = []
+    for stage in stages:
+        if isinstance(stage, LineFormat | LabelFormat | Decolorize):  # later filters may see what was never stored
+            break
+        if isinstance(stage, LineFilter) and not stage.is_negated:
+            conditions.append(_of_line_filter(stage))
+        elif isinstance(stage, LabelMatcher) and stage.operator == "=":
+            conditions.append(_any_of([_of_value(stage.label, stage.value), _ESCAPED_ASCII]))
+    return And(tuple(condition for condition in conditions if condition != EVERYTHING))
+
+
+def _of_line_filter(line_filter: LineFilter) -> Condition:
+    if not line_filter.is_regex:
+        return _any_of([_of_text(value) for value in line_filter.values])
+    expressions = filters.line_expressions(line_filter)
+    return _any_of([_of_words(words.required_by(Regex(Builtin.TEXT, expression))) for expression in expressions])
+
+
+def _of_words(required: Words | str) -> Condition:
+    if isinstance(required, str):
+        return _of_text(required)
+    operands = [_of_words(item) for item in required.items]
+    if required.needs_all:
+        return And(tuple(operand for operand in operands if operand != EVERYTHING))
+    return _any_of(operands)
+
+
+def _of_text(text: str) -> Condition:
+    """The condition for a part of a line."""
+    pieces = []
+    for piece in _INSIDE_VALUE.finditer(text):
+        may_follow_backslash = piece.start() == 0 or text[piece.start() - 1] == "\\"
+        is_escape = may_follow_backslash and piece[0][0] in "nrtNRT"  # the stored value has a line break or a tab
+        may_take_accent = not text[piece.end() : piece.end() + 1].isascii() or piece.end() == len(text)
+        pieces.append(piece[0][is_escape : len(piece[0]) - (may_take_accent and piece[0][-1].isalpha())])
+    return _all_words(pieces)
+
+
+def _of_value(label: str, value: str) -> Condition:
+    """The condition for the value of a label. Some values are derived, and other characters may be escaped."""
+    is_derived = label.removesuffix(EXTRACTED) in (DETECTED_LEVEL, *ERROR_LABELS) or value == DEFAULTS.get(label)
+    return EVERYTHING if is_derived or not value.isascii() else _all_words(_NEVER_ESCAPED.findall(value))
+
+
+def _all_words(pieces: list[str]) -> Condition:
+    longest = sorted(dict.fromkeys(map(str.lower, pieces)), key=len, reverse=True)[:WORDS_OF_TEXT]
+    return And(tuple(Contains(Builtin.ANY_VALUE, word) for word in longest if len(word) >= SHORTEST_WORD))
+
+
+def _any_of(operands: list[Condition]) -> Condition:
+    return EVERYTHING if EVERYTHING in operands else Or(tuple(operands))

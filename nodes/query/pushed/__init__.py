@@ -1,0 +1,1 @@
+"""Readings (`common.query.loki.readings`) of the records from Loki's push route, for whole columns and from indexes."""

@@ -1,0 +1,293 @@
+"""Applies LogQL's stages to pushed records by column.
+
+Nothing is computed until a filter or a table asks for it: a label after some stages is derived from the labels and the
+line before the last of them. `common.query.loki.line` defines what the stages mean, and computes, record by record,
+whatever has no rule here. A test compares the two on random pipelines.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import columns, strings
+from common.query.cost import STEP_WORK
+from common.query.labels import DETECTED_LEVEL
+from common.query.loki import extraction, filters
+from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR
+from common.query.loki.notes import EXTRACTED, compact
+from common.query.loki.readings import YES, Asked, PushReading, encode_labels, may_change
+from common.query.loki.stages import (
+    Decolorize,
+    Drop,
+    FieldParser,
+    FilterGroup,
+    Keep,
+    LabelFilter,
+    LabelFormat,
+    LabelMatcher,
+    LineFilter,
+    LineFormat,
+    NumberFilter,
+    PipelineStage,
+    Placeholder,
+    TextParser,
+)
+from common.query.tree import compiled
+from nodes.query.pushed import numbers, parsing
+from nodes.query.pushed.records import PushedRecords, combined, first_present, mapped
+from nodes.query.staged import spread
+
+MOST_LABELS = 64  # limit on the different labels of a batch that are combined by column
+
+Stages = tuple[PipelineStage, ...]
+
+
+def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR0911 (one for each kind)
+    """`PushReading.of_entry` for each record."""
+    pipeline = _Pipeline(records)
+    match reading.asked:
+        case Asked.PASSES:
+            return pc.if_else(_passing(records, reading.stages), YES, pa.scalar(None, pa.string()))
+        case Asked.LINE:
+            return pipeline.line(reading.stages)
+        case Asked.LABEL:
+            return pipeline.label(reading.stages, reading.label)
+        case Asked.NUMBER | Asked.DURATION | Asked.SIZE:
+            return numbers.respelled(pipeline.label(reading.stages, reading.label), reading.asked, records.budget)
+        case Asked.ALL_LABELS:
+            return pipeline.all_labels(reading.stages)
+        case Asked.STREAM_LABEL:
+            return records.stream_label(reading.label)
+        case Asked.STREAM:
+            names = {name for layout in records.layouts for name in layout.stream}
+            if len(names) > MOST_LABELS:
+                return records.for_each(reading.of_entry)
+            return combined({name: records.stream_label(name) for name in names}, len(records), encode_labels)
+    return records.by_layout([compact(sorted(layout.stream)) for layout in records.layouts], pa.string())
+
+
+def _passing(records: PushedRecords, stages: Stages) -> pa.Array:
+    """Whether each record passes all filters. Once most are rejected, only the others are processed further."""
+    pipeline = _Pipeline(records)
+    selected = columns.constant(len(records), value=True)  # the records of `pipeline`
+    passes = selected  # among those
+    for index, stage in enumerate(stages):
+        if not isinstance(stage, LineFilter | LabelFilter):
+            continue
+        if not passes.true_count:
+            break
+        if passes.false_count > passes.true_count:
+            selected = spread(passes, selected).fill_null(fill_value=False)
+            pipeline = _Pipeline(records.subset(selected))
+            passes = columns.constant(selected.true_count, value=True)
+        passes = pc.and_(passes, pipeline.passes(stages[:index], stage))
+    return spread(passes, selected).fill_null(fill_value=False)
+
+
+class _Pipeline:
+    """The lines and the labels of some records after any stages. A label is null where it is absent."""
+
+    def __init__(self, records: PushedRecords) -> None:
+        self._records = records
+        self._budget = records.budget
+        self._labels: dict[tuple[Stages, str], pa.Array] = {}
+        self._lines: dict[Stages, pa.Array] = {}
+        self._json: dict[Stages, parsing.JsonLines] = {}
+        self._captures: dict[Stages, dict[str, pa.Array]] = {}
+
+    def passes(self, earlier: Stages, stage: LineFilter | LabelFilter) -> pa.Array:
+        """Whether each record passes a filter that follows some stages."""
+        if not isinstance(stage, LineFilter):
+            return self._test(earlier, stage)[0]
+        lines, is_found = self.line(earlier), self._constant(value=False)
+        for expression in filters.line_expressions(stage):
+            results = []
+            for some in strings.slices(lines, 2 * STEP_WORK // max(compiled(expression).programsize, 2)):
+                with self._budget:
+                    results.append(pc.match_substring_regex(some, expression))
+            is_found = pc.or_(is_found, pa.concat_arrays(results))
+        return pc.invert(is_found) if stage.is_negated else is_found
+
+    def line(self, stages: Stages) -> pa.Array:
+        stages = _up_to_last(stages, _changes_line)
+        if stages not in self._lines:
+            self._lines[stages] = self._line_after(stages[:-1], stages[-1]) if stages else self._records.lines
+        return self._lines[stages]
+
+    def label(self, stages: Stages, name: str) -> pa.Array:
+        stages = _up_to_last(stages, partial(may_change, label=name))
+        if (stages, name) not in self._labels:
+            values = self._label_after(stages[:-1], stages[-1], name) if stages else self._records.sent_label(name)
+            if values is None:
+                values = self._records.for_each(PushReading.after(stages, Asked.LABEL, name).of_entry)
+            self._labels[stages, name] = values
+        return self._labels[stages, name]
+
+    def all_labels(self, stages: Stages) -> pa.Array:
+        names = self._possible_names(stages)
+        if names is None or len(names) > MOST_LABELS:
+            return self._records.for_each(PushReading(Asked.ALL_LABELS, stages=stages).of_entry)
+        return combined({name: self.label(stages, name) for name in names}, len(self._records), encode_labels)
+
+    def _possible_names(self, stages: Stages) -> set[str] | None:
+        """The labels that a record may have after some stages; None if only its line tells."""
+        names: set[str] | None = {
+            DETECTED_LEVEL,
+            *(name for layout in self._records.layouts for name in (*layout.stream, *layout.metadata)),
+        }
+        for stage in stages:
+            match stage:
+                case FieldParser(paths=()):
+                    names = None
+                case Keep(choices):
+                    names = {choice if isinstance(choice, str) else choice.label for choice in choices}
+                case FieldParser(paths=made) | LabelFormat(made) if names is not None:
+                    names.update(name + suffix for name, _ in made for suffix in ("", EXTRACTED))
+                case TextParser() if names is not None:
+                    names.update(name + suffix for name in extraction.names_of(stage) for suffix in ("", EXTRACTED))
+        return None if names is None else names.difference(ERROR_LABELS)
+
+    def _line_after(self, earlier: Stages, stage: PipelineStage) -> pa.Array:
+        match stage:
+            case Decolorize():
+                return strings.without_colours(self.line(earlier))
+            case LineFormat((Placeholder(str(name)),)):
+                return columns.plain(self.label(earlier, name)).fill_null("")
+        return self._records.for_each(PushReading.after((*earlier, stage), Asked.LINE).of_entry)
+
+    def _label_after(self, earlier: Stages, stage: PipelineStage, name: str) -> pa.Array | None:
+        """A label after a stage that may change it; None if there is no rule for that."""
+        match stage:
+            case Drop(choices) if name in choices:
+                return self._absent()
+            case Keep(choices) if all(isinstance(choice, str) for choice in choices):
+                return self._absent()
+            case LabelFormat(assignments):
+                return self._renamed(earlier, assignments, name)
+        if name == ERROR:
+            return self._error(earlier, stage)
+        if name != ERROR_DETAILS and isinstance(stage, FieldParser | TextParser):
+            return self._parsed(earlier, stage, name)
+        return None
+
+    def _renamed(self, earlier: Stages, assignments: tuple[tuple[str, object], ...], name: str) -> pa.Array | None:
+        involved = [assignment for assignment in assignments if name in assignment]
+        target, source = involved[0]
+        if len(involved) > 1 or not isinstance(source, str):
+            return None
+        if source == name:
+            return self._absent()
+        if sum(source in assignment for assignment in assignments) > 1:
+            return None
+        return first_present(self.label(earlier, source), self.label(earlier, target))
+
+    def _parsed(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array | None:
+        """A parser fills the labels that are still absent, and adds EXTRACTED to the name of one that was sent."""
+        plain_name = name.removesuffix(EXTRACTED)
+        moves = (stage for stage in earlier if isinstance(stage, LabelFormat | Drop | Keep))
+        if any(may_change(stage, label) for stage in moves for label in (name, plain_name)):
+            return None
+        before = self.label(earlier, name)
+        if isinstance(parser, FieldParser) and parser.paths:
+            is_simple = (
+                parser.kind == "json" and name == plain_name and [label for label, _ in parser.paths].count(name) == 1
+            )
+            return self._at_path(earlier, dict(parser.paths)[name], name) if is_simple else None
+        if not before.null_count:
+            return before
+        found = self._found(earlier, parser, name)
+        if plain_name != name:
+            displaced = columns.only(self._found(earlier, parser, plain_name), self.label((), plain_name).is_valid())
+            if pc.and_(found.is_valid(), displaced.is_valid()).true_count:  # the first in the line counts
+                return None
+            found = first_present(found, displaced)
+        return first_present(before, found)
+
+    def _found(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array:
+        """The values that a parser finds under a name."""
+        if parser.kind == "json":
+            return self._json_lines(earlier).value(parsing.named_member(name))
+        if isinstance(parser, FieldParser):
+            return parsing.logfmt_value(self.line(earlier), name, self._budget)
+        stages = (*earlier, parser)
+        if stages not in self._captures:
+            self._captures[stages] = parsing.captures(self.line(earlier), parser, self._budget)
+        return self._captures[stages].get(name, self._absent())
+
+    def _at_path(self, earlier: Stages, path: tuple[str, ...], name: str) -> pa.Array:
+        """`| json name="path"` replaces all but a sent label. If it finds nothing in JSON, the label is empty."""
+        lines = self._json_lines(earlier)
+        is_json = _is_among(lines.first_characters(), '"{[')
+        found = columns.only(lines.value(parsing.member_at(path)), is_json)
+        empty = columns.only(pa.repeat("", len(is_json)), is_json)
+        return first_present(self.label((), name), found, self.label(earlier, name), empty)
+
+    def _error(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
+        before = columns.plain(self.label(earlier, ERROR))
+        if isinstance(stage, LabelFilter):
+            if any(test.label in ERROR_LABELS for test in filters.tests_in(stage)) and isinstance(stage, FilterGroup):
+                return None
+            return pc.coalesce(before, pc.if_else(self._test(earlier, stage)[1], FILTER_ERROR, before))
+        if not isinstance(stage, FieldParser):
+            return None
+        if stage.kind == "logfmt":
+            return before
+        lines = self._json_lines(earlier)
+        fails = pc.invert(_is_among(lines.first_characters(), ("", *'"{['))) if stage.paths else lines.has_mistake()
+        return pc.if_else(fails, JSON_ERROR, before)
+
+    def _test(self, earlier: Stages, label_filter: LabelFilter) -> tuple[pa.Array, pa.Array]:
+        """Two masks: a record passes a filter; one of the comparisons that were tried could not read its value."""
+        match label_filter:
+            case LabelMatcher(name):
+                results = mapped(
+                    self.label(earlier, name), partial(filters.matches, label_filter), pa.bool_(), self._budget
+                )
+                return results.fill_null(filters.matches(label_filter, "")), self._constant(value=False)
+            case NumberFilter(name):
+                values = self.label(earlier, name)
+                results = numbers.compared(values, label_filter, self._budget)
+                fails = pc.and_(values.is_valid(), results.is_null())
+                return pc.coalesce(results, fails), fails
+        tests = filters.tests_in(label_filter)
+        if any(test.label in ERROR_LABELS for test in tests) and any(isinstance(test, NumberFilter) for test in tests):
+            # One test may set the error that the next one looks at.
+            results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
+            return results.is_valid(), self._constant(value=False)
+        passes, fails = self._test(earlier, label_filter.operands[0])
+        for operand in label_filter.operands[1:]:
+            next_passes, next_fails = self._test(earlier, operand)
+            if label_filter.operator == "and":
+                passes, fails = pc.and_(passes, next_passes), pc.or_(fails, next_fails)
+            else:
+                passes, fails = pc.or_(passes, next_passes), pc.or_(fails, pc.and_not(next_fails, passes))
+        return passes, fails
+
+    def _json_lines(self, earlier: Stages) -> parsing.JsonLines:
+        stages = _up_to_last(earlier, _changes_line)
+        if stages not in self._json:
+            self._json[stages] = parsing.JsonLines(self._records, self.line(stages) if stages else None)
+        return self._json[stages]
+
+    def _absent(self) -> pa.Array:
+        return pa.nulls(len(self._records), pa.string())
+
+    def _constant(self, *, value: bool) -> pa.Array:
+        return columns.constant(len(self._records), value=value)
+
+
+def _up_to_last(stages: Stages, matters: Callable[[PipelineStage], bool]) -> Stages:
+    """Some stages without those after the last one that matters."""
+    while stages and not matters(stages[-1]):
+        stages = stages[:-1]
+    return stages
+
+
+def _changes_line(stage: PipelineStage) -> bool:
+    return isinstance(stage, LineFormat | Decolorize)
+
+
+def _is_among(values: pa.Array, choices: str | tuple[str, ...]) -> pa.Array:
+    return pc.is_in(values, pa.array(list(choices), pa.string()))

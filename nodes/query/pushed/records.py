@@ -1,0 +1,229 @@
+"""The pushed records of a batch as their layouts describe them: lines, labels and JSON members, as columns.
+
+A batch has few layouts. So each question is answered once for each layout, which names the stored column with the
+values. All arrays here have an element for each selected record, and null for an absent value.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cached_property
+from typing import TypeVar
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import columns
+from common.query.cost import TimeBudget
+from common.query.labels import DEFAULTS, DETECTED_LEVEL
+from common.query.loki import notes
+from common.query.loki.notes import Hole, HoleSource, Part, PushedEntry, PushLayout
+from common.query.text import LAYOUT, REMAINDER, fields_of
+from nodes.storage.batch import Batch
+
+FEWEST_ROWS = 16  # of a layout whose lines are joined by column; fewer are faster one by one
+STEP_ROWS = 200  # that Python processes between two checks of the budget
+
+T = TypeVar("T")
+
+_ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
+_OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
+
+
+class PushedRecords:
+    """The records of a stored batch that a mask selects. There is at least one, and each has a layout."""
+
+    def __init__(self, batch: Batch, mask: pa.Array, budget: TimeBudget) -> None:
+        self.budget = budget
+        self._batch = batch
+        self._mask = mask
+        self._fields: dict[str, pa.Array] = {}
+        encoded = _compacted(self._field(LAYOUT))
+        self._codes = encoded.indices
+        self.layouts: list[PushLayout] = []
+        for some in _steps(encoded.dictionary.to_pylist()):
+            with budget:
+                self.layouts += map(notes.decode_layout, some)
+
+    def __len__(self) -> int:
+        return len(self._codes)
+
+    def subset(self, is_kept: pa.Array) -> "PushedRecords":
+        """Some of these records."""
+        mask = pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
+        return PushedRecords(self._batch, mask, self.budget)
+
+    def by_layout(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
+        """For each record, the value of its layout."""
+        return pa.array(values, kind).take(self._codes)
+
+    def stream_label(self, name: str) -> pa.Array:
+        return self.gathered([layout.stream.get(name) for layout in self.layouts])
+
+    def sent_label(self, name: str) -> pa.Array:
+        """A label of the stream, or else of the structured metadata."""
+        values = self.gathered([layout.stream.get(name) or layout.metadata.get(name) for layout in self.layouts])
+        if name != DETECTED_LEVEL or not values.null_count:
+            return values
+        return first_present(values, columns.plain(self._levels).fill_null(DEFAULTS[DETECTED_LEVEL]))
+
+    def gathered(
+        self, parts: Sequence[Part | None], convert: Callable[[HoleSource, pa.Array], pa.Array] | None = None
+    ) -> pa.Array:
+        """For each record, the stored value of the part that is given for its layout. `convert` changes a column."""
+        literals = pa.array([part if isinstance(part, str) else None for part in parts], pa.string())
+        values = pa.DictionaryArray.from_arrays(
+            self.by_layout(
+                [number if isinstance(part, str) else None for number, part in enumerate(parts)], pa.int32()
+            ),
+            literals.fill_null(""),
+        )
+        for source in dict.fromkeys(part for part in parts if isinstance(part, HoleSource)):
+            column = self._stored(source)
+            is_used = [part == source for part in parts]
+            if not all(is_used):
+                column = columns.only(column, self.by_layout(is_used, pa.bool_()))
+            values = first_present(values, convert(source, column) if convert else column)
+        return values
+
+    @cached_property
+    def lines(self) -> pa.Array:
+        """The lines as they were pushed."""
+        is_joined = [layout.line != (HoleSource(Hole.TEXT),) for layout in self.layouts]
+        if not any(is_joined):
+            return self._texts
+        order = pc.sort_indices(self._codes)
+        counts = pc.value_counts(self._codes.take(order)).field("counts").to_pylist()
+        is_rare = self.by_layout(
+            [joins and count < FEWEST_ROWS for joins, count in zip(is_joined, counts, strict=True)], pa.bool_()
+        )
+        pieces, start = [], 0
+        for layout, joins, count in zip(self.layouts, is_joined, counts, strict=True):
+            rows = order.slice(start, count) if len(counts) > 1 else None
+            with self.budget:
+                pieces.append(
+                    pa.nulls(count, pa.string()) if joins and count < FEWEST_ROWS else self._joined(layout, rows)
+                )
+            start += count
+        lines = pa.concat_arrays(pieces).take(pc.sort_indices(order)) if len(counts) > 1 else pieces[0]
+        if is_rare.true_count:
+            restored = self.subset(is_rare).for_each(lambda entry: entry.line)
+            lines = pc.replace_with_mask(lines, is_rare, restored)
+        return lines
+
+    def for_each(self, compute: Callable[[PushedEntry], str | None]) -> pa.Array:
+        """The results of a function that gets the records one by one, which is slow."""
+        results: list[str | None] = []
+        for records in _steps(self._records()):
+            with self.budget:
+                results += (
+                    compute(notes.restore(text, fields_of(fields), level or "")) for text, fields, level in records
+                )
+        return pa.array(results, pa.string())
+
+    def _records(self) -> list[tuple[str, str, str | None]]:
+        """The text, the encoded fields and the level of each record."""
+        contents = self._batch.contents(pc.indices_nonzero(self._mask).to_pylist())
+        return [
+            (content.msg, content.fields, level)
+            for content, level in zip(contents, self._levels.to_pylist(), strict=True)
+        ]
+
+    def _joined(self, layout: PushLayout, rows: pa.Array | None) -> pa.Array:
+        """The lines of some records that have one layout; None stands for all records."""
+        pieces: list[pa.Array | str] = []
+        for part in layout.line:
+            if isinstance(part, str):
+                pieces.append(part)
+                continue
+            values = self._stored(part)
+            values = columns.plain(values if rows is None else values.take(rows)).fill_null("")
+            if part.hole is Hole.ARRAY:
+                values = pc.utf8_slice_codeunits(values, 1, -1)
+            pieces.append(_escaped(values) if part.is_escaped else values)
+        empty = pa.repeat("", len(self) if rows is None else len(rows))
+        return pc.binary_join_element_wise(empty, *pieces, "")
+
+    def _stored(self, source: HoleSource) -> pa.Array:
+        if source.hole is Hole.TEXT:
+            return self._texts
+        if source.hole is not Hole.REMAINDER:
+            return self._field(source.field)
+        remainders = columns.plain(self._field(REMAINDER))
+        has_several = [layout.remainders > 1 for layout in self.layouts]
+        if not any(has_several):
+            return remainders
+        padded = pc.binary_join_element_wise(remainders, "\n" * source.position, "")
+        value = pc.list_element(pc.split_pattern(padded, "\n", max_splits=source.position + 1), source.position)
+        return pc.if_else(self.by_layout(has_several, pa.bool_()), value, remainders)
+
+    def _field(self, name: str) -> pa.Array:
+        if name not in self._fields:
+            values = self._batch.field_where(name, self._mask if self._mask.false_count else None)
+            self._fields[name] = pa.nulls(self._mask.true_count, pa.string()) if values is None else values
+        return self._fields[name]
+
+    @cached_property
+    def _texts(self) -> pa.Array:
+        return self._batch.texts_where(self._mask) if self._mask.false_count else self._batch.texts()
+
+    @cached_property
+    def _levels(self) -> pa.Array:
+        return self._batch.levels().filter(self._mask)
+
+
+def first_present(*candidates: pa.Array) -> pa.Array:
+    """The first value that each row has. A single column that has values keeps its dictionary."""
+    present = [values for values in candidates if values.null_count < len(values)] or [candidates[0]]
+    if len(present) == 1 or not present[0].null_count:
+        return present[0]
+    return pc.coalesce(*map(columns.plain, present))
+
+
+def mapped(values: pa.Array, compute: Callable[[str], object], kind: pa.DataType, budget: TimeBudget) -> pa.Array:
+    """The result of a function for each value that is not null. It is called once for equal values."""
+    encoded = _compacted(values)
+    results: list[object] = []
+    for some in _steps(encoded.dictionary.to_pylist()):
+        with budget:
+            results += map(compute, some)
+    return pa.array(results, kind).take(encoded.indices)
+
+
+def combined(named: dict[str, pa.Array], length: int, compute: Callable[[dict[str, str]], str]) -> pa.Array:
+    """The result of a function for the values that each row has in some columns, as a dictionary array."""
+    numbers, size = pa.repeat(pa.scalar(0, pa.int32()), length), 1
+    for values in named.values():
+        encoded = values.dictionary_encode()
+        codes = encoded.indices.cast(pa.int64()).fill_null(len(encoded.dictionary))
+        pairs = pc.add(pc.multiply(numbers.cast(pa.int64()), len(encoded.dictionary) + 1), codes).dictionary_encode()
+        numbers, size = pairs.indices, len(pairs.dictionary)
+    examples = pc.inverse_permutation(numbers, max_index=size - 1, output_type=pa.int32())
+    rows: Iterable[tuple[str | None, ...]] = (
+        zip(*(values.take(examples).to_pylist() for values in named.values()), strict=True) if named else [()]
+    )
+    results = [
+        compute({name: value for name, value in zip(named, row, strict=True) if value is not None}) for row in rows
+    ]
+    return pa.DictionaryArray.from_arrays(numbers, pa.array(results, pa.string()))
+
+
+def _steps(items: list[T]) -> Iterator[list[T]]:
+    return (items[start : start + STEP_ROWS] for start in range(0, len(items), STEP_ROWS))
+
+
+def _compacted(values: pa.Array) -> pa.Array:
+    """A dictionary array without unused values."""
+    if not isinstance(values, pa.DictionaryArray):
+        return values.dictionary_encode()
+    used = values.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, values.dictionary.take(used.dictionary), safe=False)
+
+
+def _escaped(values: pa.Array) -> pa.Array:
+    """The values as the content of JSON strings."""
+    if not pc.match_substring_regex(values, r'["\\\x00-\x1f]').true_count:
+        return values
+    has_others = pc.match_substring_regex(values, _OTHER_CONTROLS)
+    others = [notes.escaped(value) for value in values.filter(has_others).to_pylist()]
+    for character, escape in _ESCAPES:
+        values = pc.replace_substring(values, character, escape)
+    return pc.replace_with_mask(values, has_others, pa.array(others, pa.string())) if others else values

@@ -1,0 +1,168 @@
+"""LogQL on pushed lines: each comes back as it was sent, and all ways to evaluate a query agree.
+
+tests/tools/compare_loki compares the answers with those of Loki itself.
+"""
+
+import json
+import random
+from contextlib import suppress
+
+import pytest
+
+from common.config import Limits
+from common.errors import RequestError
+from common.protocol.content import FIELDS_BYTES, check_fields
+from common.protocol.search import Matcher
+from common.protocol.spellings import as_sent
+from common.query.arrow.columns import constant
+from common.query.cost import TimeBudget
+from common.query.loki.readings import Asked, PushReading
+from common.query.message import DecodedMessage
+from facade.ingest.formats import loki
+from facade.ingest.lines import LineReader
+from facade.logql.parser import parse_log
+from facade.logql.pipeline import LogPipeline
+from nodes.query.pushed import pipeline, records
+from nodes.query.searching import matching
+from nodes.storage.batch import MessageBatch
+from tests.support.ingest import converted
+from tests.tools.compare_loki import cases, streams
+
+NS = "1763971200123000000"
+ORDER = '{"level":"error","msg":"card declined","order":{"id":7,"total":19.90},"app":"ledger","tags":["a"]}'
+
+
+def messages_of(body, limits=None):
+    return converted(LineReader().read_all(loki.parse_json(body.encode())), limits)
+
+
+def pushed(lines, labels=None, metadata=None, limits=None):
+    values = [[NS, line, metadata or {}] for line in lines]
+    return messages_of(json.dumps({"streams": [{"stream": labels or {"app": "shop"}, "values": values}]}), limits)
+
+
+def restored(message):
+    check_fields(message.fields)
+    return DecodedMessage(message.msg, message.fields).pushed
+
+
+def found(query, messages):
+    log_pipeline = LogPipeline(parse_log(query))
+    mask = matching(MessageBatch(messages), log_pipeline.translation.search).to_pylist()
+    return [log_pipeline.apply(message.msg, message.fields) for message, hit in zip(messages, mask, strict=True) if hit]
+
+
+def test_our_own_routes_get_the_text_and_the_fields_without_the_notes():
+    [message] = pushed([ORDER])
+
+    assert "card declined" == message.msg
+    fields = (
+        '{"level":"error","order.id":7,"order.total":19.90,"app_extracted":"ledger","tags":"[\\"a\\"]","app":"shop"}'
+    )
+    assert fields == as_sent(message.fields)
+
+
+def test_values_that_are_stored_anyway_are_not_stored_again():
+    first, second = pushed([ORDER.replace("19.90", "5"), ORDER.replace("19.90", "6").replace("card", '\\"card\\"')])
+
+    assert json.loads(first.fields)["threefold.layout"] == json.loads(second.fields)["threefold.layout"]
+    assert "threefold.remainder" not in second.fields
+
+
+@pytest.mark.parametrize("limits", [Limits(), Limits(message_bytes=20, fields=3, fields_bytes=300)])
+def test_any_line_comes_back_byte_for_byte(limits):
+    chance = random.Random(1)
+    pieces = [
+        *"{}[]\":,\\$' \n\t",
+        "$f",
+        "\\u00e9",
+        "é",
+        "\\n",
+        "null",
+        "1.50",
+        "-\ue000" + "0",
+        '"a":',
+        '"msg":"x"',
+        '"a.b":1',
+    ]
+    pieces += ['"threefold.layout":"x"', '",":",",', "\x1b[31m", "a=b"]
+    lines = [ORDER, *streams.ODD_JSON, *streams.BROKEN, *streams.ODD_LOGFMT, *streams.BLANK]
+    for line in list(lines) * 15:
+        start = chance.randrange(len(line) + 1)
+        lines.append(line[:start] + chance.choice(pieces) + line[start + chance.randrange(3) :])
+    labels, metadata = {"app": "shop", "level": "1", "user": 'it\'s "$f"'}, {"app": "other", "trace.id": "t"}
+
+    entries = list(map(restored, pushed(lines, labels, metadata, limits)))
+
+    assert lines == [entry.line for entry in entries]
+    for entry in entries:
+        assert labels | {"service_name": "shop"} == entry.stream
+        assert {"app_extracted": "other", "trace_id": "t"}.items() <= entry.metadata.items()
+
+
+def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
+    [message] = pushed([json.dumps({"msg": "boom", "n": 1, "trace": "é" * FIELDS_BYTES + "the cause"})])
+
+    entry = restored(message)
+
+    assert "shop" == entry.stream["app"]
+    assert ["msg", "n", "trace"] == list(json.loads(entry.line))
+    assert entry.line.endswith('the cause"}')
+
+
+@pytest.mark.parametrize(
+    ("query", "is_found"),
+    [
+        ('{service_name="shop"}', True),
+        ('{service_name="ledger"}', False),
+        ('{level="error"}', False),
+        ('{trace_id="t"}', False),
+        ('{app="shop"} | trace_id="t"', True),
+        ('{app="shop"} | level="error"', False),
+        ('{app="shop"} |= "shop"', False),
+        ('{app="shop"} |= `"level":"error"` |= `"id":7,"total":19.90`', True),
+        ('{app="shop"} | json | app="shop" | app_extracted="ledger" | order_total="19.90" | tags=""', True),
+        ('{app="shop"} | json o="order" | line_format "{{.o}}" | json | id=7', True),
+        ('{app="shop"} | json | level > 5', True),
+        ('{app="shop"} | json | level > 5 | __error__=""', False),
+        ('{app="shop"} | line_format "a b=1" | logfmt | b=1', True),
+        ('{app="shop"} | line_format "a" | json | __error__="JSONParserErr"', True),
+    ],
+)
+def test_selectors_see_the_labels_and_filters_the_line(query, is_found):
+    assert is_found == bool(found(query, pushed([ORDER], metadata={"trace_id": "t"})))
+
+
+def test_one_query_gives_each_kind_of_record_its_own_meaning():
+    [message] = pushed([ORDER])
+    of_other_route = message._replace(fields=as_sent(message.fields))
+    both = [message, of_other_route]
+
+    assert [ORDER, "card declined"] == [line.text for line in found('{app="shop"} |= "card" | json | order_id=7', both)]
+    assert ["card declined"] == [line.text for line in found('{app="shop"} | order_id=7', both)]
+    assert [ORDER] == [line.text for line in found('{app="shop"} |= `"msg"`', both)]
+
+
+def check_columns_against_single_lines(seed, count, monkeypatch):
+    monkeypatch.setattr(records, "FEWEST_ROWS", 2)
+    chance = random.Random(seed)
+    sent = streams.random_streams(seed, lines=5)
+    messages = messages_of(streams.push_body(sent))
+    entries = list(map(restored, messages))
+    batch, everything = MessageBatch(messages), constant(len(messages), value=True)
+    for case in cases.random_cases(sent, seed, count):
+        with suppress(RequestError):
+            query = parse_log(case.query)
+            translation = LogPipeline(query).translation
+            mask = matching(batch, translation.search).to_pylist()
+            assert list(map(Matcher(translation.search).matches, messages)) == mask, case.query
+
+            label = chance.choice(("status", "user", "took", "size", "app_extracted", "a_b", "_2xx", "__error__"))
+            asked = [(Asked.PASSES, ""), (Asked.LINE, ""), (Asked.ALL_LABELS, ""), (Asked.LABEL, label)]
+            reading = PushReading(*chance.choice(asked), query.stages)
+            by_column = pipeline.read(records.PushedRecords(batch, everything, TimeBudget(60)), reading)
+            assert list(map(reading.of_entry, entries)) == by_column.to_pylist(), (case.query, reading.asked, label)
+
+
+def test_columns_give_the_same_as_single_lines(monkeypatch):
+    check_columns_against_single_lines(1, 100, monkeypatch)
