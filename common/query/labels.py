@@ -6,11 +6,11 @@ Which fields have a given label differs from message to message, so a query name
 
 import functools
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
 from common.query.loki.parsers import sanitised
-from common.query.text import NOTES, FieldValue, as_text, composed
+from common.query.text import NOTES, SERVICE_NOTE, FieldValue, as_text, composed
 from common.query.tree import LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
@@ -53,13 +53,15 @@ class Label(NamedTuple):
         """The value for a message in which none of the `sources` has one."""
         return DEFAULTS.get(self.name)
 
-    def sources(self, fields: Iterable[str]) -> list[Subject]:
+    def sources(self, fields: Collection[str]) -> list[Subject]:
         """Where the value may come from, given the names of the stored fields. The first source with a value counts."""
         if self.name == DETECTED_LEVEL:
             return [Builtin.LEVEL]
         names = SERVICE_LABELS if self.name == SERVICE_NAME else (self.name, self.or_label or self.name)
         candidates = {field for field in fields if label_name(field) in names and field not in NOTES}
         ordered = sorted(candidates, key=lambda field: (names.index(label_name(field)), _precedence(field)))
+        if self.name == SERVICE_NAME and SERVICE_NOTE in fields:  # it overrules what a line has given
+            ordered.insert(0, SERVICE_NOTE)
         return [*ordered, Builtin.TEXT] if self.or_text else [*ordered]
 
 
@@ -98,7 +100,8 @@ def labels_of(fields: Mapping[str, FieldValue], level: str) -> dict[str, str]:
     for field in sorted(fields, key=_precedence):
         if field not in NOTES and (value := as_text(fields[field])):
             labels.setdefault(label_name(field), value)
-    labels[SERVICE_NAME] = next(filter(None, map(labels.get, SERVICE_LABELS)), DEFAULTS[SERVICE_NAME])
+    services = (as_text(fields.get(SERVICE_NOTE, "")), *map(labels.get, SERVICE_LABELS))
+    labels[SERVICE_NAME] = next(filter(None, services), DEFAULTS[SERVICE_NAME])
     labels[DETECTED_LEVEL] = level or DEFAULTS[DETECTED_LEVEL]
     return labels
 

@@ -2,9 +2,17 @@
 
 import asyncio
 import json
+import math
 
 import pytest
 
+from common import ids
+from common.protocol.content import Message
+from common.protocol.search import Matcher, Search
+from common.query.cost import TimeBudget
+from common.query.parser import parse
+from nodes.query.watches.prefilter import SharedFilter, prefilter_of
+from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
 
 RED, RESET = "\x1b[31m", "\x1b[0m"
@@ -73,6 +81,8 @@ def test_a_job_names_a_service_only_as_a_label(system, http, get, store):
         asyncio.run(node.journal.engine.sealer.seal_all())
     assert expected == names(get)
     assert 2 == len(get("messages", q="job=4711")["messages"])
+    labels = http.simulate_get("/loki/api/v1/label/service_name/values?start=2025-11-01T00:00:00Z").json["data"]
+    assert {"unknown_service", "worker", "shipped", "stored earlier"} == set(labels)
 
 
 @pytest.mark.parametrize(
@@ -123,3 +133,12 @@ def test_a_rule_is_warned_of_a_service_that_has_no_match_yet(system, store):
     assert "@service=billing" in http.simulate_put("/v1/alerts/a", json=rule).json["warning"]
     assert "@service=billing" in http.simulate_post("/v1/alerts/a/preview", json=rule).json["hint"]
     assert "warning" not in http.simulate_put("/v1/alerts/a", json=rule | {"query": "@service=billing"}).json
+
+
+@pytest.mark.parametrize("q", ['"user=eve"', 'msg~"declined user"', r'"\u001b[31muser"'])
+def test_rules_and_live_streams_match_across_colours(q):
+    search, message = Search.of(parse(q)), Message(ids.new_id(), COLOURED)
+    rules = SharedFilter(MessageBatch([message]), prefilter_of(frozenset([search])), TimeBudget(math.inf))
+
+    assert [True] == rules.matches(search)[1].to_pylist()
+    assert Matcher(search).matches(message)
