@@ -2,14 +2,21 @@
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from functools import partial
+from typing import Literal, NamedTuple
 
 from common.query import quantities
-from common.query.loki.line import LabelledLine
+from common.query.loki import parsers
+from common.query.loki.line import ERROR_LABELS, LabelledLine
+from common.query.loki.notes import EXTRACTED
+from common.query.loki.stages import FieldParser
 from facade.logql.lines import LABEL_BYTES
+from facade.logql.pipeline import StoredLine
 from facade.logql.source import LogSource
+from facade.offload import offloaded
+from facade.scheduler import connection_closed
 
 FieldType = Literal["string", "int", "float", "boolean", "duration", "bytes"]
 
@@ -35,8 +42,8 @@ class DetectedField:
 
     @property
     def type(self) -> FieldType:
-        """The type that all values have."""
-        types = set(map(_type_of, self.values))
+        """The type that all values have, apart from an empty one."""
+        types = {_type_of(value) for value in self.values if value}
         if types == {"int", "float"}:
             return "float"
         return types.pop() if len(types) == 1 else "string"
@@ -55,10 +62,11 @@ def fields(source: LogSource, lines: Iterable[LabelledLine]) -> dict[str, Detect
     """The structured metadata of some lines, and the labels that their pipeline has made or that a parser would."""
     detected = defaultdict[str, DetectedField](DetectedField)
     for line in source.paced(lines):
-        for name, value, parser, json_path in source.paced(_fields_of(line)):
+        findings = offloaded(source.scheduler, len(line.text), partial(_findings, line), connection_closed.get())
+        for name, value, parser, json_path in source.paced(findings):
             entry = detected[name]
             if value not in entry.values:
-                source.memory.add(LABEL_BYTES + len(value))
+                source.memory.add(LABEL_BYTES + len(name) + len(value))
                 entry.values[value] = None
             if parser:
                 entry.parsers.add(parser)
@@ -66,10 +74,34 @@ def fields(source: LogSource, lines: Iterable[LabelledLine]) -> dict[str, Detect
     return dict(detected)
 
 
-def _fields_of(line: LabelledLine) -> Iterator[tuple[str, str, str, tuple[str, ...]]]:
-    for name, value in line.labels.items():
-        if name in line.parsed or name not in line.stream:
-            yield name, value, "", ()
+class _Finding(NamedTuple):
+    name: str
+    value: str
+    parser: str = ""
+    json_path: tuple[str, ...] = ()
+
+
+def _findings(line: LabelledLine) -> list[_Finding]:
+    """The fields of a line. Its parser is `json` if the line is valid for that, and else `logfmt`."""
+    findings = [
+        _Finding(name, value)
+        for name, value in line.labels.items()
+        if (name in line.parsed or name not in line.stream) and name not in ERROR_LABELS
+    ]
+    if isinstance(line, StoredLine):  # no parser adds to its fields
+        return findings
+
+    members, error = parsers.parse_json(line.text)
+    parser = FieldParser("logfmt" if error else "json")
+    paths = {} if error else {parsers.name_of_path(member.path): member.path for member in reversed(members)}
+    sent = {name: value for name, value in line.labels.items() if name not in line.parsed}
+    copy = LabelledLine(line.text, sent, {})
+    copy.apply(parser)
+    for name, value in copy.labels.items():
+        if name in copy.parsed and name not in ERROR_LABELS:
+            json_path = paths.get(name) or paths.get(name.removesuffix(EXTRACTED), ())
+            findings.append(_Finding(name, value, parser.kind, json_path))
+    return findings
 
 
 def _are_ids(values: Collection[str]) -> bool:

@@ -134,6 +134,49 @@ def test_detected_fields_describe_the_newest_lines(http):
     assert [] == get(http, "detected_field/app/values", query=TILL)["values"]
 
 
+def test_a_detected_field_names_the_parsers_that_give_it(http):
+    lines = ['{"app":"other","user":{"id":7},"tags":[1]}', "paid user_id=8 by=card"]
+    push(http, {"app": "till"}, lines, {"trace": "t"})
+    http.simulate_post("/v1/messages", json={"msg": "not pushed=1 yet", "fields": {"app": "till", "stored": 1}})
+
+    for query in (TILL, f"{TILL} | json"):
+        fields = get(http, "detected_fields", query=query, end=4_000_000_000)["fields"]
+
+        sources = {field["label"]: (field["parsers"], field.get("jsonPath")) for field in fields}
+        assert {
+            "app_extracted": (["json"], ["app"]),
+            "user_id": (["json", "logfmt"], ["user", "id"]),
+            "by": (["logfmt"], None),
+            **dict.fromkeys(("trace", "stored", "detected_level"), (None, None)),
+        } == sources
+
+
+def test_the_volume_chart_counts_the_lines_that_explore_shows(http):
+    """The label `stream` contains the searched text, and the lines name another service."""
+    lines = [json.dumps({"level": level, "msg": "paid", "service": "bank"}) for level in ("error", "info", "error")]
+    push(http, {"app": "till", "stream": "stderr"}, lines)
+    query = '{service_name="till"} |~ "err"'
+
+    [stream] = get(http, "query_range", query=query, limit=1_000, step="20000ms")["data"]["result"]
+    chart = f"sum by (level, detected_level) (count_over_time({query} | drop __error__[20s]))"
+    [series] = get(http, "query_range", query=chart, limit=1_000, step="20000ms")["data"]["result"]
+
+    assert {"app": "till", "service_name": "till", "stream": "stderr"} == stream["stream"]
+    assert [lines[2], lines[0]] == [value[1] for value in stream["values"]]
+    assert {"metric": {"detected_level": "error"}, "values": [[BEGIN_S + 20, "1"], [BEGIN_S + 40, "1"]]} == series
+
+
+def test_the_label_browser_and_variables_list_only_the_labels_of_streams(http):
+    push(http, {"app": "till", "lane": "3"}, ['{"host":"h","service":"bank"}'], {"trace": "t"})
+    labels = {"app": "till", "lane": "3", "service_name": "till"}
+
+    assert list(labels) == get(http, "labels")["data"]
+    assert [labels] == get(http, "series", **{"match[]": "{}"})["data"]
+    assert ["3"] == get(http, "label/lane/values", query=TILL)["data"]
+    assert [] == get(http, "label/host/values")["data"]
+    assert [] == get(http, "index/volume", query=TILL, targetLabels="trace")["data"]["result"]
+
+
 def test_the_build_names_both_versions(http):
     build = get(http, "status/buildinfo")
 
