@@ -118,8 +118,12 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
     def json(self, *paths: tuple[str, str]) -> FieldParser:
         return FieldParser("json", tuple((label, literals.keys_of_path(path)) for label, path in paths))
 
-    def logfmt(self, *paths: tuple[str, str]) -> FieldParser:
-        return FieldParser("logfmt", tuple((label, (key,)) for label, key in paths))
+    def flags(self, *flags: Token) -> bool:
+        """True for `--keep-empty`; the parser refuses the other one."""
+        return bool(flags)
+
+    def logfmt(self, keeps_empty: bool, *paths: tuple[str, str]) -> FieldParser:
+        return FieldParser("logfmt", tuple((label, (key,)) for label, key in paths), keeps_empty)
 
     def text_parser(self, kind: Token, expression: str) -> TextParser:
         return TextParser(kind.value.lower(), expression)

@@ -10,6 +10,7 @@ from common.query.loki.line import ERROR_LABELS, LabelledLine
 from common.query.loki.stages import (
     SAME_LINE,
     FieldParser,
+    LabelMatcher,
     LineFilter,
     LogQuery,
     NumberFilter,
@@ -95,6 +96,9 @@ class StoredLine(LabelledLine):
         yield self.text
         if not self._is_formatted:
             yield from self._message.strings_in_line(self._unsearched)
+
+    def _matches(self, matcher: LabelMatcher, value: str) -> bool:
+        return filters.matches(matcher, value)
 
     def _compares(self, number_filter: NumberFilter) -> bool:
         return filters.holds(filters.label_condition(number_filter, str), lambda _: (self.value(number_filter.label),))

@@ -151,10 +151,10 @@ class Translation:
         reading = PushReading.after(self._all_stages, Asked.LABEL, label) if of_pushed else PushReading(Asked.NOTHING)
         return self._with_reading(self.source(label) if of_others else Derived.ABSENT, reading)
 
-    def key_of_all_labels(self, without: Iterable[str]) -> str:
+    def key_of_all_labels(self, without: Iterable[str], *, keeps_empty: bool) -> str:
         """The subject for all labels of a pushed record, except for some."""
         stages = (*self._all_stages, Drop(tuple(sorted(without))))
-        return either(NO_LABEL, PushReading.after(stages, Asked.ALL_LABELS))
+        return either(NO_LABEL, PushReading.after(stages, Asked.ALL_LABELS if keeps_empty else Asked.LABELS_WITH_VALUE))
 
     def source(self, label: str) -> Source:
         """The source of a label after the last stage, in records of other routes."""
@@ -197,7 +197,7 @@ class Translation:
         for index, stage in enumerate(stages):
             if not isinstance(stage, LineFilter | LabelFilter):
                 self._transform(stage)
-            elif isinstance(stage, LabelMatcher) and self._is_as_sent(stage.label, stages[:index]):
+            elif isinstance(stage, LabelMatcher) and self._means_the_same(stage, stages[:index]):
                 self._filter_both_kinds(stage)
             else:
                 self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
@@ -206,8 +206,11 @@ class Translation:
             passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
             self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
 
-    def _is_as_sent(self, label: str, earlier: tuple[PipelineStage, ...]) -> bool:
-        return not PushReading.after(earlier, Asked.LABEL, label).stages and self.source(label) == Label(label).subject
+    def _means_the_same(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
+        """True if a filter tests a label as it is stored, and does so alike for both kinds of records."""
+        label = matcher.label
+        is_changed = PushReading.after(earlier, Asked.LABEL, label).stages or self.source(label) != Label(label).subject
+        return not is_changed and not filters.has_empty_expression(matcher)
 
     def _filter_both_kinds(self, matcher: LabelMatcher) -> None:
         """One condition serves all records, so cubes can count its matches."""

@@ -53,7 +53,9 @@ def line_condition(line_filter: LineFilter, subject: Subject, stream_labels: tup
 @functools.lru_cache(maxsize=256)
 def line_expressions(line_filter: LineFilter) -> list[str]:
     """The values of a filter as RE2 expressions."""
-    return [value if line_filter.is_regex else re2.escape(value) for value in line_filter.values]
+    if not line_filter.is_regex:
+        return list(map(re2.escape, line_filter.values))
+    return ["(?s)." if value == ".+" else value for value in line_filter.values]  # in Loki, it also finds a line break
 
 
 def matches(matcher: LabelMatcher, value: str) -> bool:
@@ -61,6 +63,15 @@ def matches(matcher: LabelMatcher, value: str) -> bool:
     if matcher.operator in ("=", "!="):
         return (value == matcher.value) == (matcher.operator == "=")
     return holds(_condition_of(matcher), lambda _: (value,))
+
+
+def passes(matcher: LabelMatcher, value: str) -> bool:
+    """`matches` for a filter on a pushed line. There, as in Loki, the empty expression of a variable matches all."""
+    return matcher.operator == "=~" if has_empty_expression(matcher) else matches(matcher, value)
+
+
+def has_empty_expression(matcher: LabelMatcher) -> bool:
+    return matcher.operator.endswith("~") and not matcher.value
 
 
 def holds(condition: Condition, values_of: Callable[[Subject], Iterable[str]]) -> bool:

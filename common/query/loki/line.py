@@ -103,8 +103,11 @@ class LabelledLine:
                 results = list(map(self._passes, operands))  # each may set an error
                 return all(results)
             case LabelMatcher(label):
-                return filters.matches(label_filter, self.value(label))
+                return self._matches(label_filter, self.value(label))
         return self._compares(label_filter)
+
+    def _matches(self, matcher: LabelMatcher, value: str) -> bool:
+        return filters.passes(matcher, value)
 
     def _compares(self, number_filter: NumberFilter) -> bool:
         """A value that cannot be converted passes, and gives the line an error."""
@@ -124,7 +127,7 @@ class LabelledLine:
             take = self._take_json_paths if parser.kind == "json" else self._take_logfmt_keys
             take(parser.paths)
         elif parser.kind == "logfmt":
-            self._add((name, value) for name, value in parsers.logfmt_pairs(self.text) if value)
+            self._add((name, value) for name, value in parsers.logfmt_pairs(self.text) if value or parser.keeps_empty)
         else:
             members, error = parsers.parse_json(self.text)
             self._add(parsers.json_labels(members))
@@ -132,17 +135,21 @@ class LabelledLine:
                 self._fail(JSON_ERROR, error)
 
     def _take_json_paths(self, paths: Iterable[tuple[str, tuple[str, ...]]]) -> None:
-        """Unlike plain `json`, it replaces what earlier parsers have made, and notices only a wrong first character."""
+        """Unlike plain `json`, it replaces what earlier parsers have made, and overlooks most mistakes."""
         if not self.text:
             return
         if self.text[0] not in '"{[':
-            self._fail(JSON_ERROR, self.value(ERROR_DETAILS))
+            self._set(ERROR, JSON_ERROR)
             return
-        members = {member.path: member for member in reversed(parsers.parse_json(self.text).members)}
+        members = parsers.members_by_path(self.text)
         for label, path in paths:
-            if path in members:
-                self._set(self._free_name(label), parsers.value_of(members[path]))
-            elif label not in self.labels:
+            member = members.get(path)
+            if member and member.kind is not parsers.JsonType.INVALID:
+                self._set(self._free_name(label), parsers.value_of(member))
+                continue
+            if member:
+                self._fail(JSON_ERROR, member.source)
+            if label not in self.labels:
                 self._set(label, "")
 
     def _take_logfmt_keys(self, paths: Iterable[tuple[str, tuple[str, ...]]]) -> None:
@@ -151,8 +158,13 @@ class LabelledLine:
             if not self._is_sent(label):
                 self._set(label, "")
         for key, value in parsers.logfmt_pairs(self.text):
-            if (label := labels.get(key, key)) in labels.values():
-                self._set(self._free_name(label), value)
+            label = labels.get(key, key)
+            if label not in labels.values():
+                continue
+            if self._is_sent(label):
+                self._add([(label, value)])
+            else:
+                self._set(label, value)
 
     def _parse_text(self, parser: TextParser) -> None:
         if parser.kind == "pattern":
@@ -213,7 +225,7 @@ class LabelledLine:
         return {
             choice if isinstance(choice, str) else choice.label
             for choice in choices
-            if isinstance(choice, str) or self._passes(choice)
+            if isinstance(choice, str) or filters.matches(choice, self.value(choice.label))
         }
 
     def _all_names(self) -> set[str]:

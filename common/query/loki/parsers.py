@@ -31,6 +31,7 @@ _BRACKET_OR_STRING = re.compile(rf'{_QUOTED}|["\[\]{{}}]', re.DOTALL)
 _PAIR = re.compile(
     rf'([^\0- ="]++)=(?:{_QUOTED}|([^\0- ="]*+)(?![^\0- ]))'
     r'|[^\0- ="]++=".*'  # a quote that is never closed takes the rest of the line
+    r'|([^\0- ="]++)(?![^\0- ])'  # a key without a value
     r"|[^\0- ]++",  # any other word
     re.DOTALL,
 )
@@ -46,6 +47,7 @@ class JsonType(enum.Enum):
     NULL = enum.auto()
     ARRAY = enum.auto()
     OBJECT = enum.auto()
+    INVALID = enum.auto()  # its `source` is the reason
 
 
 class JsonMember(NamedTuple):
@@ -64,20 +66,28 @@ class ParsedJson(NamedTuple):
 
 
 class _MistakeError(Exception):
-    """Raised at the first mistake in JSON, with the reason."""
+    """Raised with the reason where JSON cannot be read further.
+
+    Attributes:
+        outermost: if that is inside a member which is an object, its start and the number of members before it.
+    """
+
+    outermost: tuple[int, int] | None = None
 
 
 def parse_json(line: str) -> ParsedJson:
-    """The members of the object with which a line begins."""
-    members: list[JsonMember] = []
-    start = _after_blanks(line, 0)
-    try:
-        if not line.startswith("{", start):
-            return ParsedJson(members, NO_OBJECT)
-        _read_object(line, start, (), members)
-    except _MistakeError as mistake:
-        return ParsedJson(members, str(mistake))
-    return ParsedJson(members, "")
+    """The members of the object with which a line begins, as `| json` finds them."""
+    members, error = _read_line(line)
+    for index, member in enumerate(members):
+        if member.kind is JsonType.INVALID:
+            return ParsedJson(members[:index], member.source)
+    return ParsedJson(members, error)
+
+
+def members_by_path(line: str) -> dict[tuple[str, ...], JsonMember]:
+    """The first member at each path, as `| json name="path"` finds them. It also looks beyond an invalid value."""
+    members, _ = _read_line(line, checks_ends=False)
+    return {member.path: member for member in reversed(members)}
 
 
 def json_labels(members: Sequence[JsonMember]) -> Iterator[tuple[str, str]]:
@@ -117,8 +127,9 @@ def sanitised(key: str) -> str:
 
 
 def logfmt_pairs(line: str) -> Iterator[tuple[str, str]]:
-    """The name and the value of each pair anywhere in a line. A value may be empty."""
-    for key, quoted, bare in _PAIR.findall(line):
+    """The name and the value of each pair anywhere in a line. A word without `=` has an empty value."""
+    for key_of_pair, quoted, bare, word in _PAIR.findall(line):
+        key = key_of_pair or word
         if key and "\ufffd" not in key and (value := _unescaped(quoted) if quoted else bare) is not None:
             yield sanitised(key), valid_in_label(value)
 
@@ -145,6 +156,21 @@ class LinePattern(NamedTuple):
                 yield name, value
             if not found:
                 return
+
+
+def _read_line(line: str, *, checks_ends: bool = True) -> ParsedJson:
+    """With `checks_ends`, an inner object without an end gives no members, because Loki looks for that first."""
+    members: list[JsonMember] = []
+    start = _after_blanks(line, 0)
+    if not line.startswith("{", start):
+        return ParsedJson(members, NO_OBJECT)
+    try:
+        _read_object(line, start, (), members)
+    except _MistakeError as mistake:
+        if checks_ends and mistake.outermost and _end_of_block(line, mistake.outermost[0], "}") is None:
+            return ParsedJson(members[: mistake.outermost[1]], NO_OBJECT)
+        return ParsedJson(members, str(mistake))
+    return ParsedJson(members, "")
 
 
 def _read_object(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
@@ -181,44 +207,43 @@ def _read_key(line: str, start: int) -> tuple[str, int]:
 
 def _read_value(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
     """Add the value at `start` with its members, and return its end."""
-    match line[start]:
-        case '"':
-            if not (quoted := _STRING.match(line, start)):
-                raise _MistakeError(_NO_STRING)
-            members.append(JsonMember(path, JsonType.STRING, quoted[1]))
-            return quoted.end()
-        case "[":
-            end = _end_of_block(line, start, "]", _NO_ARRAY)
-            members.append(JsonMember(path, JsonType.ARRAY, line[start:end]))
-            return end
-        case "{":
-            return _read_inner_object(line, start, path, members)
-    source = _BARE_VALUE.match(line, start)[0]  # type: ignore[index]
-    if source not in ("true", "false", "null") and line[start] not in "-0123456789":
-        raise _MistakeError(_NO_VALUE)
-    members.append(JsonMember(path, JsonType.NULL if source == "null" else JsonType.SCALAR, source))
-    return start + len(source)
+    if line[start] == "{":
+        return _read_inner_object(line, start, path, members)
+    kind, source, end = JsonType.INVALID, _NO_VALUE, len(line)
+    if line[start] == '"':
+        if quoted := _STRING.match(line, start):
+            kind, source, end = JsonType.STRING, quoted[1], quoted.end()
+        else:
+            source = _NO_STRING
+    elif line[start] == "[":
+        if array_end := _end_of_block(line, start, "]"):
+            kind, source, end = JsonType.ARRAY, line[start:array_end], array_end
+        else:
+            source = _NO_ARRAY
+    else:
+        end = _BARE_VALUE.match(line, start).end()  # type: ignore[union-attr]
+        if line[start:end] in ("true", "false", "null") or line[start] in "-0123456789":
+            source = line[start:end]
+            kind = JsonType.NULL if source == "null" else JsonType.SCALAR
+    members.append(JsonMember(path, kind, source))
+    return end
 
 
 def _read_inner_object(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
     if len(path) > DEEPEST:
         raise _MistakeError(NO_OBJECT)
-    known = len(members)
+    members_before = len(members)
     try:
         end = _read_object(line, start, path, members)
-    except _MistakeError:
-        if len(path) == 1:  # Loki looks for the end of an object first, and takes nothing from one that has none
-            inner = members[known:]
-            del members[known:]
-            _end_of_block(line, start, "}", NO_OBJECT)
-            members += inner
+    except _MistakeError as mistake:
+        mistake.outermost = start, members_before
         raise
     members.append(JsonMember(path, JsonType.OBJECT, line[start:end]))
     return end
 
 
-def _end_of_block(line: str, start: int, closing: str, reason: str) -> int:
-    """The end of the array or the object at `start`, by counting its brackets."""
+def _end_of_block(line: str, start: int, closing: str) -> int | None:
+    """The end of the array or the object at `start`, by counting its brackets; None if it has none."""
     depth = 0
     for token in _BRACKET_OR_STRING.finditer(line, start):
         if token[0] == '"':  # a string without an end
@@ -229,7 +254,7 @@ def _end_of_block(line: str, start: int, closing: str, reason: str) -> int:
             depth -= 1
             if not depth:
                 return token.end()
-    raise _MistakeError(reason)
+    return None
 
 
 def _after_blanks(line: str, position: int) -> int:

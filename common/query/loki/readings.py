@@ -44,6 +44,7 @@ class Asked(enum.StrEnum):
     # A label for `unwrap`, by `conversions.respelled`.
     NUMBER, DURATION, SIZE = "number", "duration", "size"
     ALL_LABELS = "all labels"  # without those of an error
+    LABELS_WITH_VALUE = "labels with value"  # also without the empty ones
     STREAM_LABEL = "stream label"  # as a selector sees it
     STREAM = "stream"
     STREAM_NAMES = "stream names"
@@ -86,8 +87,8 @@ class PushReading(Struct, frozen=True, array_like=True):
                 return line.get(self.label)
             case Asked.NUMBER | Asked.DURATION | Asked.SIZE:
                 return conversions.respelled(self.asked, line.value(self.label))
-            case Asked.ALL_LABELS:
-                return encode_labels({name: value for name, value in line.labels.items() if name not in ERROR_LABELS})
+            case Asked.ALL_LABELS | Asked.LABELS_WITH_VALUE:
+                return encode_series(line.labels, keeps_empty=self.asked is Asked.ALL_LABELS)
             case Asked.STREAM_LABEL:
                 return entry.stream.get(self.label)
             case Asked.STREAM:
@@ -104,6 +105,12 @@ def decode_reading(encoded: str) -> PushReading:
 def encode_labels(labels: Mapping[str, str]) -> str:
     """Some labels as a text that is equal for equal labels."""
     return compact(dict(sorted(labels.items())))
+
+
+def encode_series(labels: Mapping[str, str], *, keeps_empty: bool) -> str:
+    """`encode_labels` for those labels of a line that identify its series."""
+    wanted = (name for name, value in labels.items() if name not in ERROR_LABELS and (value or keeps_empty))
+    return encode_labels({name: labels[name] for name in wanted})
 
 
 def may_change(stage: PipelineStage, label: str) -> bool:

@@ -58,6 +58,7 @@ class FieldParser(Node, frozen=True):
 
     kind: Literal["json", "logfmt"]
     paths: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    keeps_empty: bool = False  # `| logfmt --keep-empty`
 
 
 class TextParser(Node, frozen=True):

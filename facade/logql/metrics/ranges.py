@@ -16,8 +16,8 @@ from common.query.expressions import Value
 from common.query.functions.base import StateAggregate, is_huge
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import conversions, filters
-from common.query.loki.line import ERROR, ERROR_LABELS, FILTER_ERROR, LabelledLine
-from common.query.loki.readings import Asked, encode_labels
+from common.query.loki.line import ERROR, FILTER_ERROR, LabelledLine
+from common.query.loki.readings import Asked, encode_series
 from common.query.loki.stages import LabelFilter, LabelMatcher, LogQuery, NumberFilter
 from common.query.plan import Plan
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
@@ -87,6 +87,7 @@ class RangeFunction:
                 if self._translation.source(name) is not Derived.ABSENT
             ]
             series = _SeriesLabels(names, without | {self._label}, self._source.memory)
+            series.keeps_empty = not grouping  # as in Loki
         if len(series.names) > SERIES_LABELS:
             raise RequestError(f"a series has over {SERIES_LABELS} labels; name fewer, such as sum by (host) (…)")
         if DETECTED_LEVEL in series.names:
@@ -117,7 +118,7 @@ class RangeFunction:
             for name in series.names
         ]
         if series.without is not None:
-            subjects.append(translation.key_of_all_labels(series.without))
+            subjects.append(translation.key_of_all_labels(series.without, keeps_empty=series.keeps_empty))
         keys = [Value(subject) for subject in subjects if subject]
         if isinstance(measured, Derived) or len(keys) < len(subjects) or not translation.is_exact:
             return self._slide(self._samples_of_lines(series))
@@ -222,13 +223,15 @@ class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
     Attributes:
         names: of the labels.
         without: unless it is None, a pushed line has all its labels instead, except for these. They are a further
-            value, encoded by `encode_labels`.
+            value, encoded by `encode_series`.
+        keeps_empty: those include the labels with an empty value.
         only_pushed: the names that the series of other records omit.
     """
 
     def __init__(self, names: Sequence[str], without: set[str] | None, memory: LogqlMemory) -> None:
         self.names = names
         self.without = without
+        self.keeps_empty = True
         self.only_pushed: set[str] = set()
         self._memory = memory
 
@@ -237,9 +240,8 @@ class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
             return self[tuple(None if name in self.only_pushed else line.get(name) for name in self.names)]
         if self.without is None:
             return self[tuple(map(line.get, self.names))]
-        left_out = {*self.without, *ERROR_LABELS}
-        labels = {name: value for name, value in line.labels.items() if name not in left_out}
-        return self[(*[None] * len(self.names), encode_labels(labels))]
+        labels = {name: value for name, value in line.labels.items() if name not in self.without}
+        return self[(*[None] * len(self.names), encode_series(labels, keeps_empty=self.keeps_empty))]
 
     def __missing__(self, values: tuple[str | None, ...]) -> Labels:
         if len(self) == INNER_SERIES:

@@ -52,8 +52,9 @@ class Relabeller:
         new_value = self._value_for(values.get(self._query.source, ""))
         if new_value is not None:
             values[self._query.label] = new_value
+            values = {name: value for name, value in values.items() if value}
         self._source.memory.add(LABEL_BYTES * len(values))
-        return frozenset(label for label in values.items() if label[1])
+        return frozenset(values.items())
 
     def _compute_value(self, text: str) -> str | None:
         """The new value for a value of the source label; None if the expression does not match it."""

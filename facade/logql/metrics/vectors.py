@@ -72,11 +72,10 @@ class Aggregator:
 
 def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
     """The labels that a grouping leaves of a series."""
-    if grouping.without and not grouping.labels:
-        return without_copy_number(labels)
-    return frozenset(
-        label for label in without_copy_number(labels) if (label[0] in grouping.labels) != grouping.without
-    )
+    visible = without_copy_number(labels)
+    if grouping.without:  # as in Loki, it also removes the labels without a value
+        return frozenset((name, value) for name, value in visible if value and name not in grouping.labels)
+    return frozenset((name, value) for name, value in visible if name in grouping.labels)
 
 
 def without_copy_number(labels: Labels) -> Labels:

@@ -25,22 +25,10 @@ _WHOLE_TOKENS = rf"(?s)^(?:{_BLANK}|{_KEY}={_STRING}|(?:{_WORD})(?:{_BLANK}|$))*
 _PLAIN_VALUE = rf'^(?P<value>"[^"\\\x{{fffd}}]+"|[^\x00-\x20="\x{{fffd}}]+{_BLANK})'
 _NOT_IN_NAME = r'[^A-Za-z0-9\x00-\x20="\x{fffd}]'
 
-Finder = Callable[[list[JsonMember]], JsonMember | None]  # picks a member of a line
 
+_UNKNOWN = HoleSource(Hole.FIELD, "\0unknown")  # in place of a part: only the line itself tells
 
-def named_member(name: str) -> Finder:
-    """Finds the member from which `| json` makes a label."""
-
-    def find(members: list[JsonMember]) -> JsonMember | None:
-        scalars = (member for member in members if member.kind in (JsonType.STRING, JsonType.SCALAR))
-        return next((member for member in scalars if parsers.name_of_path(member.path) == name), None)
-
-    return find
-
-
-def member_at(path: tuple[str, ...]) -> Finder:
-    """Finds the member at a path of `| json name="path"`."""
-    return lambda members: next((member for member in members if member.path == path), None)
+Finder = Callable[[list[JsonMember]], JsonMember | None]
 
 
 class JsonLines:
@@ -54,30 +42,36 @@ class JsonLines:
         self._records = records
         self._formatted = formatted
         self._parse = functools.cache(parsers.parse_json)
+        self._by_path = functools.cache(parsers.members_by_path)
 
-    def value(self, find: Finder) -> pa.Array:
-        """The value of a member as a label."""
+    def value_named(self, name: str) -> pa.Array:
+        """The value of a label that `| json` makes."""
 
-        def of_line(line: str) -> str | None:
-            member = find(self._parse(line).members)
-            return parsers.value_of(member) if member else None
+        def find(members: list[JsonMember]) -> JsonMember | None:
+            scalars = (member for member in members if member.kind in (JsonType.STRING, JsonType.SCALAR))
+            return next((member for member in scalars if parsers.name_of_path(member.path) == name), None)
 
-        parts = [self._part(layout, find) for layout in self._records.layouts]
-        known = self._records.gathered([None if part is _UNKNOWN else part for part in parts], self._as_labels)
-        lines = self._lines_of([part is _UNKNOWN for part in parts])
-        if lines is None:
-            return known
-        objects = columns.only(lines, _may_be_object(lines))
-        return first_present(known, mapped(objects, of_line, pa.string(), self._records.budget))
+        return self._values(find, lambda line: find(self._parse(line).members))
+
+    def value_at(self, path: tuple[str, ...]) -> pa.Array:
+        """The value that `| json name="path"` finds."""
+
+        def find(members: list[JsonMember]) -> JsonMember | None:
+            return next((member for member in members if member.path == path), None)
+
+        return self._values(find, lambda line: self._by_path(line).get(path))
 
     def has_mistake(self) -> pa.Array:
         """Whether `| json` gives each line an error."""
-        lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts])
-        if lines is None:
-            return columns.constant(len(self._records), value=False)
-        objects = columns.only(lines, _may_be_object(lines))
-        of_objects = mapped(objects, lambda line: bool(self._parse(line).error), pa.bool_(), self._records.budget)
-        return pc.coalesce(of_objects, lines.is_valid())
+        return self._test_unknown(lambda line: bool(self._parse(line).error), of_plain_text=True)
+
+    def has_invalid(self, paths: list[tuple[str, ...]]) -> pa.Array:
+        """Whether each line has an invalid value at one of some paths."""
+
+        def test(line: str) -> bool:
+            return any(member.kind is JsonType.INVALID for member in filter(None, map(self._by_path(line).get, paths)))
+
+        return self._test_unknown(test, of_plain_text=False)
 
     def first_characters(self) -> pa.Array:
         """That of each line; "" for an empty one."""
@@ -86,6 +80,30 @@ class JsonLines:
         firsts = self._records.by_layout(known, pa.string())
         lines = self._lines_of([first is None for first in known])
         return firsts if lines is None else pc.coalesce(firsts, pc.utf8_slice_codeunits(lines, 0, 1))
+
+    def _values(self, in_sample: Finder, in_line: Callable[[str], JsonMember | None]) -> pa.Array:
+        """The value of a member as a label. The functions find it in the sample of a layout, and in a line."""
+
+        def of_line(line: str) -> str | None:
+            member = in_line(line)
+            return parsers.value_of(member) if member and member.kind is not JsonType.INVALID else None
+
+        parts = [self._part(layout, in_sample) for layout in self._records.layouts]
+        known = self._records.gathered([None if part is _UNKNOWN else part for part in parts], self._as_labels)
+        lines = self._lines_of([part is _UNKNOWN for part in parts])
+        if lines is None:
+            return known
+        objects = columns.only(lines, _may_be_object(lines))
+        return first_present(known, mapped(objects, of_line, pa.string(), self._records.budget))
+
+    def _test_unknown(self, test: Callable[[str], bool], *, of_plain_text: bool) -> pa.Array:
+        """The results of a test for mistakes. A line whose layout tells its members has none."""
+        no_mistakes = columns.constant(len(self._records), value=False)
+        lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts])
+        if lines is None:
+            return no_mistakes
+        of_objects = mapped(columns.only(lines, _may_be_object(lines)), test, pa.bool_(), self._records.budget)
+        return pc.coalesce(of_objects, lines.is_valid() if of_plain_text else no_mistakes)
 
     def _is_known(self, layout: PushLayout) -> bool:
         return self._formatted is None and layout.members is not None
@@ -118,9 +136,6 @@ class JsonLines:
             return None
         mask = self._records.by_layout(is_wanted, pa.bool_())
         return spread(self._records.subset(mask).lines, mask)
-
-
-_UNKNOWN = HoleSource(Hole.FIELD, "\0unknown")  # only the line itself tells
 
 
 def logfmt_value(lines: pa.Array, name: str, budget: TimeBudget) -> pa.Array:

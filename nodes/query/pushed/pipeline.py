@@ -17,7 +17,7 @@ from common.query.labels import DETECTED_LEVEL
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR
 from common.query.loki.notes import EXTRACTED, compact
-from common.query.loki.readings import YES, Asked, PushReading, encode_labels, may_change
+from common.query.loki.readings import YES, Asked, PushReading, encode_labels, encode_series, may_change
 from common.query.loki.stages import (
     Decolorize,
     Drop,
@@ -56,8 +56,8 @@ def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR
             return pipeline.label(reading.stages, reading.label)
         case Asked.NUMBER | Asked.DURATION | Asked.SIZE:
             return numbers.respelled(pipeline.label(reading.stages, reading.label), reading.asked, records.budget)
-        case Asked.ALL_LABELS:
-            return pipeline.all_labels(reading.stages)
+        case Asked.ALL_LABELS | Asked.LABELS_WITH_VALUE:
+            return pipeline.all_labels(reading)
         case Asked.STREAM_LABEL:
             return records.stream_label(reading.label)
         case Asked.STREAM:
@@ -125,11 +125,12 @@ class _Pipeline:
             self._labels[stages, name] = values
         return self._labels[stages, name]
 
-    def all_labels(self, stages: Stages) -> pa.Array:
-        names = self._possible_names(stages)
+    def all_labels(self, reading: PushReading) -> pa.Array:
+        names = self._possible_names(reading.stages)
         if names is None or len(names) > MOST_LABELS:
-            return self._records.for_each(PushReading(Asked.ALL_LABELS, stages=stages).of_entry)
-        return combined({name: self.label(stages, name) for name in names}, len(self._records), encode_labels)
+            return self._records.for_each(reading.of_entry)
+        encode = partial(encode_series, keeps_empty=reading.asked is Asked.ALL_LABELS)
+        return combined({name: self.label(reading.stages, name) for name in names}, len(self._records), encode)
 
     def _possible_names(self, stages: Stages) -> set[str] | None:
         """The labels that a record may have after some stages; None if only its line tells."""
@@ -197,6 +198,8 @@ class _Pipeline:
             return self._at_path(earlier, dict(parser.paths)[name], name) if is_simple else None
         if not before.null_count:
             return before
+        if isinstance(parser, FieldParser) and parser.keeps_empty:
+            return None
         found = self._found(earlier, parser, name)
         if plain_name != name:
             displaced = columns.only(self._found(earlier, parser, plain_name), self.label((), plain_name).is_valid())
@@ -208,7 +211,7 @@ class _Pipeline:
     def _found(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array:
         """The values that a parser finds under a name."""
         if parser.kind == "json":
-            return self._json_lines(earlier).value(parsing.named_member(name))
+            return self._json_lines(earlier).value_named(name)
         if isinstance(parser, FieldParser):
             return parsing.logfmt_value(self.line(earlier), name, self._budget)
         stages = (*earlier, parser)
@@ -220,7 +223,7 @@ class _Pipeline:
         """`| json name="path"` replaces all but a sent label. If it finds nothing in JSON, the label is empty."""
         lines = self._json_lines(earlier)
         is_json = _is_among(lines.first_characters(), '"{[')
-        found = columns.only(lines.value(parsing.member_at(path)), is_json)
+        found = columns.only(lines.value_at(path), is_json)
         empty = columns.only(pa.repeat("", len(is_json)), is_json)
         return first_present(self.label((), name), found, self.label(earlier, name), empty)
 
@@ -235,7 +238,12 @@ class _Pipeline:
         if stage.kind == "logfmt":
             return before
         lines = self._json_lines(earlier)
-        fails = pc.invert(_is_among(lines.first_characters(), ("", *'"{['))) if stage.paths else lines.has_mistake()
+        if stage.paths:
+            starts = lines.first_characters()
+            is_invalid = pc.and_(_is_among(starts, '"{['), lines.has_invalid([path for _, path in stage.paths]))
+            fails = pc.or_(is_invalid, pc.invert(_is_among(starts, ("", *'"{['))))
+        else:
+            fails = lines.has_mistake()
         return pc.if_else(fails, JSON_ERROR, before)
 
     def _test(self, earlier: Stages, label_filter: LabelFilter) -> tuple[pa.Array, pa.Array]:
@@ -243,9 +251,9 @@ class _Pipeline:
         match label_filter:
             case LabelMatcher(name):
                 results = mapped(
-                    self.label(earlier, name), partial(filters.matches, label_filter), pa.bool_(), self._budget
+                    self.label(earlier, name), partial(filters.passes, label_filter), pa.bool_(), self._budget
                 )
-                return results.fill_null(filters.matches(label_filter, "")), self._constant(value=False)
+                return results.fill_null(filters.passes(label_filter, "")), self._constant(value=False)
             case NumberFilter(name):
                 values = self.label(earlier, name)
                 results = numbers.compared(values, label_filter, self._budget)

@@ -131,8 +131,9 @@ def selector_of(labels):
 class _Pipeline:
     """A random log query. `labels` and `line` are roughly what its stages make of one line, to guide the next one."""
 
-    def __init__(self, rng, streams, *, wants_numbers=False):
+    def __init__(self, rng, streams, *, wants_numbers=False, is_for_metric=False):
         self._rng = rng
+        self._is_for_metric = is_for_metric
         stream = rng.choice(streams)
         line = rng.choice(stream.lines)
         self._format = stream.format
@@ -182,23 +183,24 @@ class _Pipeline:
         name = rng.choice(names)
         value = self._stream_labels[name]
         exact = f"{name}={_quoted(value)}"
-        matchers = [rng.choice((exact, exact, exact, f'{name}=~".+"', f"{name}=~{_quoted(_escaped(value) + '|api')}"))]
+        matchers = [rng.choice((exact, exact, exact, f'{name}=~".+"', f"{name}=~{_quoted(_escaped(value) + '|db-1')}"))]
         if rng.random() < 0.35:
             name = rng.choice((*names, "user", "level", "node"))
             matchers.append(self._matcher(name, self._stream_labels.get(name, "")))
         return "{" + ", ".join(matchers) + "}"
 
     def _matcher(self, name, value):
+        """The expressions avoid the forms that Loki turns into a search for a part of the value; see docs/loki.md."""
         choices = (
             *[("=", value)] * 4,
             ("!=", "" if value else "x"),
             ("!=", self._rng.choice(("info", "200", "h2", "api", "eve"))),
-            ("=~", f"{_escaped(value)}|error|404"),
+            ("=~", f"{_escaped(value or 'x')}|#error|!404"),
             ("=~", f"(?i){_escaped(value.upper())}"),
-            ("=~", f"{_escaped(value[:2])}.*"),
-            ("=~", f".*{_escaped(value[-2:])}"),
+            ("=~", f"{_escaped(value[:2])}.{{0,99}}"),
+            ("=~", f".{{0,99}}{_escaped(value[-2:])}"),
             ("=~", self._rng.choice((".+", ".*", _escaped(value[1:])))),
-            ("!~", self._rng.choice(("2..", "debug|info", "a.*", "e", ""))),
+            ("!~", self._rng.choice(("2..", "debug|info", "a.+", "e", ""))),
         )
         operator, operand = self._rng.choice(choices)
         return f"{name}{operator}{_quoted(operand)}"
@@ -240,7 +242,9 @@ class _Pipeline:
             self.may_fail = True
             name, conversion = rng.choice(self.quantities())
             bound = rng.choice({"": ("1.5", "200", "404"), "duration": ("250ms", "1s"), "bytes": ("2KB",)}[conversion])
-            return f"{name} {rng.choice(COMPARISONS)} {rng.choice((bound, self.labels[name]))}"
+            if conversion != "bytes":  # Loki's server rounds a size to two digits when it passes a query on
+                bound = rng.choice((bound, self.labels[name]))
+            return f"{name} {rng.choice(COMPARISONS)} {bound}"
         name = self.names(1)[0]
         if name == "detected_level":
             return self._matcher(name, rng.choice(("error", "info", "warn", "unknown")))
@@ -254,7 +258,8 @@ class _Pipeline:
             parser = rng.choice(("json", "logfmt"))
         values = _json_values(self.line) if parser == "json" else _logfmt_values(self.line)
         paths = [path for path in values if re.fullmatch(r"[A-Za-z_][\w.]*", path, re.ASCII)]
-        if not paths or rng.random() < 0.7:
+        # In a grouped metric query, Loki's logfmt loses the value of a key that it is to rename.
+        if not paths or rng.random() < 0.7 or (parser == "logfmt" and self._is_for_metric):
             self._add({_label_name(path): value for path, value in values.items() if path})
             return f"| {parser}"
         parameters = {}
@@ -361,13 +366,13 @@ def _metric(rng, streams):
             expression = rng.choice(("(.*)", "(.)(.*)", "(a).*", "(.*)-(.)", "p"))
             metric = f'label_replace({metric}, "{target}", "{replacement}", "{source}", "{expression}")'
         case 8:
-            metric = f"absent_over_time({_Pipeline(rng, streams).text} [{rng.choice(('10s', '30s', '1m'))}])"
+            metric = f"absent_over_time({_Pipeline(rng, streams, is_for_metric=True).text} [{rng.choice(('10s', '30s', '1m'))}])"
     return metric
 
 
 def _binary(rng, streams):
     """Counts of some lines and of all lines of the same streams, so that series have partners."""
-    pipeline = _Pipeline(rng, streams)
+    pipeline = _Pipeline(rng, streams, is_for_metric=True)
     selector = re.match(r'\{("(\\.|[^"\\])*"|[^"}])*\}', pipeline.text)[0]
     both = "service_name, host"
     left, right, matching = rng.choice(
@@ -393,7 +398,7 @@ def _binary(rng, streams):
 def _aggregation(rng, streams):
     """A range function, mostly within an aggregation."""
     unwraps = rng.random() < 0.4
-    pipeline = _Pipeline(rng, streams, wants_numbers=unwraps)
+    pipeline = _Pipeline(rng, streams, is_for_metric=True, wants_numbers=unwraps)
     log = pipeline.text
     function = rng.choice(("count_over_time",) * 4 + ("rate", "rate", "bytes_over_time", "bytes_rate"))
     parameter = grouping = ""
