@@ -1,0 +1,50 @@
+"""Seeded queries on pushed streams, compared with Loki's real engine in logcli."""
+
+import functools
+
+import pytest
+
+from scripts.launcher.processes import ROOT
+from tests.support.clusters import compact_all
+from tests.tools.compare_loki.answers import Server, with_levels
+from tests.tools.compare_loki.cases import random_cases, whole_case
+from tests.tools.compare_loki.logcli import PROGRAM, Logcli
+from tests.tools.compare_loki.streams import random_streams
+from tests.tools.compare_loki.verdicts import DIFFERENT, EQUAL, judge
+
+# logcli is older than the Loki whose answers we give, 3.7.6. With this seed, the two agree on every case. After a
+# change of the streams or the generator, `python -m tests.tools.compare_loki` tells whether a difference is ours.
+SEED = 0
+QUERIES = 45  # Each starts logcli, which takes 0.15 s of CPU time.
+# Whole streams. The versions differ where a line repeats a key, has an empty key, or has a key of its metadata.
+WHOLE = (
+    '{service_name=~".+"}',
+    '{service_name=~"broken|db"} | json',
+    '{service_name=~"worker|billing|nginx|console"} | logfmt',
+)
+
+
+@pytest.mark.needs(PROGRAM)
+def test_an_answer_is_lokis_or_a_refusal(module_host, tmp_path):
+    """That holds for rows of the journal and for indexed segments, and few queries are refused."""
+    streams = random_streams(SEED)
+    cases = [whole_case(query) for query in WHOLE] + random_cases(streams, SEED, QUERIES)
+    cases = [for_logcli(case) for case in cases]
+    threefold = Server(f"http://{module_host.settings.facade.address}")
+    threefold.push(streams)
+    logcli = Logcli(ROOT / "build" / PROGRAM, tmp_path, with_levels(streams, threefold))
+    ask_loki = functools.cache(logcli.ask)
+
+    verdicts = [judge(case, threefold.ask(case), ask_loki) for case in cases]
+    compact_all(module_host)
+    verdicts += [judge(case, threefold.ask(case), ask_loki) for case in cases]
+
+    differences = [f"{verdict.case}\n{verdict.detail}" for verdict in verdicts if verdict.outcome == DIFFERENT]
+    assert not differences, "\n\n".join(differences)
+    assert sum(verdict.outcome == EQUAL for verdict in verdicts) >= 0.7 * len(verdicts)
+
+
+def for_logcli(case):
+    """The case without what only a server does: categories of labels, and rounding a range to its step."""
+    shift_ms = case.start_ms % case.step_ms if case.step_ms else 0
+    return case._replace(start_ms=case.start_ms - shift_ms, end_ms=case.end_ms - shift_ms, categorize=False)
