@@ -31,14 +31,12 @@ class Entry(NamedTuple):
 class StrictClient(HttpClient):
     """Its methods take the parameters of the API as keywords."""
 
-    def push(self, records):
-        streams = [
-            {"stream": record.stream, "values": [[str(record.time_ns), record.pushed, record.metadata]]}
-            for record in records
-        ]
-        body = json.dumps({"streams": streams})
-        reply = self.call("POST", f"{PREFIX}push", body, {"Content-Type": "application/json"})
-        assert 204 == reply.status, reply.document
+    def ingest(self, records):
+        """Store records through our own route, which takes their texts and fields as they are."""
+        lines = (json.dumps(record.fields | {"_text": record.text, "_time": record.time_ns}) for record in records)
+        path = "/v1/ingest?msg_field=_text&time_field=_time"
+        reply = self.call("POST", path, "\n".join(lines), {"Content-Type": "application/x-ndjson"})
+        assert reply.status < 300, reply.document
 
     def get(self, path, headers=None, **parameters):
         return self.call("GET", f"{PREFIX}{path}?{urlencode(parameters, doseq=True)}", headers=headers)

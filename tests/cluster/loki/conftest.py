@@ -34,7 +34,7 @@ def loki_cluster(tmp_path_factory):
 def loki(loki_cluster, records):
     """A strict client of the filled cluster."""
     with closing(StrictClient(loki_cluster.settings.facade.address)) as client:
-        client.push(records[:SEALED])
+        client.ingest(records[:SEALED])
         compact_all(loki_cluster)
-        client.push(records[SEALED:])
+        client.ingest(records[SEALED:])
         yield client

@@ -1,6 +1,5 @@
-"""A seeded log in Loki's push format. Each record also states the text, fields and level that it must have."""
+"""A seeded log of records that do not come through Loki's API. tests/tools/compare_loki has pushed ones."""
 
-import json
 import random
 from typing import NamedTuple
 
@@ -38,13 +37,10 @@ METADATA = {
 
 
 class Record(NamedTuple):
-    """What is pushed, and what ingestion must make of it."""
+    """A text with its fields, and the level that they state."""
 
     time_ns: int
-    stream: dict
-    metadata: dict
-    pushed: str  # the line that is sent
-    text: str  # the line that returns
+    text: str
     message: str  # without a wrapper
     fields: dict  # all of them, under their stored names
     level: str
@@ -65,7 +61,7 @@ def dense_records(count, span_ms):
     for time_ms in range(START_MS, START_MS + span_ms, span_ms // count):
         stream, level = rng.choice(STREAMS), rng.choice(("info", "INFO", "error", ""))
         metadata, normalised = {"level": level}, LEVELS.get(level, "unknown")
-        records.append(Record(time_ms * MS, stream, metadata, "ok", "ok", "ok", stream | metadata, normalised))
+        records.append(Record(time_ms * MS, "ok", "ok", stream | metadata, normalised))
     return records
 
 
@@ -77,14 +73,14 @@ def _record(rng, time_ns):
     match rng.choice(("json", "logfmt", "plain")):
         case "json":
             route = rng.choice(("/cart", "/Cart", "/pay"))
-            pushed, text = json.dumps({"msg": phrase, "http": {"route": route}} | fields), phrase
+            text = phrase
             fields["http.route"] = route
         case "logfmt":
-            pushed = text = " ".join(f"{name}={value}" for name, value in fields.items()) + f' msg="{phrase}"'
+            text = " ".join(f"{name}={value}" for name, value in fields.items()) + f' msg="{phrase}"'
         case _:
             prefix, level = rng.choice((("", "unknown"), ("", "unknown"), ("ERROR ", "error")))
             verb, amount = rng.choice(("sent", "Sent", "lost")), rng.choice((3, 12, 450))
             texts = (phrase, f"{verb} {amount}", f"{verb} {amount} items, {phrase}", rng.choice(UNUSUAL_TEXTS))
-            pushed = text = message = prefix + rng.choice(texts)
+            text = message = prefix + rng.choice(texts)
             fields = {}
-    return Record(time_ns, stream, metadata, pushed, text, message, stream | metadata | fields, level)
+    return Record(time_ns, text, message, stream | metadata | fields, level)

@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from common.formats.colours import without_colours
 from tests.cluster.loki.records import MS
 
 STREAM_LABELS = {"service_name", "job", "app", "host", "container", "env"}  # the default labels that the records have
@@ -140,7 +141,7 @@ def line_filter(sign, *values):
     expression = re.compile("|".join(values if "~" in sign else map(re.escape, values)))
 
     def apply(line):
-        matches = any(map(expression.search, (line.text, *(value for _, value in line.strings))))
+        matches = any(map(expression.search, (without_colours(line.text), *(value for _, value in line.strings))))
         return line if matches != sign.startswith("!") else None
 
     return Stage(f"{sign} " + " or ".join(map(quoted, values)), apply)

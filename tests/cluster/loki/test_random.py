@@ -60,7 +60,7 @@ def test_counts_from_cubes(tmp_path):
     records, end = dense_records(3_000, 180_000), START_MS + 180_000
     lines = list(map(reference.line_of, records))
     with running_host(tmp_path) as host, closing(StrictClient(host.settings.facade.address)) as client:
-        client.push(records)
+        client.ingest(records)
         compact_all(host)
         for seed in range(SEEDS):
             generator = Generator(lines, seed)

@@ -366,7 +366,8 @@ def _metric(rng, streams):
             expression = rng.choice(("(.*)", "(.)(.*)", "(a).*", "(.*)-(.)", "p"))
             metric = f'label_replace({metric}, "{target}", "{replacement}", "{source}", "{expression}")'
         case 8:
-            metric = f"absent_over_time({_Pipeline(rng, streams, is_for_metric=True).text} [{rng.choice(('10s', '30s', '1m'))}])"
+            pipeline = _Pipeline(rng, streams, is_for_metric=True)
+            metric = f"absent_over_time({pipeline.text} [{rng.choice(('10s', '30s', '1m'))}])"
     return metric
 
 
