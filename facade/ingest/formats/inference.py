@@ -139,8 +139,11 @@ class Inference:
     def _is_job_a_label(self, members: Mapping[str, object], text_name: str, time_name: str) -> bool:
         """True if a shipper has written an object. It has a shipper's name for the text or the time, and no level.
 
-        The collector, which has no batches, sends only the lines of applications.
+        So has whoever names the text with `msg_field`. The collector, which has no batches, sends only the lines of
+        applications.
         """
+        if self.msg_field and text_name == self.msg_field:
+            return self.has_batches and type(members[JOB]) is str
         is_shipped = text_name == "log" or Dated.by(time_name, members) is Dated.SHIPPED
         return self.has_batches and is_shipped and type(members[JOB]) is str and not level_fields(tuple(members))
 
