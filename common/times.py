@@ -1,5 +1,6 @@
 """Times and time zones as people, programs and shippers write them."""
 
+import functools
 import re
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
@@ -22,6 +23,9 @@ _ISO = lazy_regex(
     r"(?P<date>\d{4}([-/])\d\d\2\d\d)"
     r"(?:[Tt _](?P<clock>\d\d:\d\d)(?::(?P<second>\d\d)(?:[.,](?P<fraction>\d{1,30}))?)?" + _OFFSET + ")?",
     re.ASCII,
+)
+_USUAL = lazy_regex(  # as most loggers write it; it is read several times as fast
+    r"(?P<second>[12]\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(?P<fraction>\d{1,9}))?(?P<offset>Z|[-+]\d\d:\d\d)", re.ASCII
 )
 # Times with the name of the month: of `date`, of mail and HTTP, and of the logs of web servers.
 _NAMED_DAY = lazy_regex(
@@ -64,6 +68,9 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
         NoOffsetError: the text has no offset, and there is no `zone`.
         ValueError: it is no time.
     """
+    if usual := _USUAL.fullmatch(text):
+        with suppress(ValueError):  # a leap second, or a mistake
+            return _ns_of_second(usual["second"], usual["offset"]) + int((usual["fraction"] or "").ljust(9, "0"))
     text = text.strip()
     if _NUMBER.fullmatch(text):
         return ns_of_number(int(text) if text.isdigit() else Decimal(text))
@@ -143,6 +150,11 @@ def _iso_of_named(text: str) -> str:
         return ""
     year = day[1][-4:] if day[1][-4:].isdigit() else parts[0]  # it would take the year 0001 for 2001
     return f"{year}-{parts[1]:02}-{parts[2]:02}T{hour:02}{clock['rest']}{offset}"
+
+
+@functools.lru_cache(maxsize=256)  # consecutive lines often share it
+def _ns_of_second(second: str, offset: str) -> int:
+    return _us_of(datetime.fromisoformat(second + offset), None) * 1_000
 
 
 def _ns_of_parts(found: re.Match[str], zone: Zone | None) -> int:

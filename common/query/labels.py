@@ -14,6 +14,7 @@ from common.query.text import NOTES, SERVICE_NOTE, FieldValue, as_text, composed
 from common.query.tree import LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
+NO_NAME = "no label"  # no field gives a label of this name
 SERVICE_NAME, DETECTED_LEVEL = "service_name", "detected_level"
 SERVICE_LABELS = (SERVICE_NAME, "service", "app", "container", "job")  # the first of them names the service
 DEFAULTS = {SERVICE_NAME: "unknown_service", DETECTED_LEVEL: "unknown"}

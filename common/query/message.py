@@ -67,7 +67,7 @@ class DecodedMessage:
     @cached_property
     def pushed(self) -> notes.PushedEntry:
         """What a shipper has pushed through Loki's API. Only a message with the field LAYOUT has that."""
-        return notes.restore(self._text, self.fields, self.level)
+        return notes.restore(self.id, self._text, self.fields, self.level)
 
     def strings_in_line(self, stream_labels: tuple[str, ...]) -> list[str]:
         """The values of the fields that a line filter of LogQL searches."""

@@ -6,10 +6,13 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from operator import add
 
+from common import ids
 from common.errors import OutcomeUnknownError, RequestError, ServiceError, ThreefoldError
 from common.protocol.content import Message, text_bytes
 from common.protocol.messages import LIST_BYTES, PAGE_MESSAGES
 from common.protocol.packed import WORTH_PACKING, Packed
+from common.query.loki.notes import CLOCK_MARK
+from common.query.text import LAYOUT
 from facade.client.posts import Acknowledgement, Acknowledgements, Outcome
 from facade.ingest.maker import MessageRun
 from facade.ingest.turns import checkpoint
@@ -71,6 +74,12 @@ class PreparedBatch:
         if len(of_items := item_ids.split(",")) != self.count:
             return False
         earlier = [message_id for index, message_id in enumerate(of_items) if index not in self.skipped]
+        for index, fields in enumerate(self.columns.fields):
+            # A pushed time that was in the future then may be storable now. The line's own time is then spelled from
+            # the id, so it needs the new one.
+            has_clock = CLOCK_MARK in fields and LAYOUT in fields
+            if has_clock and earlier[index] and ids.time_ns(earlier[index]) != ids.time_ns(self.columns.ids[index]):
+                earlier[index] = ""
         self.columns.ids[:] = [old or new for old, new in zip(earlier, self.columns.ids, strict=True)]
         self.is_fresh = False
         return all(earlier)

@@ -14,11 +14,13 @@ from typing import Any, NamedTuple
 
 from msgspec.json import encode
 
+from common import ids
 from common.config import Limits
 from common.formats.wrappers import as_unicode
 from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
 from common.query.labels import DETECTED_LEVEL
-from common.query.loki import notes
+from common.query.loki import clocks, notes
+from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
 from common.query.loki.parsers import JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
@@ -44,16 +46,18 @@ _VALUE = re.compile(rf'(" *+: *+["\[]?+)((?<="){_CONTENT}(?=")|(?<=\[){_ARRAY_CO
 _RARE_ESCAPE = re.compile(r"\\[ubf]")
 
 
-def with_notes(pushes: Sequence[Push], texts: Sequence[str], all_fields: Sequence[str]) -> list[str]:
-    """The encoded fields of some records, each with its notes. `texts` are the stored ones."""
+def with_notes(
+    pushes: Sequence[Push], message_ids: Sequence[str], texts: Sequence[str], all_fields: Sequence[str]
+) -> list[str]:
+    """The encoded fields of some messages, each with its notes. An id is "" unless its time is that of its record."""
     result = []
     stream = _Stream({})
-    for push, text, fields in zip(pushes, texts, all_fields, strict=True):
+    for push, message_id, text, fields in zip(pushes, message_ids, texts, all_fields, strict=True):
         if push.labels is not stream.labels:
             stream = _Stream(push.labels)
         line = push.line if push.line.isascii() else as_unicode(push.line)
         members = _members(fields)
-        line_note, remainder = _line_note(line, text, members)
+        line_note, remainder = _line_note(line, message_id, text, members)
         noted = _joined(members, stream.note(members, push.metadata) + line_note, remainder)
         if len(noted) > FIELDS_BYTES // 4 and exceeds([noted], FIELDS_BYTES):
             noted = _within_limit(push, line, text, fields)
@@ -90,7 +94,7 @@ class _Skeleton(NamedTuple):
         kinds: the type of each value.
         keys: `,"name":` for each, as the encoded fields have it.
         starts, ends: what surrounds each there, if it is stored as it is written.
-        notes: the second half of a layout, for each combination of holes that has occurred.
+        notes: the second half of a layout, and the indices of the remainder, for the holes that have occurred.
     """
 
     literals: list[str]
@@ -98,7 +102,7 @@ class _Skeleton(NamedTuple):
     keys: list[str]
     starts: list[str]
     ends: list[str]
-    notes: dict[tuple[Hole, ...], str]
+    notes: dict[tuple[Hole | Clock, ...], tuple[str, list[int]]]
 
     def holes(self, values: list[str], text: str, members: str, *, has_escapes: bool) -> list[Hole]:
         """Where each value of a line is stored."""
@@ -112,15 +116,16 @@ class _Skeleton(NamedTuple):
             Hole.REMAINDER if _RARE_ESCAPE.search(value) else hole for hole, value in zip(holes, values, strict=True)
         ]
 
-    def note(self, holes: list[Hole], values: list[str]) -> tuple[str, str | None]:
+    def note(self, holes: Sequence[Hole | Clock], values: list[str]) -> tuple[str, str | None]:
         """The second half of a layout, and the remainder if there is one."""
         key = tuple(holes)
         if key not in self.notes:
             if len(self.notes) == CACHED_NOTES:
                 self.notes.clear()
-            self.notes[key] = notes.encode_line(self.literals, key)
-        remainders = [value for hole, value in zip(holes, values, strict=True) if hole is Hole.REMAINDER]
-        return self.notes[key], "\n".join(remainders) if remainders else None
+            indices = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
+            self.notes[key] = notes.encode_line(self.literals, key), indices
+        note, indices = self.notes[key]
+        return note, "\n".join([values[index] for index in indices]) if indices else None
 
     @staticmethod
     def _other_hole(key: str, kind: JsonType, value: str, text: str, members: str) -> Hole:
@@ -134,12 +139,17 @@ class _Skeleton(NamedTuple):
         return Hole.RENAMED if is_renamed else Hole.REMAINDER
 
 
-def _line_note(line: str, text: str, members: str) -> tuple[str, str | None]:
+def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str, str | None]:
     """The second half of a layout, and the remainder if there is one."""
     skeleton, values = _split(line)
     if not skeleton:
         return _plain_note(line, text)
-    return skeleton.note(skeleton.holes(values, text, members, has_escapes="\\" in line), values)
+    holes: list[Hole | Clock] = [*skeleton.holes(values, text, members, has_escapes="\\" in line)]
+    if message_id and Hole.REMAINDER in holes:
+        for index, hole in enumerate(holes):
+            if hole is Hole.REMAINDER and (found := clocks.find(values[index], ids.time_ns(message_id))):
+                holes[index], values[index] = found
+    return skeleton.note(holes, values)
 
 
 def _split(line: str) -> tuple[_Skeleton | None, list[str]]:

@@ -50,6 +50,7 @@ SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record sa
 HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
 CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 KNOWN_HOSTS = 1_000  # limit on the names that a reader remembers
+FEW_LEVELS = 4  # of objects within objects
 SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
 
 _MAY_HAVE_FIELDS = lazy_regex(
@@ -246,8 +247,7 @@ class LineReader:
                 self._take_syslog_time(record)
             may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
             is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
-            is_same = is_taken or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
-            is_same = is_same or _rounds_pushed_time(record, time)
+            is_same = is_taken or _is_same_time(record, ns_of(time))
             if is_same and (written is time or not says_more(written)):
                 for name in names:
                     del members[name]
@@ -298,11 +298,15 @@ class LineReader:
             record.fields = {**labels, **record.fields}
 
 
-def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
+def _is_same_time(record: LogRecord, time_ns: int) -> bool:
+    """True if a time of a line says nothing more than that of its record."""
+    return abs(time_ns - ns_of(record.time)) < SAME_TIME_NS or _rounds_pushed_time(record, time_ns)
+
+
+def _rounds_pushed_time(record: LogRecord, time_ns: int) -> bool:
     """True if a time is that of Loki's shipper with fewer digits, such as whole seconds."""
     if not record.push:
         return False
-    time_ns = ns_of(time)
     unit_ns = 10**9
     while time_ns % unit_ns:
         unit_ns //= 10
@@ -334,9 +338,18 @@ def _is_plain(run: RecordRun, hosts: Container[str]) -> bool:
 
 def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
     """True if no member collides with an outer field, even after nested objects are flattened to dotted names."""
-    if not members.keys().isdisjoint(outer) or dict in map(type, members.values()):
+    if not members.keys().isdisjoint(outer):
         return False
+    if dict in map(type, members.values()):
+        return dict not in map(type, outer.values()) and "." not in "".join(outer) and _has_no_dots(members)
     return dict not in map(type, outer.values()) or "." not in "".join(members)
+
+
+def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:
+    """True if no name has a dot, so that no two nested members become one field. False for a deep object."""
+    if not depth or "." in "".join(members):
+        return False
+    return all(_has_no_dots(value, depth - 1) for value in members.values() if type(value) is dict)
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -210,7 +210,7 @@ class MessageMaker:
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
             texts, fields = encoder.encode(run.texts, members)
             if run.pushes:
-                fields = layouts.with_notes(run.pushes, texts, fields)
+                fields = layouts.with_notes(run.pushes, made if kind == _VALID else [""] * count, texts, fields)
             yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
 
 
@@ -277,6 +277,8 @@ def ns_of_each(given: list[Any]) -> list[int]:
 
 def ns_of(time: object) -> int:
     """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
+    if type(time) is int and SMALLEST_NS <= time < 10 * SMALLEST_NS:
+        return time
     try:
         if time and isinstance(time, str):
             return max(times.ns_of_text(time, UTC), 0)

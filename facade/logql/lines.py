@@ -76,7 +76,7 @@ class LineScanner:
         """The lines of messages that the search has found, without those that a later filter rejects."""
         for message in self._source.paced(messages):
             work = self._cost * (len(message.msg) + len(message.fields))
-            apply = partial(self._pipeline.apply, message.msg, message.fields)
+            apply = partial(self._pipeline.apply, message)
             if line := offloaded(self._source.scheduler, work, apply, connection_closed.get()):
                 yield StreamEntry(message.id, line)
 

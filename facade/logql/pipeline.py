@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 
 from common.errors import CostlyQueryError
+from common.protocol.content import Message
 from common.query.labels import label_name
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR_LABELS, LabelledLine
@@ -38,13 +39,13 @@ class LogPipeline:
         self._stream_labels = set(stream_labels)
         self.translation = Translation(log, self._stream_labels)
 
-    def apply(self, text: str, fields: str) -> LabelledLine | None:
-        """The line of a message that the search has found, given its stored fields; None if a filter rejects it.
+    def apply(self, stored: Message) -> LabelledLine | None:
+        """The line of a message that the search has found; None if a filter rejects it.
 
         Raises:
             RequestError: the line takes too much time or memory.
         """
-        message = DecodedMessage(text, fields)
+        message = DecodedMessage(stored.msg, stored.fields, message_id=stored.id)
         stages: Sequence[PipelineStage]
         if LAYOUT in message.fields:
             line = LabelledLine.of(message.pushed)
@@ -52,7 +53,7 @@ class LogPipeline:
         elif self.translation.refusal:
             raise UnsupportedError(*self.translation.refusal)
         else:
-            line = StoredLine(text, message, self._stream_labels, self.translation.stream_labels)
+            line = StoredLine(stored.msg, message, self._stream_labels, self.translation.stream_labels)
             stages = self.translation.remaining
         deadline_s = time.thread_time() + LINE_S
         for stage in stages:

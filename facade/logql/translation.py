@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from common.errors import RequestError
 from common.formats.wrappers import TEXT_NAMES
 from common.protocol.search import TREE_CHARACTERS, Search
-from common.query.labels import Label, extracted_name, label_name, label_of, may_read_text
+from common.query.labels import NO_NAME, Label, extracted_name, label_name, label_of, may_read_text
 from common.query.loki import extraction, filters
 from common.query.loki.line import ERROR_LABELS
 from common.query.loki.readings import Asked, PushReading
@@ -50,7 +50,7 @@ MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # after a parser, the tex
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
 # No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
-NO_LABEL = Label("no label").subject  # nor this one
+NO_LABEL = Label(NO_NAME).subject
 IS_PUSHED = Contains(LAYOUT, "")
 
 

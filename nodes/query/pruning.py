@@ -22,6 +22,7 @@ from common.query.tree import Builtin
 from common.query.words import Words
 from common.topics import shown_name
 from nodes.query import labels, parsing_terms, sources
+from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 # Work on an index has no time budget, so it is bounded instead.
@@ -104,7 +105,7 @@ def columns_for(term: tree.Term, part: PartIndex) -> list[str]:
 def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     if not label.reading or part.lacks(LAYOUT):
         return _may_pass_stored_label(term, label, part)
-    if may_match(loki_required.for_term(term, label), part):
+    if pushed_subjects.may_have_value(part, label) and may_match(loki_required.for_term(term, label), part):
         return True
     return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
 

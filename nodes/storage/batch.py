@@ -15,7 +15,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.protocol.content import Content, Message
+from common.protocol.content import Message
 from common.query.level_fields import is_read, names_read
 from common.query.text import composed
 from common.topics import shown_name
@@ -76,8 +76,8 @@ class Batch(ABC):
     def messages(self, rows: Sequence[int]) -> list[Message]:
         """The whole messages at some indices."""
 
-    def contents(self, rows: Sequence[int]) -> Sequence[Content]:
-        """The texts and the encoded fields at some indices. Unlike `messages`, it works in any permitted thread."""
+    def contents(self, rows: Sequence[int]) -> Sequence[Message]:
+        """Like `messages`, with only their ids, texts and fields. It also works in a thread that `allows_threads`."""
         return self.messages(rows)
 
     def times(self) -> pa.Array:

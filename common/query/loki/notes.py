@@ -3,16 +3,16 @@
 Ingestion turns a JSON line into a text and fields, and mixes those with the labels. Storing the line a second time
 would double the disk. So a record gets two notes, which are its last fields (`facade.ingest.layouts` writes them):
 
-    pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7}}
+    pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7,"total":1.50}}
     text      paid
-    fields    order.id=7  app=web
-    LAYOUT    [["app"],[]]{"ts":"$r","msg":"$t","order":{"id":$f}}
-    REMAINDER 2026-11-24T08:00:00Z
+    fields    order.id=7  order.total=1.5  app=web
+    LAYOUT    [["app"],[]]{"ts":"${iso 0 Z}","msg":"$t","order":{"id":$f,"total":$r}}
+    REMAINDER 1.50
 
 The layout lists the stream's labels and the structured metadata, each as the name of the field that has its value, or
-as a pair of name and value if no field has. Then follows the line, with a `Hole` in place of each value. Many records
-have the same layout, so it takes almost no space in a segment. The remainder has the values that are stored nowhere
-else, one in each line.
+as a pair of name and value if no field has. Then follows the line, with a `Hole` or a `Clock` in place of each value.
+Many records have the same layout, so it takes almost no space in a segment. The remainder has the values that are
+stored nowhere else, one in each line. Most records have none.
 """
 
 import enum
@@ -24,8 +24,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from common import ids
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME
 from common.query.loki import parsers
+from common.query.loki.clocks import Clock
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text
 
@@ -39,9 +41,10 @@ SERVICE_LABELS = (
 LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
 LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
 LEVELS |= {"err": "error"}
+CLOCK_MARK = "${"  # begins a clock in a layout
 MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number
 
-_HOLE = re.compile(r"\$(.)")
+_HOLE = re.compile(r"\$(\{[^}]*\}|.)")
 _SWAPPED_QUOTES = str.maketrans("\"'", "'\"")  # a layout is stored inside JSON, where each " would need an escape
 
 
@@ -59,12 +62,13 @@ class HoleSource(NamedTuple):
     """The stored value that fills a hole.
 
     Attributes:
+        hole: a clock spells the record's time, and may take its last digits from the remainder.
         field: its name, for the holes that have one.
         position: of the value in the remainder.
         is_escaped: the line has the value as the content of a JSON string.
     """
 
-    hole: Hole
+    hole: Hole | Clock
     field: str = ""
     position: int = 0
     is_escaped: bool = False
@@ -104,7 +108,7 @@ class PushedEntry(NamedTuple):
     metadata: dict[str, str]
 
 
-def restore(text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEntry:
+def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEntry:
     """What was pushed, given a record that has a LAYOUT, and its normalised level or ""."""
     layout = decode_layout(as_text(fields[LAYOUT]))
     remainders = as_text(fields.get(REMAINDER, "")).split("\n", layout.remainders - 1)
@@ -112,8 +116,11 @@ def restore(text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEn
     def filled(part: Part) -> str:
         if isinstance(part, str):
             return part
+        rest = remainders[part.position] if has_remainder(part.hole) and part.position < len(remainders) else ""
+        if isinstance(part.hole, Clock):
+            return part.hole.spelled(ids.time_ns(message_id), rest)
         if part.hole is Hole.REMAINDER:
-            return remainders[part.position] if part.position < len(remainders) else ""
+            return rest
         value = text if part.hole is Hole.TEXT else as_text(fields.get(part.field, ""))
         if part.hole is Hole.ARRAY:
             return value[1:-1]
@@ -124,6 +131,11 @@ def restore(text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEn
     if DETECTED_LEVEL not in stream:
         metadata.setdefault(DETECTED_LEVEL, level or DEFAULTS[DETECTED_LEVEL])
     return PushedEntry("".join(map(filled, layout.line)), stream, metadata)
+
+
+def has_remainder(hole: Hole | Clock) -> bool:
+    """True if a hole takes a value of the remainder."""
+    return hole.has_rest if isinstance(hole, Clock) else hole is Hole.REMAINDER
 
 
 def compact(value: object) -> str:
@@ -141,10 +153,11 @@ def encode_labels(stream: Sequence[SentLabel], metadata: Sequence[SentLabel]) ->
     return compact([stream, metadata]).translate(_SWAPPED_QUOTES)
 
 
-def encode_line(literals: Sequence[str], holes: Sequence[Hole]) -> str:
+def encode_line(literals: Sequence[str], holes: Sequence[Hole | Clock]) -> str:
     """The second half of a layout, given the texts before, between and after the holes."""
     first, *others = (literal.replace("$", "$$") for literal in literals)
-    line = first + "".join(f"${hole}{literal}" for hole, literal in zip(holes, others, strict=True))
+    marks = (f"{CLOCK_MARK}{hole}}}" if isinstance(hole, Clock) else f"${hole}" for hole in holes)
+    line = first + "".join(mark + literal for mark, literal in zip(marks, others, strict=True))
     return line.translate(_SWAPPED_QUOTES)
 
 
@@ -195,9 +208,9 @@ def _decode_layout(note: str) -> PushLayout:
     line: list[Part] = [literals[0]]
     remainders = 0
     for hole, member, literal in zip(holes, of_holes, literals[1:], strict=True):
-        if hole is Hole.REMAINDER:
+        if hole is Hole.REMAINDER or isinstance(hole, Clock):
             source = HoleSource(hole, position=remainders)
-            remainders += 1
+            remainders += has_remainder(hole)
         else:
             field = ".".join(member.path) + (EXTRACTED if hole is Hole.RENAMED else "") if member else ""
             source = HoleSource(hole, field, is_escaped=bool(member and member.kind is JsonType.STRING))
@@ -214,14 +227,14 @@ def _labels(sent: list[SentLabel], taken: Container[str]) -> dict[str, Part]:
     return labels
 
 
-def _split_line(line: str) -> tuple[list[str], list[Hole]]:
+def _split_line(line: str) -> tuple[list[str], list[Hole | Clock]]:
     """The inverse of `encode_line`."""
     first, *rest = _HOLE.split(line)
-    pieces, holes = [[first]], list[Hole]()
+    pieces, holes = [[first]], list[Hole | Clock]()
     for letter, literal in zip(rest[::2], rest[1::2], strict=True):
         if letter == "$":
             pieces[-1] += "$", literal
         else:
-            holes.append(Hole(letter))
+            holes.append(Clock.parse(letter[1:-1]) if letter[1:] else Hole(letter))
             pieces.append([literal])
     return list(map("".join, pieces)), holes

@@ -48,6 +48,7 @@ class Asked(enum.StrEnum):
     STREAM_LABEL = "stream label"  # as a selector sees it
     STREAM = "stream"
     STREAM_NAMES = "stream names"
+    IN_CLOCK = "in clock"  # YES if a clock may spell the word that is given as the label; only nodes ask this
 
 
 class PushReading(Struct, frozen=True, array_like=True):
@@ -71,8 +72,8 @@ class PushReading(Struct, frozen=True, array_like=True):
 
     def of_entry(self, entry: PushedEntry) -> str | None:  # noqa: PLR0911 (one for each kind)
         """The result for one record; None if it is absent."""
-        if self.asked is Asked.NOTHING:
-            return None
+        if self.asked in (Asked.NOTHING, Asked.IN_CLOCK):
+            return YES if self.asked is Asked.IN_CLOCK else None
         line = LabelledLine.of(entry)
         try:
             results = list(map(line.apply, self.stages))

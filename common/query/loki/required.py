@@ -1,18 +1,18 @@
 """The words that a pushed record has somewhere if its line passes some filters. Indexes and columns find them quickly.
 
-A restored line consists of the text, the values of fields and the notes. So each part of a wanted text that cannot span
-two of those must be inside one of them.
+A restored line consists of the text, the values of fields, the notes and clocks. So each part of a wanted text that
+cannot span two of those must be inside one of them.
 """
 
 import functools
 import re
 
 from common.query import words
-from common.query.labels import DEFAULTS, DETECTED_LEVEL, Label
-from common.query.loki import filters
+from common.query.labels import DEFAULTS, DETECTED_LEVEL, NO_NAME, Label
+from common.query.loki import clocks, filters
 from common.query.loki.line import ERROR_LABELS
 from common.query.loki.notes import EXTRACTED
-from common.query.loki.readings import Asked, decode_reading
+from common.query.loki.readings import Asked, PushReading, decode_reading
 from common.query.loki.stages import (
     Decolorize,
     LabelFormat,
@@ -24,7 +24,7 @@ from common.query.loki.stages import (
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
 from common.query.words import Words
 
-MOST_WORDS = 32
+MOST_WORDS = 48
 WORDS_OF_TEXT = 3  # the longest ones
 SHORTEST_WORD = 2
 
@@ -93,7 +93,15 @@ def _of_value(label: str, value: str) -> Condition:
 
 def _all_words(pieces: list[str]) -> Condition:
     longest = sorted(dict.fromkeys(map(str.lower, pieces)), key=len, reverse=True)[:WORDS_OF_TEXT]
-    return And(tuple(Contains(Builtin.ANY_VALUE, word) for word in longest if len(word) >= SHORTEST_WORD))
+    return And(tuple(_anywhere(word) for word in longest if len(word) >= SHORTEST_WORD))
+
+
+def _anywhere(word: str) -> Condition:
+    stored = Contains(Builtin.ANY_VALUE, word)
+    if not clocks.may_be_in_time(word):
+        return stored
+    in_clock = Label(NO_NAME, reading=PushReading(Asked.IN_CLOCK, word).encoded())
+    return Or((stored, Contains(in_clock.subject, "")))
 
 
 def _any_of(operands: list[Condition]) -> Condition:

@@ -50,6 +50,8 @@ def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR
     match reading.asked:
         case Asked.PASSES:
             return pc.if_else(_passing(records, reading.stages), YES, pa.scalar(None, pa.string()))
+        case Asked.IN_CLOCK:
+            return pc.if_else(records.clocks_contain(reading.label), YES, pa.scalar(None, pa.string()))
         case Asked.LINE:
             return pipeline.line(reading.stages)
         case Asked.LABEL:

@@ -15,8 +15,10 @@ from common.query.arrow import columns
 from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import notes
+from common.query.loki.clocks import Clock
 from common.query.loki.notes import Hole, HoleSource, Part, PushedEntry, PushLayout
 from common.query.text import LAYOUT, REMAINDER, fields_of
+from nodes.query.pushed import clocks
 from nodes.storage.batch import Batch
 
 FEWEST_ROWS = 16  # of a layout whose lines are joined by column; fewer are faster one by one
@@ -36,6 +38,7 @@ class PushedRecords:
         self._batch = batch
         self._mask = mask
         self._fields: dict[str, pa.Array] = {}
+        self._clocks: dict[tuple[Clock, int], pa.Array] = {}
         encoded = _compacted(self._field(LAYOUT))
         self._codes = encoded.indices
         self.layouts: list[PushLayout] = []
@@ -109,23 +112,28 @@ class PushedRecords:
             lines = pc.replace_with_mask(lines, is_rare, restored)
         return lines
 
+    def clocks_contain(self, word: str) -> pa.Array:
+        """Whether a clock of each record spells a word in lower case."""
+        results = columns.constant(len(self), value=False)
+        for source in {source for layout in self.layouts for source in layout.sources}:
+            if isinstance(source.hole, Clock) and source.hole.may_contain(word):
+                has_clock = self.by_layout([source in layout.line for layout in self.layouts], pa.bool_())
+                if has_clock.true_count:
+                    with self.budget:
+                        values = self._stored(source)
+                        results = pc.or_(results, pc.and_(has_clock, pc.match_substring(values, word.upper())))
+        return results
+
     def for_each(self, compute: Callable[[PushedEntry], str | None]) -> pa.Array:
         """The results of a function that gets the records one by one, which is slow."""
-        results: list[str | None] = []
-        for records in _steps(self._records()):
-            with self.budget:
-                results += (
-                    compute(notes.restore(text, fields_of(fields), level or "")) for text, fields, level in records
-                )
-        return pa.array(results, pa.string())
-
-    def _records(self) -> list[tuple[str, str, str | None]]:
-        """The text, the encoded fields and the level of each record."""
         contents = self._batch.contents(pc.indices_nonzero(self._mask).to_pylist())
-        return [
-            (content.msg, content.fields, level)
-            for content, level in zip(contents, self._levels.to_pylist(), strict=True)
-        ]
+        results: list[str | None] = []
+        for step in _steps(list(zip(contents, self._levels.to_pylist(), strict=True))):
+            with self.budget:
+                for record, level in step:
+                    entry = notes.restore(record.id, record.msg, fields_of(record.fields), level or "")
+                    results.append(compute(entry))
+        return pa.array(results, pa.string())
 
     def _joined(self, layout: PushLayout, rows: pa.Array | None) -> pa.Array:
         """The lines of some records that have one layout; None stands for all records."""
@@ -145,14 +153,26 @@ class PushedRecords:
     def _stored(self, source: HoleSource) -> pa.Array:
         if source.hole is Hole.TEXT:
             return self._texts
-        if source.hole is not Hole.REMAINDER:
-            return self._field(source.field)
+        if isinstance(source.hole, Clock):
+            return self._clock(source.hole, source.position)
+        return self._remainder(source.position) if source.hole is Hole.REMAINDER else self._field(source.field)
+
+    def _clock(self, clock: Clock, position: int) -> pa.Array:
+        if (clock, position) not in self._clocks:
+            message_ids = self._batch.ids().filter(self._mask) if clock.digits > len("123") else None
+            rests = self._remainder(position).fill_null("") if clock.has_rest else ""
+            self._clocks[clock, position] = clocks.spelled(
+                clock, self._batch.times().filter(self._mask), message_ids, rests
+            )
+        return self._clocks[clock, position]
+
+    def _remainder(self, position: int) -> pa.Array:
         remainders = columns.plain(self._field(REMAINDER))
         has_several = [layout.remainders > 1 for layout in self.layouts]
         if not any(has_several):
             return remainders
-        padded = pc.binary_join_element_wise(remainders, "\n" * source.position, "")
-        value = pc.list_element(pc.split_pattern(padded, "\n", max_splits=source.position + 1), source.position)
+        padded = pc.binary_join_element_wise(remainders, "\n" * position, "")
+        value = pc.list_element(pc.split_pattern(padded, "\n", max_splits=position + 1), position)
         return pc.if_else(self.by_layout(has_several, pa.bool_()), value, remainders)
 
     def _field(self, name: str) -> pa.Array:

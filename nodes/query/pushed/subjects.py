@@ -10,6 +10,7 @@ from common.query.arrow import columns
 from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME, Label
 from common.query.loki import notes
+from common.query.loki.clocks import Clock
 from common.query.loki.notes import SERVICE_LABELS, HoleSource
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT
@@ -55,6 +56,16 @@ def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
         return None
     fields = _sent_fields(part, label.name, lambda layout: layout.metadata | layout.stream)
     return [*fields, Builtin.LEVEL] if fields is not None and label.name == DETECTED_LEVEL else fields
+
+
+def may_have_value(part: PartIndex, label: Label) -> bool:
+    """False if the layouts of a part show that none of its pushed records gives a label a value."""
+    reading = decode_reading(label.reading)
+    if reading.asked is not Asked.IN_CLOCK or not (found := part.cube([LAYOUT])):
+        return True
+    layouts = map(notes.decode_layout, found[1].values[1 + found[0].index(LAYOUT)])
+    holes = {source.hole for layout in layouts for source in layout.sources}
+    return any(isinstance(hole, Clock) and hole.may_contain(reading.label) for hole in holes)
 
 
 def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget) -> pa.Array:

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common import ids
-from common.protocol.content import Content, Message
+from common.protocol.content import Message
 from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
@@ -159,8 +159,9 @@ class FileBatch(Batch):
         self._texts.clear()
         return list(map(self._message, self._reader.stored(self._in_file(rows)))) if rows else []
 
-    def contents(self, rows: Sequence[int]) -> Sequence[Content]:
-        return [stored.record for stored in self._reader.stored(self._in_file(rows))]
+    def contents(self, rows: Sequence[int]) -> Sequence[Message]:
+        records = (stored.record for stored in self._reader.stored(self._in_file(rows)))
+        return [Message(record.id, record.msg, record.fields) for record in records]
 
     @cached_property
     def _overflow(self) -> FieldArrays:

@@ -30,7 +30,7 @@ def lines(query, stored=FIELDS):
     messages = [Message("", text, fields=json.dumps(fields)) for text, fields in stored.items()]
     mask = matching(MessageBatch(messages), search).to_pylist()
     assert mask == list(map(Matcher(search).matches, messages)), query
-    applied = [pipeline.apply(message.msg, message.fields) for message in compress(messages, mask)]
+    applied = [pipeline.apply(message) for message in compress(messages, mask)]
     return [line for line in applied if line]
 
 

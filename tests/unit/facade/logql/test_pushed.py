@@ -43,13 +43,13 @@ def pushed(lines, labels=None, metadata=None, limits=None):
 
 def restored(message):
     check_fields(message.fields)
-    return DecodedMessage(message.msg, message.fields).pushed
+    return DecodedMessage(message.msg, message.fields, message_id=message.id).pushed
 
 
 def found(query, messages):
     log_pipeline = LogPipeline(parse_log(query))
     mask = matching(MessageBatch(messages), log_pipeline.translation.search).to_pylist()
-    return [log_pipeline.apply(message.msg, message.fields) for message, hit in zip(messages, mask, strict=True) if hit]
+    return [log_pipeline.apply(message) for message, hit in zip(messages, mask, strict=True) if hit]
 
 
 def test_our_own_routes_get_the_text_and_the_fields_without_the_notes():
@@ -166,3 +166,27 @@ def check_columns_against_single_lines(seed, count, monkeypatch):
 
 def test_columns_give_the_same_as_single_lines(monkeypatch):
     check_columns_against_single_lines(1, 100, monkeypatch)
+
+
+@pytest.mark.parametrize(
+    ("written", "remainder"),
+    [
+        ('"2025-11-24T08:00:00Z"', None),
+        ('"2025-11-24T09:30:00.123+01:30"', None),
+        ('"2025-11-24 08:00:00.123456Z"', None),
+        ('"2025-11-24T08:00:00.123456789Z"', "789"),
+        ('"2025-11-24T08:00:00.12Z"', ".12"),
+        ("1763971200.1234567", "7"),
+        ("1763971200123", None),
+    ],
+)
+def test_the_time_of_a_line_is_spelled_from_its_id(written, remainder):
+    line = f'{{"ts":{written},"msg":"paid"}}'
+    body = json.dumps({"streams": [{"stream": {"app": "shop"}, "values": [["1763971200123456400", line]] * 20}]})
+    messages = converted(LineReader().read_all(loki.with_senders_times(loki.parse_json(body.encode()))))
+
+    assert remainder == json.loads(messages[0].fields).get("threefold.remainder")
+    value = written.strip('"')
+    assert [line] * 20 == [
+        hit.text for hit in found(f'{{app="shop"}} |= `{value[-9:]}` | json | ts="{value}"', messages)
+    ]

@@ -1,0 +1,39 @@
+"""`common.query.loki.clocks.Clock.spelled` for whole columns."""
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.loki.clocks import DIGITS, EPOCH, ISO, TICK_NS, Clock
+
+_FRACTIONS = 4_096  # of a millisecond, in the three digits of an id that follow its version
+
+
+def spelled(clock: Clock, times_ms: pa.Array, message_ids: pa.Array | None, rests: pa.Array | str) -> pa.Array:
+    """The values of a clock. Only one with microseconds needs the ids."""
+    seconds = pc.divide(times_ms, 1_000)
+    distinct = seconds.dictionary_encode()
+    if clock.style in (EPOCH, DIGITS):
+        whole = _padded(distinct.dictionary, 10)
+    else:
+        whole = pc.add(distinct.dictionary, clock.offset_s).cast(pa.timestamp("s")).cast(pa.string())
+        whole = pc.replace_substring(whole, " ", "T") if clock.style == ISO else whole
+    pieces: list[pa.Array | str] = [whole.take(distinct.indices)]
+    if clock.digits:
+        pieces += "" if clock.style == DIGITS else ".", _padded(pc.subtract(times_ms, pc.multiply(seconds, 1_000)), 3)
+    if message_ids is not None:
+        pieces.append(_padded(_microseconds(message_ids), 3))
+    return pc.binary_join_element_wise(*pieces, rests, clock.zone, "")
+
+
+def _microseconds(message_ids: pa.Array) -> pa.Array:
+    """Those within the millisecond, from the same nanoseconds as `common.ids.time_ns`."""
+    digits = pc.binary_join_element_wise("0x", pc.utf8_slice_codeunits(message_ids, 14, 18), "")
+    fractions = pc.min_element_wise(
+        pc.max_element_wise(pc.subtract(digits.cast(pa.int64()), 0x7000), 0), _FRACTIONS - 1
+    )
+    within_ns = pc.divide(pc.add(pc.multiply(fractions, 1_000_000), _FRACTIONS - 1), _FRACTIONS)
+    return pc.min_element_wise(pc.divide(pc.add(within_ns, TICK_NS), 1_000), 999)
+
+
+def _padded(numbers: pa.Array, width: int) -> pa.Array:
+    return pc.ascii_lpad(numbers.cast(pa.string()), width, "0")
