@@ -10,7 +10,7 @@ canonical JSON has `,"name":` only at the start of a member.
 import functools
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec.json import encode
 
@@ -22,7 +22,7 @@ from common.query.labels import DETECTED_LEVEL
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
-from common.query.loki.parsers import JsonType
+from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
 from facade.ingest.fields import FieldEncoder, exceeds
 from facade.ingest.records import Push, line_of
@@ -31,7 +31,7 @@ from facade.ingest.turns import checkpoint
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
 MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
-CACHED_NOTES = 64  # limit on the layouts that such a skeleton keeps
+CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
 LONG_CHARACTERS = 200  # from which a value is left out of the remainder of a record that is too large
 
 _NOWHERE = "\0"  # encoded fields never contain it
@@ -86,57 +86,91 @@ class _Stream:
         return notes.encode_labels(stream, _sent_labels(values, members))
 
 
-class _Skeleton(NamedTuple):
+class _Filling:
+    """Where the values of a line are stored. The next line with the same skeleton usually has them in the same places.
+
+    Attributes:
+        note: the second half of a layout.
+    """
+
+    def __init__(self, skeleton: "_Skeleton", holes: Sequence[Hole | Clock]) -> None:
+        self.note = notes.encode_line(skeleton.literals, holes)
+        self._in_remainder = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
+        self._texts = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
+        self._clocks = [(index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)]
+        fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
+        self._is_usual = len(fields) + len(self._texts) + len(self._clocks) == len(holes)
+        # With the values in their places, this is a part of the encoded fields.
+        members = (skeleton.member(index, "\1").removesuffix(",") for index in fields)
+        pieces = ("".join(members) + ",").replace("{", "{{").replace("}", "}}").split("\1")
+        self._members = (
+            "".join(f"{piece}{{{index}}}" for piece, index in zip(pieces, fields, strict=False)) + pieces[-1]
+        )
+
+    def take(self, values: list[str], time_ns: int, text: str, members: str) -> bool:
+        """True if the values of a line without escapes are in these places. It then leaves only the rests of times."""
+        if not self._is_usual or self._members.format(*values) not in members:
+            return False
+        for index in self._texts:
+            if values[index] != text or not text.isprintable():
+                return False
+        rests = [(index, clock.rest_of(values[index], time_ns)) for index, clock in self._clocks]
+        if any(rest is None for _, rest in rests):
+            return False
+        for index, rest in rests:
+            values[index] = rest or ""
+        return True
+
+    def remainder(self, values: list[str]) -> str | None:
+        return "\n".join([values[index] for index in self._in_remainder]) if self._in_remainder else None
+
+
+class _Skeleton:
     """What the JSON lines of one logger have in common.
 
     Attributes:
         literals: the texts around the values.
         kinds: the type of each value.
         keys: `,"name":` for each, as the encoded fields have it.
-        starts, ends: what surrounds each there, if it is stored as it is written.
-        notes: the second half of a layout, and the indices of the remainder, for the holes that have occurred.
+        latest: the filling of the previous line.
     """
 
-    literals: list[str]
-    kinds: list[JsonType]
-    keys: list[str]
-    starts: list[str]
-    ends: list[str]
-    notes: dict[tuple[Hole | Clock, ...], tuple[str, list[int]]]
+    def __init__(self, literals: list[str], members: list[JsonMember]) -> None:
+        self.literals = literals
+        self.kinds = [member.kind for member in members]
+        self.keys = [_key(".".join(member.path)) for member in members]
+        self.latest: _Filling | None = None
+        self._fillings: dict[tuple[Hole | Clock, ...], _Filling] = {}
 
-    def holes(self, values: list[str], text: str, members: str, *, has_escapes: bool) -> list[Hole]:
-        """Where each value of a line is stored."""
-        holes = [
-            Hole.FIELD if f"{start}{value}{end}" in members else self._other_hole(key, kind, value, text, members)
-            for start, value, end, key, kind in zip(self.starts, values, self.ends, self.keys, self.kinds, strict=True)
-        ]
-        if not has_escapes:
-            return holes
-        return [
-            Hole.REMAINDER if _RARE_ESCAPE.search(value) else hole for hole, value in zip(holes, values, strict=True)
-        ]
+    def member(self, index: int, value: str) -> str:
+        """How the encoded fields have a value under its own name."""
+        return (
+            f'{self.keys[index]}"{value}",' if self.kinds[index] is JsonType.STRING else f"{self.keys[index]}{value},"
+        )
 
-    def note(self, holes: Sequence[Hole | Clock], values: list[str]) -> tuple[str, str | None]:
-        """The second half of a layout, and the remainder if there is one."""
-        key = tuple(holes)
-        if key not in self.notes:
-            if len(self.notes) == CACHED_NOTES:
-                self.notes.clear()
-            indices = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
-            self.notes[key] = notes.encode_line(self.literals, key), indices
-        note, indices = self.notes[key]
-        return note, "\n".join([values[index] for index in indices]) if indices else None
-
-    @staticmethod
-    def _other_hole(key: str, kind: JsonType, value: str, text: str, members: str) -> Hole:
-        """The hole for a value that is not stored as it is under its own name."""
+    def hole(self, index: int, value: str, text: str, members: str) -> Hole:
+        """Where a value is stored."""
+        key, kind = self.keys[index], self.kinds[index]
         if kind is JsonType.ARRAY:
             return Hole.ARRAY if f"{key}{canonical(f'[{value}]')}," in members else Hole.REMAINDER
-        token = f'"{value}"' if kind is JsonType.STRING else value
-        if token == encode(text).decode():
-            return Hole.TEXT
-        is_renamed = EXTRACTED in members and f'{key[:-2]}{EXTRACTED}":{token},' in members
+        if "\\" in value and _RARE_ESCAPE.search(value):
+            return Hole.REMAINDER
+        member = self.member(index, value)
+        if member in members:
+            return Hole.FIELD
+        if kind is JsonType.STRING and value.removesuffix("\\n") == notes.escaped(text):
+            return Hole.TEXT if value == notes.escaped(text) else Hole.TEXT_AND_BREAK
+        is_renamed = EXTRACTED in members and f"{key[:-2]}{EXTRACTED}{member[len(key) - 2 :]}" in members
         return Hole.RENAMED if is_renamed else Hole.REMAINDER
+
+    def filling(self, holes: Sequence[Hole | Clock]) -> _Filling:
+        key = tuple(holes)
+        if not (filling := self._fillings.get(key)):
+            if len(self._fillings) >= CACHED_FILLINGS:
+                self._fillings.clear()
+            filling = self._fillings[key] = _Filling(self, holes)
+        self.latest = filling
+        return filling
 
 
 def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str, str | None]:
@@ -144,12 +178,15 @@ def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str
     skeleton, values = _split(line)
     if not skeleton:
         return _plain_note(line, text)
-    holes: list[Hole | Clock] = [*skeleton.holes(values, text, members, has_escapes="\\" in line)]
-    if message_id and Hole.REMAINDER in holes:
+    time_ns = ids.time_ns(message_id) if message_id else None
+    filling = skeleton.latest
+    if not filling or time_ns is None or "\\" in line or not filling.take(values, time_ns, text, members):
+        holes: list[Hole | Clock] = [skeleton.hole(index, value, text, members) for index, value in enumerate(values)]
         for index, hole in enumerate(holes):
-            if hole is Hole.REMAINDER and (found := clocks.find(values[index], ids.time_ns(message_id))):
+            if hole is Hole.REMAINDER and time_ns is not None and (found := clocks.find(values[index], time_ns)):
                 holes[index], values[index] = found
-    return skeleton.note(holes, values)
+        filling = skeleton.filling(holes)
+    return filling.note, filling.remainder(values)
 
 
 def _split(line: str) -> tuple[_Skeleton | None, list[str]]:
@@ -179,15 +216,7 @@ def _skeleton(parts: tuple[str, ...]) -> _Skeleton | None:
     literals = [text + key_end for text, key_end in zip(parts[::2], (*parts[1::2], ""), strict=True)]
     if (members := notes.sample_members(literals)) is None:
         return None
-    skeleton = _Skeleton(literals, [], [], [], [], {})
-    for member in notes.members_of_holes(members):
-        key = _key(".".join(member.path))
-        quote = '"' if member.kind is JsonType.STRING else ""
-        skeleton.kinds.append(member.kind)
-        skeleton.keys.append(key)
-        skeleton.starts.append(_NOWHERE if member.kind is JsonType.ARRAY else key + quote)
-        skeleton.ends.append(f"{quote},")
-    return skeleton
+    return _Skeleton(literals, notes.members_of_holes(members))
 
 
 _cached_skeleton = functools.lru_cache(maxsize=512)(_skeleton)
@@ -225,8 +254,8 @@ def _members(fields: str) -> str:
 
 
 def _joined(members: str, layout: str, remainder: str | None) -> str:
-    noted = {LAYOUT: layout} if remainder is None else {LAYOUT: layout, REMAINDER: remainder}
-    return f"{{{members[1:]}{encode(noted).decode()[1:]}"
+    end = "}" if remainder is None else f',"{REMAINDER}":{encode(remainder).decode()}}}'
+    return f'{{{members[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
 
 def _within_limit(push: Push, line: str, text: str, fields: str) -> str:
@@ -238,12 +267,13 @@ def _within_limit(push: Push, line: str, text: str, fields: str) -> str:
     line_note, remainder = "$t", None
     skeleton, values = _split(line)
     if skeleton:
-        holes = skeleton.holes(values, text, members, has_escapes=False)
+        holes = [skeleton.hole(index, value, text, members) for index, value in enumerate(values)]
         for index, value in enumerate(values):
             if holes[index] is Hole.REMAINDER and len(value) > LONG_CHARACTERS:
                 of_field = Hole.ARRAY if skeleton.kinds[index] is JsonType.ARRAY else Hole.FIELD
                 holes[index] = of_field if skeleton.keys[index] in members else Hole.TEXT
-        line_note, remainder = skeleton.note(holes, values)
+        filling = _Filling(skeleton, holes)
+        line_note, remainder = filling.note, filling.remainder(values)
     if text_bytes(line_note + (remainder or "")) > FIELDS_BYTES // 8:
         line_note, remainder = "$t", None
     layout = notes.encode_labels(stream, metadata) + line_note

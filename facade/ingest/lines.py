@@ -246,8 +246,10 @@ class LineReader:
             if self._syslog_line and names[-1] in BUSINESS_TIME_NAMES:
                 self._take_syslog_time(record)
             may_be_other_event = record.time and names[-1] in BUSINESS_TIME_NAMES
-            is_taken = not may_be_other_event and self._take_time(record, time, written, Dated.by(names[0], members))
-            is_same = is_taken or _is_same_time(record, ns_of(time))
+            is_rounded = _rounds_pushed_time(record, time)
+            may_take = not may_be_other_event and not is_rounded
+            is_taken = may_take and self._take_time(record, time, written, Dated.by(names[0], members))
+            is_same = is_taken or is_rounded or abs(ns_of(time) - ns_of(record.time)) < SAME_TIME_NS
             if is_same and (written is time or not says_more(written)):
                 for name in names:
                     del members[name]
@@ -298,16 +300,11 @@ class LineReader:
             record.fields = {**labels, **record.fields}
 
 
-def _is_same_time(record: LogRecord, time_ns: int) -> bool:
-    """True if a time of a line says nothing more than that of its record."""
-    return abs(time_ns - ns_of(record.time)) < SAME_TIME_NS or _rounds_pushed_time(record, time_ns)
-
-
-def _rounds_pushed_time(record: LogRecord, time_ns: int) -> bool:
+def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
     """True if a time is that of Loki's shipper with fewer digits, such as whole seconds."""
     if not record.push:
         return False
-    unit_ns = 10**9
+    time_ns, unit_ns = ns_of(time), 10**9
     while time_ns % unit_ns:
         unit_ns //= 10
     return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 ISO, SPACED, EPOCH, DIGITS = STYLES = ("iso", "spaced", "epoch", "digits")
+MOST_DIGITS = 6
 TICK_NS = 244  # the time in an id is rounded down by up to this
 
 _ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ])[0-9]{2}:[0-9]{2}:[0-9]{2}[.,0-9]*+(Z|[-+][01][0-9]:?[0-5][0-9]|)")
@@ -49,11 +50,22 @@ class Clock(NamedTuple):
         """The value in the line, given the time in the record's id."""
         return _start(self.style, self.zone, time_ns)[: _length(self.style, self.digits)] + rest + self.zone
 
+    def rest_of(self, value: str, time_ns: int) -> str | None:
+        """The rest with which this clock spells a value; None if `find` would not give this clock."""
+        start, length = _start(self.style, self.zone, time_ns), _length(self.style, self.digits)
+        rest = value[length : len(value) - len(self.zone)]
+        is_spelled = value == start[:length] + rest + self.zone and bool(rest) == self.has_rest
+        return (
+            rest
+            if is_spelled and (not rest or (self.digits == MOST_DIGITS and rest.isascii() and rest.isdigit()))
+            else None
+        )
+
     def may_contain(self, word: str) -> bool:
         """False if no value of this clock has a word in lower case."""
         if self.style in (EPOCH, DIGITS):
             return bool(_IN_NUMBER.fullmatch(word))
-        has_long_numbers = self.has_rest or self.digits > len("123")
+        has_long_numbers = self.has_rest or self.digits == MOST_DIGITS
         return may_be_in_time(word) and (has_long_numbers or not re.search("[0-9]{5}", word))
 
 
@@ -66,7 +78,7 @@ def find(value: str, time_ns: int) -> tuple[Clock, str] | None:
     else:
         return None
     start = _start(style, zone, time_ns)
-    for digits in (6, 3, 0):
+    for digits in (MOST_DIGITS, 3, 0):
         length = _length(style, digits)
         if value.startswith(start[:length]):
             rest = value[length : len(value) - len(zone)]
@@ -95,6 +107,7 @@ def _whole_seconds(style: str, zone: str, seconds: int) -> str:
     return moment.strftime("%Y-%m-%dT%H:%M:%S." if style == ISO else "%Y-%m-%d %H:%M:%S.")
 
 
+@functools.cache
 def _length(style: str, digits: int) -> int:
     seconds = len("2026-11-24T08:00:00" if style in (ISO, SPACED) else "1795507200")
     has_point = digits > 0 and style != DIGITS

@@ -55,6 +55,7 @@ class Hole(enum.StrEnum):
     RENAMED = "x"  # the same with EXTRACTED
     ARRAY = "a"  # the same as FIELD, but that also has the brackets around the hole
     TEXT = "t"
+    TEXT_AND_BREAK = "n"  # the text, which has lost its final line break, as in Docker's `log`
     REMAINDER = "r"
 
 
@@ -121,7 +122,10 @@ def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level:
             return part.hole.spelled(ids.time_ns(message_id), rest)
         if part.hole is Hole.REMAINDER:
             return rest
-        value = text if part.hole is Hole.TEXT else as_text(fields.get(part.field, ""))
+        if part.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
+            value = text if part.hole is Hole.TEXT else f"{text}\n"
+        else:
+            value = as_text(fields.get(part.field, ""))
         if part.hole is Hole.ARRAY:
             return value[1:-1]
         return escaped(value) if part.is_escaped else value

@@ -15,7 +15,7 @@ from common.query.arrow import columns
 from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import notes
-from common.query.loki.clocks import Clock
+from common.query.loki.clocks import MOST_DIGITS, Clock
 from common.query.loki.notes import Hole, HoleSource, Part, PushedEntry, PushLayout
 from common.query.text import LAYOUT, REMAINDER, fields_of
 from nodes.query.pushed import clocks
@@ -153,13 +153,15 @@ class PushedRecords:
     def _stored(self, source: HoleSource) -> pa.Array:
         if source.hole is Hole.TEXT:
             return self._texts
+        if source.hole is Hole.TEXT_AND_BREAK:
+            return pc.binary_join_element_wise(self._texts, "\n", "")
         if isinstance(source.hole, Clock):
             return self._clock(source.hole, source.position)
         return self._remainder(source.position) if source.hole is Hole.REMAINDER else self._field(source.field)
 
     def _clock(self, clock: Clock, position: int) -> pa.Array:
         if (clock, position) not in self._clocks:
-            message_ids = self._batch.ids().filter(self._mask) if clock.digits > len("123") else None
+            message_ids = self._batch.ids().filter(self._mask) if clock.digits == MOST_DIGITS else None
             rests = self._remainder(position).fill_null("") if clock.has_rest else ""
             self._clocks[clock, position] = clocks.spelled(
                 clock, self._batch.times().filter(self._mask), message_ids, rests
