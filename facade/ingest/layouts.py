@@ -97,9 +97,9 @@ class _Filling:
         self.note = notes.encode_line(skeleton.literals, holes)
         self._in_remainder = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
         self._texts = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
-        self._clocks = [(index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)]
+        self._clock = next(((index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)), None)
         fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
-        self._is_usual = len(fields) + len(self._texts) + len(self._clocks) == len(holes)
+        self._is_usual = len(fields) + len(self._texts) + bool(self._clock) == len(holes)
         # With the values in their places, this is a part of the encoded fields.
         members = (skeleton.member(index, "\1").removesuffix(",") for index in fields)
         pieces = ("".join(members) + ",").replace("{", "{{").replace("}", "}}").split("\1")
@@ -108,17 +108,17 @@ class _Filling:
         )
 
     def take(self, values: list[str], time_ns: int, text: str, members: str) -> bool:
-        """True if the values of a line without escapes are in these places. It then leaves only the rests of times."""
+        """True if a line without rare escapes has its values in these places. Its time is then cut to the rest."""
         if not self._is_usual or self._members.format(*values) not in members:
             return False
         for index in self._texts:
-            if values[index] != text or not text.isprintable():
+            if f'"{values[index]}"' != encode(text).decode():
                 return False
-        rests = [(index, clock.rest_of(values[index], time_ns)) for index, clock in self._clocks]
-        if any(rest is None for _, rest in rests):
-            return False
-        for index, rest in rests:
-            values[index] = rest or ""
+        if self._clock:
+            index, clock = self._clock
+            if (rest := clock.rest_of(values[index], time_ns)) is None:
+                return False
+            values[index] = rest
         return True
 
     def remainder(self, values: list[str]) -> str | None:
@@ -180,7 +180,8 @@ def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str
         return _plain_note(line, text)
     time_ns = ids.time_ns(message_id) if message_id else None
     filling = skeleton.latest
-    if not filling or time_ns is None or "\\" in line or not filling.take(values, time_ns, text, members):
+    has_rare_escape = "\\" in line and _RARE_ESCAPE.search(line)
+    if not filling or time_ns is None or has_rare_escape or not filling.take(values, time_ns, text, members):
         holes: list[Hole | Clock] = [skeleton.hole(index, value, text, members) for index, value in enumerate(values)]
         for index, hole in enumerate(holes):
             if hole is Hole.REMAINDER and time_ns is not None and (found := clocks.find(values[index], time_ns)):

@@ -25,6 +25,7 @@ from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable, name
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
+    DATA_NAMES,
     JSON,
     LOGFMT,
     LOGFMT_TIME_NAMES,
@@ -32,6 +33,7 @@ from common.formats.wrappers import (
     TIME_NAMES,
     layers,
     pop_logfmt_text,
+    text_name,
 )
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels, sources
@@ -66,6 +68,7 @@ _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warnin
 _SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
 _PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
 _OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
+_NOT_PLAIN = ("fields", "MESSAGE")  # members that `common.formats.wrappers.hoisted` may change
 _LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
@@ -145,7 +148,9 @@ class LineReader:
         """Change a record by what its line holds, and return it."""
         text, given = record.text, record.fields
         prose = "" if record.reading is Reading.VERBATIM else text
-        if prose and (ESCAPE in text or _has_layers(_MAY_HAVE_FIELDS.match(text), self.hosts)):
+        if record.push and record.reading is Reading.SPLIT and (message := self._take_plain_json(record)):
+            text = prose = message
+        elif prose and (ESCAPE in text or _has_layers(_MAY_HAVE_FIELDS.match(text), self.hosts)):
             text, prose = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
@@ -161,6 +166,25 @@ class LineReader:
         if doubtful:
             self._note_sources(record, doubtful)
         return record
+
+    def _take_plain_json(self, record: LogRecord) -> str:
+        """A shortcut of `_take_layers` for the usual pushed line: JSON with a plain text. Returns that text, or ""."""
+        members = json_in(record.text) if record.text.startswith('{"') else None
+        if type(members) is not dict or not members.keys().isdisjoint(_NOT_PLAIN):
+            return ""
+        name = text_name(members)
+        message: str = members[name] if name and name not in DATA_NAMES else ""
+        if not message.strip() or message[-1] in "\r\n" or ESCAPE in message:
+            return ""
+        if _has_layers(_MAY_HAVE_FIELDS.match(message), self.hosts):
+            return ""
+        if len(record.text) > CHECKPOINT_CHARACTERS:
+            checkpoint()
+        self._replaced.clear()
+        record.text = members.pop(name)
+        self._take_members(record, members, TIME_NAMES)
+        self._add_replaced_times(record)
+        return message
 
     def _take_layers(self, record: LogRecord) -> tuple[str, str]:
         """Take the fields and the time of each layer. Returns the innermost text, and what may end with pairs."""
@@ -190,12 +214,16 @@ class LineReader:
         prose = layer.message if syntax is LOGFMT else layer.source if syntax is PLAIN and not access else ""
         if self._syslog_line:
             self._take_syslog_time(record)
-        for name, time in self._replaced:  # last, so that they displace no field of the line
+        self._add_replaced_times(record)
+        return text, prose
+
+    def _add_replaced_times(self, record: LogRecord) -> None:
+        """They come last, so that they displace no field of the line."""
+        for name, time in self._replaced:
             if name in record.fields or name in record.shared:
                 self._add(record, {name: time})
             else:
                 record.fields = {**record.fields, name: time}
-        return text, prose
 
     def _take_pairs(self, record: LogRecord, prose: str) -> tuple[str, ...]:
         """Add the pairs at the end of a text. Returns the added names that might pass for a service or a host."""
@@ -304,7 +332,8 @@ def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
     """True if a time is that of Loki's shipper with fewer digits, such as whole seconds."""
     if not record.push:
         return False
-    time_ns, unit_ns = ns_of(time), 10**9
+    time_ns = ns_of(time)
+    unit_ns = 10**9
     while time_ns % unit_ns:
         unit_ns //= 10
     return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns
@@ -346,7 +375,10 @@ def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:
     """True if no name has a dot, so that no two nested members become one field. False for a deep object."""
     if not depth or "." in "".join(members):
         return False
-    return all(_has_no_dots(value, depth - 1) for value in members.values() if type(value) is dict)
+    for value in members.values():  # noqa: SIM110 (a generator takes twice as long)
+        if type(value) is dict and not _has_no_dots(value, depth - 1):
+            return False
+    return True
 
 
 def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

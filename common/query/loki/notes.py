@@ -6,13 +6,15 @@ would double the disk. So a record gets two notes, which are its last fields (`f
     pushed    {app="web"}  {"ts":"2026-11-24T08:00:00Z","msg":"paid","order":{"id":7,"total":1.50}}
     text      paid
     fields    order.id=7  order.total=1.5  app=web
-    LAYOUT    [["app"],[]]{"ts":"${iso 0 Z}","msg":"$t","order":{"id":$f,"total":$r}}
+    LAYOUT    app;;{"ts":"${iso 0 Z}","msg":"$t","order":{"id":$f,"total":$r}}
     REMAINDER 1.50
 
 The layout lists the stream's labels and the structured metadata, each as the name of the field that has its value, or
 as a pair of name and value if no field has. Then follows the line, with a `Hole` or a `Clock` in place of each value.
 Many records have the same layout, so it takes almost no space in a segment. The remainder has the values that are
 stored nowhere else, one in each line. Most records have none.
+
+Until a record is sealed, each byte of its layout costs time. So the stored form abbreviates frequent punctuation.
 """
 
 import enum
@@ -44,7 +46,17 @@ LEVELS |= {"err": "error"}
 CLOCK_MARK = "${"  # begins a clock in a layout
 MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number
 
+_PLAIN_NAME = re.compile("[A-Za-z0-9_.-]+")
 _HOLE = re.compile(r"\$(\{[^}]*\}|.)")
+# Each replaces a frequent text, in this order. As `$` begins a hole, none of them can occur otherwise.
+_ABBREVIATIONS = (
+    ('":"$f","', "$S"),
+    ('":"$t","', "$T"),
+    ('":$f,"', "$N"),
+    ('":"$f"', "$s"),
+    ('":"$t"', "$u"),
+    ('":$f', "$m"),
+)
 _SWAPPED_QUOTES = str.maketrans("\"'", "'\"")  # a layout is stored inside JSON, where each " would need an escape
 
 
@@ -153,7 +165,10 @@ def escaped(value: str) -> str:
 
 
 def encode_labels(stream: Sequence[SentLabel], metadata: Sequence[SentLabel]) -> str:
-    """The first half of a layout."""
+    """The first half of a layout: `app pod;trace_id;` if all are plain names, and else JSON."""
+    names = [label for label in (*stream, *metadata) if isinstance(label, str) and _PLAIN_NAME.fullmatch(label)]
+    if len(names) == len(stream) + len(metadata):
+        return f"{' '.join(names[: len(stream)])};{' '.join(names[len(stream) :])};"
     return compact([stream, metadata]).translate(_SWAPPED_QUOTES)
 
 
@@ -162,6 +177,8 @@ def encode_line(literals: Sequence[str], holes: Sequence[Hole | Clock]) -> str:
     first, *others = (literal.replace("$", "$$") for literal in literals)
     marks = (f"{CLOCK_MARK}{hole}}}" if isinstance(hole, Clock) else f"${hole}" for hole in holes)
     line = first + "".join(mark + literal for mark, literal in zip(marks, others, strict=True))
+    for text, abbreviation in _ABBREVIATIONS:
+        line = line.replace(text, abbreviation)
     return line.translate(_SWAPPED_QUOTES)
 
 
@@ -171,7 +188,7 @@ def decode_layout(note: str) -> PushLayout:
     try:
         return _decode_layout(note.translate(_SWAPPED_QUOTES))
     except (ValueError, TypeError, RecursionError):
-        return _decode_layout("[[],[]]$t")
+        return _decode_layout(";;$t")
 
 
 def sample_members(literals: Sequence[str]) -> list[JsonMember] | None:
@@ -200,13 +217,13 @@ def members_of_holes(members: Sequence[JsonMember]) -> list[JsonMember]:
 
 
 def _decode_layout(note: str) -> PushLayout:
-    (stream_labels, metadata_labels), end = json.JSONDecoder().raw_decode(note)
+    stream_labels, metadata_labels, encoded_line = _split_note(note)
     stream = _labels(stream_labels, taken=())
     service = next(filter(stream.__contains__, SERVICE_LABELS), None)
     stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
     metadata = _labels(metadata_labels, taken=stream)
 
-    literals, holes = _split_line(note[end:])
+    literals, holes = _split_line(encoded_line)
     members = sample_members(literals)
     of_holes: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
     line: list[Part] = [literals[0]]
@@ -222,7 +239,16 @@ def _decode_layout(note: str) -> PushLayout:
     return PushLayout(stream, metadata, tuple(filter(None, line)), remainders, members)
 
 
-def _labels(sent: list[SentLabel], taken: Container[str]) -> dict[str, Part]:
+def _split_note(note: str) -> tuple[Sequence[SentLabel], Sequence[SentLabel], str]:
+    """The inverse of `encode_labels`, and the rest of the note."""
+    if note.startswith("["):
+        (stream, metadata), end = json.JSONDecoder().raw_decode(note)
+        return stream, metadata, note[end:]
+    stream_names, metadata_names, line = note.split(";", 2)
+    return stream_names.split(), metadata_names.split(), line
+
+
+def _labels(sent: Sequence[SentLabel], taken: Container[str]) -> dict[str, Part]:
     labels: dict[str, Part] = {}
     for label in sent:
         key, value = (label, HoleSource(Hole.FIELD, label)) if isinstance(label, str) else map(str, label)
@@ -233,7 +259,8 @@ def _labels(sent: list[SentLabel], taken: Container[str]) -> dict[str, Part]:
 
 def _split_line(line: str) -> tuple[list[str], list[Hole | Clock]]:
     """The inverse of `encode_line`."""
-    first, *rest = _HOLE.split(line)
+    expansions = {abbreviation: text for text, abbreviation in _ABBREVIATIONS}
+    first, *rest = _HOLE.split(_HOLE.sub(lambda hole: expansions.get(hole[0], hole[0]), line))
     pieces, holes = [[first]], list[Hole | Clock]()
     for letter, literal in zip(rest[::2], rest[1::2], strict=True):
         if letter == "$":

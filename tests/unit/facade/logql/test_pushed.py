@@ -190,3 +190,12 @@ def test_the_time_of_a_line_is_spelled_from_its_id(written, remainder):
     assert [line] * 20 == [
         hit.text for hit in found(f'{{app="shop"}} |= `{value[-9:]}` | json | ts="{value}"', messages)
     ]
+
+
+def test_the_shortcut_for_usual_json_gives_the_same_records(monkeypatch):
+    body = streams.push_body(streams.random_streams(2, lines=10))
+    quick = [(message.msg, message.fields) for message in messages_of(body)]
+
+    monkeypatch.setattr(LineReader, "_take_plain_json", lambda _reader, _record: "")
+
+    assert quick == [(message.msg, message.fields) for message in messages_of(body)]
