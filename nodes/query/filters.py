@@ -139,7 +139,7 @@ class Evaluator:
             wanted = pc.and_(wanted, self.evaluate(required.for_term(term, label), wanted))
             if not wanted.true_count:
                 return wanted
-        return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget))
+        return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget, self.evaluate))
 
     def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
         batch, index, masks = self._batch, self._index, []

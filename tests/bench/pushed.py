@@ -32,11 +32,12 @@ SPAN_NS = 6 * 3_600 * 10**9
 QUERIES = (
     '{app="api"}',
     '{app="api"} |= "failed"',
-    '{namespace="shop"} |= "0000feedc0ffee"',
-    '{namespace="shop"} | json | trace_id="0000feedc0ffee"',
+    '{namespace="shop"} |= "4bf92f3577b34da6a3ce929d0e0e4736"',
+    '{namespace="shop"} | json | trace_id="4bf92f3577b34da6a3ce929d0e0e4736"',
     'sum by (detected_level) (count_over_time({app="api"} [5m]))',
     'count_over_time({app="api"} [5m])',
     'sum(count_over_time({namespace="shop"} |= "failed" [5m]))',
+    'sum(count_over_time({namespace="shop"} != "failed" [5m]))',
     'sum by (app) (count_over_time({namespace="shop"} | json | http_status >= 500 [5m]))',
     'quantile_over_time(0.99, {namespace="shop"} | json | unwrap duration_ms [5m]) by (app)',
 )

@@ -31,7 +31,7 @@ SHORTEST_WORD = 2
 # Only ASCII, because folding may join other characters. A layout respells $ and quotes, and the rest ends a value.
 _INSIDE_VALUE = re.compile(r"[!#%&(-+\--9;-Z^-z|~]+")
 _NEVER_ESCAPED = re.compile("[A-Za-z0-9]+")
-_ESCAPED_ASCII = Contains(Builtin.ANY_VALUE, "\\u00")
+_HAS_ESCAPE = Contains(Builtin.ANY_VALUE, "\\u")  # any character may be written as \u0041
 
 
 @functools.lru_cache(maxsize=256)
@@ -46,6 +46,13 @@ def for_term(term: Term, label: Label) -> Condition:
     return condition if sum(1 for _ in terms(condition)) <= MOST_WORDS else EVERYTHING
 
 
+@functools.lru_cache(maxsize=256)
+def for_line_filter(line_filter: LineFilter) -> Condition:
+    """The same for a record whose line has one of the values of a filter."""
+    condition = _of_line_filter(line_filter)
+    return condition if sum(1 for _ in terms(condition)) <= MOST_WORDS else EVERYTHING
+
+
 def _of_stages(stages: tuple[PipelineStage, ...]) -> Condition:
     conditions = []
     for stage in stages:
@@ -54,7 +61,7 @@ def _of_stages(stages: tuple[PipelineStage, ...]) -> Condition:
         if isinstance(stage, LineFilter) and not stage.is_negated:
             conditions.append(_of_line_filter(stage))
         elif isinstance(stage, LabelMatcher) and stage.operator == "=":
-            conditions.append(_any_of([_of_value(stage.label, stage.value), _ESCAPED_ASCII]))
+            conditions.append(_any_of([_of_value(stage.label, stage.value), _HAS_ESCAPE]))
     return And(tuple(condition for condition in conditions if condition != EVERYTHING))
 
 

@@ -14,9 +14,9 @@ import pyarrow.compute as pc
 from common.query.arrow import columns, strings
 from common.query.cost import STEP_WORK
 from common.query.labels import DETECTED_LEVEL
-from common.query.loki import extraction, filters
+from common.query.loki import extraction, filters, required
 from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR
-from common.query.loki.notes import EXTRACTED, compact
+from common.query.loki.notes import EXTRACTED, compact, escaped
 from common.query.loki.readings import YES, Asked, PushReading, encode_labels, encode_series, may_change
 from common.query.loki.stages import (
     Decolorize,
@@ -103,13 +103,9 @@ class _Pipeline:
         """Whether each record passes a filter that follows some stages."""
         if not isinstance(stage, LineFilter):
             return self._test(earlier, stage)[0]
-        lines, is_found = self.line(earlier), self._constant(value=False)
-        for expression in filters.line_expressions(stage):
-            results = []
-            for some in strings.slices(lines, 2 * STEP_WORK // max(compiled(expression).programsize, 2)):
-                with self._budget:
-                    results.append(pc.match_substring_regex(some, expression))
-            is_found = pc.or_(is_found, pa.concat_arrays(results))
+        is_found = (
+            self._find(self.line(earlier), stage) if any(map(_changes_line, earlier)) else self._find_in_pushed(stage)
+        )
         return pc.invert(is_found) if stage.is_negated else is_found
 
     def line(self, stages: Stages) -> pa.Array:
@@ -133,6 +129,32 @@ class _Pipeline:
             return self._records.for_each(reading.of_entry)
         encode = partial(encode_series, keeps_empty=reading.asked is Asked.ALL_LABELS)
         return combined({name: self.label(reading.stages, name) for name in names}, len(self._records), encode)
+
+    def _find_in_pushed(self, line_filter: LineFilter) -> pa.Array:
+        """Restores only the lines that their stored values leave in doubt."""
+        records = self._records
+        if records.has_plain_lines or () in self._lines:
+            return self._find(self.line(()), line_filter)
+        is_found = self._constant(value=False)
+        if not line_filter.is_regex and all(value == escaped(value) for value in line_filter.values):
+            is_found = self._find(records.texts_in_lines(), line_filter)
+        in_doubt = pc.invert(is_found)
+        if line_filter.is_negated:  # for the others, the search has done this
+            in_doubt = records.meeting(required.for_line_filter(line_filter), in_doubt)
+        if not in_doubt.true_count:
+            return is_found
+        return pc.replace_with_mask(is_found, in_doubt, self._find(records.subset(in_doubt).lines, line_filter))
+
+    def _find(self, lines: pa.Array, line_filter: LineFilter) -> pa.Array:
+        """Whether each line has one of the values of a filter; false for null."""
+        is_found = columns.constant(len(lines), value=False)
+        for expression in filters.line_expressions(line_filter):
+            results = []
+            for some in strings.slices(lines, 2 * STEP_WORK // max(compiled(expression).programsize, 2)):
+                with self._budget:
+                    results.append(pc.match_substring_regex(some, expression))
+            is_found = pc.or_(is_found, pa.concat_arrays(results).fill_null(fill_value=False))
+        return is_found
 
     def _possible_names(self, stages: Stages) -> set[str] | None:
         """The labels that a record may have after some stages; None if only its line tells."""

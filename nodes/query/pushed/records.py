@@ -18,23 +18,30 @@ from common.query.loki import notes
 from common.query.loki.clocks import MOST_DIGITS, Clock
 from common.query.loki.notes import Hole, HoleSource, Part, PushedEntry, PushLayout
 from common.query.text import LAYOUT, REMAINDER, fields_of
+from common.query.tree import Condition
 from nodes.query.pushed import clocks
 from nodes.storage.batch import Batch
 
-FEWEST_ROWS = 16  # of a layout whose lines are joined by column; fewer are faster one by one
+FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
 STEP_ROWS = 200  # that Python processes between two checks of the budget
 
 T = TypeVar("T")
+StoredSearch = Callable[[Condition, pa.Array], pa.Array]
 
 _ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
 _OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
 
 
 class PushedRecords:
-    """The records of a stored batch that a mask selects. There is at least one, and each has a layout."""
+    """The records of a stored batch that a mask selects. There is at least one, and each has a layout.
 
-    def __init__(self, batch: Batch, mask: pa.Array, budget: TimeBudget) -> None:
+    Args:
+        search: evaluates a condition on the messages of the batch that a mask selects.
+    """
+
+    def __init__(self, batch: Batch, mask: pa.Array, budget: TimeBudget, search: StoredSearch | None = None) -> None:
         self.budget = budget
+        self._search = search
         self._batch = batch
         self._mask = mask
         self._fields: dict[str, pa.Array] = {}
@@ -51,8 +58,11 @@ class PushedRecords:
 
     def subset(self, is_kept: pa.Array) -> "PushedRecords":
         """Some of these records."""
-        mask = pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
-        return PushedRecords(self._batch, mask, self.budget)
+        return (
+            PushedRecords(self._batch, self._mask_of(is_kept), self.budget, self._search)
+            if is_kept.false_count
+            else self
+        )
 
     def by_layout(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
         """For each record, the value of its layout."""
@@ -87,30 +97,41 @@ class PushedRecords:
             values = first_present(values, convert(source, column) if convert else column)
         return values
 
+    @property
+    def has_plain_lines(self) -> bool:
+        """True if each line is the stored text."""
+        return all(layout.line == (HoleSource(Hole.TEXT),) for layout in self.layouts)
+
     @cached_property
     def lines(self) -> pa.Array:
         """The lines as they were pushed."""
-        is_joined = [layout.line != (HoleSource(Hole.TEXT),) for layout in self.layouts]
-        if not any(is_joined):
+        if self.has_plain_lines:
             return self._texts
+        if len(self.layouts) == 1:
+            return self._joined(self.layouts[0], None)
+        if len(self.layouts) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
+            return self.for_each(lambda entry: entry.line)
         order = pc.sort_indices(self._codes)
         counts = pc.value_counts(self._codes.take(order)).field("counts").to_pylist()
-        is_rare = self.by_layout(
-            [joins and count < FEWEST_ROWS for joins, count in zip(is_joined, counts, strict=True)], pa.bool_()
-        )
         pieces, start = [], 0
-        for layout, joins, count in zip(self.layouts, is_joined, counts, strict=True):
-            rows = order.slice(start, count) if len(counts) > 1 else None
-            with self.budget:
-                pieces.append(
-                    pa.nulls(count, pa.string()) if joins and count < FEWEST_ROWS else self._joined(layout, rows)
-                )
+        for layout, count in zip(self.layouts, counts, strict=True):
+            pieces.append(self._joined(layout, order.slice(start, count)))
             start += count
-        lines = pa.concat_arrays(pieces).take(pc.sort_indices(order)) if len(counts) > 1 else pieces[0]
-        if is_rare.true_count:
-            restored = self.subset(is_rare).for_each(lambda entry: entry.line)
-            lines = pc.replace_with_mask(lines, is_rare, restored)
-        return lines
+        return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
+
+    def texts_in_lines(self) -> pa.Array:
+        """The stored texts, and null where a line lacks its text. A line may have it with the escapes of JSON."""
+        holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
+        has_text = [any(source.hole in holes for source in layout.sources) for layout in self.layouts]
+        if not any(has_text):
+            return pa.nulls(len(self), pa.string())
+        return self._texts if all(has_text) else columns.only(self._texts, self.by_layout(has_text, pa.bool_()))
+
+    def meeting(self, condition: Condition, wanted: pa.Array) -> pa.Array:
+        """Those of the wanted records that may meet a condition on their stored values."""
+        if not self._search or not wanted.true_count:
+            return wanted
+        return pc.and_(wanted, self._search(condition, self._mask_of(wanted)).filter(self._mask))
 
     def clocks_contain(self, word: str) -> pa.Array:
         """Whether a clock of each record spells a word in lower case."""
@@ -135,6 +156,10 @@ class PushedRecords:
                     results.append(compute(entry))
         return pa.array(results, pa.string())
 
+    def _mask_of(self, is_kept: pa.Array) -> pa.Array:
+        """The mask over the whole batch for some of these records."""
+        return pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
+
     def _joined(self, layout: PushLayout, rows: pa.Array | None) -> pa.Array:
         """The lines of some records that have one layout; None stands for all records."""
         pieces: list[pa.Array | str] = []
@@ -148,7 +173,8 @@ class PushedRecords:
                 values = pc.utf8_slice_codeunits(values, 1, -1)
             pieces.append(_escaped(values) if part.is_escaped else values)
         empty = pa.repeat("", len(self) if rows is None else len(rows))
-        return pc.binary_join_element_wise(empty, *pieces, "")
+        with self.budget:
+            return pc.binary_join_element_wise(empty, *pieces, "")
 
     def _stored(self, source: HoleSource) -> pa.Array:
         if source.hole is Hole.TEXT:

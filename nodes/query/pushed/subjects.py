@@ -17,13 +17,15 @@ from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
 from nodes.query import labels
 from nodes.query.pushed import pipeline
-from nodes.query.pushed.records import PushedRecords
+from nodes.query.pushed.records import PushedRecords, StoredSearch
 from nodes.query.staged import StagedBatch, spread
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
 
 
-def column(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -> pa.Array:
+def column(
+    batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget, search: StoredSearch | None = None
+) -> pa.Array:
     """The value of any label for each message, with null for none. Where `wanted` is false, it is arbitrary."""
     stored = batch.stored if isinstance(batch, StagedBatch) else batch
     plain = label._replace(reading="")
@@ -37,7 +39,7 @@ def column(batch: Batch, label: Label, wanted: pa.Array, budget: TimeBudget) -> 
     is_pushed = pc.and_(layouts.is_valid(), wanted)
     if not is_pushed.true_count:
         return of_others()
-    values = _of_pushed(stored, label, is_pushed, budget)
+    values = _of_pushed(stored, label, is_pushed, budget, search)
     if is_pushed.true_count == wanted.true_count:
         return values
     return labels.coalesced(values, columns.only(of_others(), layouts.is_null()))
@@ -68,11 +70,11 @@ def may_have_value(part: PartIndex, label: Label) -> bool:
     return any(isinstance(hole, Clock) and hole.may_contain(reading.label) for hole in holes)
 
 
-def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget) -> pa.Array:
+def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, search: StoredSearch | None) -> pa.Array:
     reading = decode_reading(label.reading)
     if reading.asked is Asked.NOTHING:
         return pa.nulls(len(batch), pa.string())
-    values = pipeline.read(PushedRecords(batch, mask, budget), reading)
+    values = pipeline.read(PushedRecords(batch, mask, budget, search), reading)
     if isinstance(values, pa.DictionaryArray) and values.type.index_type != pa.int32():
         values = pa.DictionaryArray.from_arrays(values.indices.cast(pa.int32()), values.dictionary, safe=False)
     return spread(values, mask)

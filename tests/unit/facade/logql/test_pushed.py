@@ -144,7 +144,7 @@ def test_one_query_gives_each_kind_of_record_its_own_meaning():
 
 
 def check_columns_against_single_lines(seed, count, monkeypatch):
-    monkeypatch.setattr(records, "FEWEST_ROWS", 2)
+    monkeypatch.setattr(records, "FEW_LAYOUTS", 1_000)
     chance = random.Random(seed)
     sent = streams.random_streams(seed, lines=5)
     messages = messages_of(streams.push_body(sent))
