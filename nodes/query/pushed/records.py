@@ -45,7 +45,7 @@ class PushedRecords:
         self._batch = batch
         self._mask = mask
         self._fields: dict[str, pa.Array] = {}
-        self._clocks: dict[tuple[Clock, int], pa.Array] = {}
+        self._in_lines: dict[HoleSource, pa.Array] = {}
         encoded = _compacted(self._field(LAYOUT))
         self._codes = encoded.indices
         self.layouts: list[PushLayout] = []
@@ -167,14 +167,20 @@ class PushedRecords:
             if isinstance(part, str):
                 pieces.append(part)
                 continue
-            values = self._stored(part)
-            values = columns.plain(values if rows is None else values.take(rows)).fill_null("")
-            if part.hole is Hole.ARRAY:
-                values = pc.utf8_slice_codeunits(values, 1, -1)
-            pieces.append(_escaped(values) if part.is_escaped else values)
+            values = self._written(part)
+            pieces.append(columns.plain(values if rows is None else values.take(rows)).fill_null(""))
         empty = pa.repeat("", len(self) if rows is None else len(rows))
         with self.budget:
             return pc.binary_join_element_wise(empty, *pieces, "")
+
+    def _written(self, source: HoleSource) -> pa.Array:
+        """The stored values as lines have them."""
+        if source not in self._in_lines:
+            values = self._stored(source)
+            if source.hole is Hole.ARRAY:
+                values = pc.utf8_slice_codeunits(columns.plain(values), 1, -1)
+            self._in_lines[source] = _escaped(values) if source.is_escaped else values
+        return self._in_lines[source]
 
     def _stored(self, source: HoleSource) -> pa.Array:
         if source.hole is Hole.TEXT:
@@ -186,13 +192,9 @@ class PushedRecords:
         return self._remainder(source.position) if source.hole is Hole.REMAINDER else self._field(source.field)
 
     def _clock(self, clock: Clock, position: int) -> pa.Array:
-        if (clock, position) not in self._clocks:
-            message_ids = self._batch.ids().filter(self._mask) if clock.digits == MOST_DIGITS else None
-            rests = self._remainder(position).fill_null("") if clock.has_rest else ""
-            self._clocks[clock, position] = clocks.spelled(
-                clock, self._batch.times().filter(self._mask), message_ids, rests
-            )
-        return self._clocks[clock, position]
+        message_ids = self._batch.ids().filter(self._mask) if clock.digits == MOST_DIGITS else None
+        rests = self._remainder(position).fill_null("") if clock.has_rest else ""
+        return clocks.spelled(clock, self._batch.times().filter(self._mask), message_ids, rests)
 
     def _remainder(self, position: int) -> pa.Array:
         remainders = columns.plain(self._field(REMAINDER))
@@ -268,10 +270,16 @@ def _compacted(values: pa.Array) -> pa.Array:
 
 def _escaped(values: pa.Array) -> pa.Array:
     """The values as the content of JSON strings."""
-    if not pc.match_substring_regex(values, r'["\\\x00-\x1f]').true_count:
+    if isinstance(values, pa.DictionaryArray):
+        used = _compacted(values) if len(values.dictionary) > len(values) else values
+        return pa.DictionaryArray.from_arrays(used.indices, _escaped(used.dictionary), safe=False)
+    needs_escapes = pc.match_substring_regex(values, r'["\\\x00-\x1f]').fill_null(fill_value=False)
+    if not needs_escapes.true_count:
         return values
-    has_others = pc.match_substring_regex(values, _OTHER_CONTROLS)
-    others = [notes.escaped(value) for value in values.filter(has_others).to_pylist()]
-    for character, escape in _ESCAPES:
-        values = pc.replace_substring(values, character, escape)
-    return pc.replace_with_mask(values, has_others, pa.array(others, pa.string())) if others else values
+    escaped = values.filter(needs_escapes)
+    if pc.match_substring_regex(escaped, _OTHER_CONTROLS).true_count:
+        escaped = pa.array(map(notes.escaped, escaped.to_pylist()), pa.string())
+    else:
+        for character, escape in _ESCAPES:
+            escaped = pc.replace_substring(escaped, character, escape)
+    return pc.replace_with_mask(values, needs_escapes, escaped)
