@@ -59,7 +59,7 @@ def create_app(
         sink: stores what clients post, if other listeners share it; None: a new one with `maker`.
         topics: see `Config.all_topics`; None: only `default`.
         destinations: the kinds of the destinations that alert rules may name, by name.
-        loki_labels: the fields that Loki's API shows as labels of streams.
+        loki_labels: the fields that Loki's API shows as labels of records from other routes.
     """
     access, maker, topics = access or Access(), maker or MessageMaker(), topics or Config().all_topics
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S

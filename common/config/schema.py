@@ -130,7 +130,11 @@ class Facade(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     cors_origins: Annotated[Origins, Meta(description="other sites whose pages may use this server in a browser")] = ()
     loki_labels: Annotated[
         tuple[LabelName, ...],
-        Meta(min_length=1, max_length=16, description="the fields that Loki's API shows as labels of streams"),
+        Meta(
+            min_length=1,
+            max_length=16,
+            description="the fields that Loki's API shows as labels of records from other routes",
+        ),
     ] = LOKI_LABELS
     attempt_timeout_s: Annotated[
         Seconds, Meta(description="seconds after which a silent node is left for the next one; longer for a batch")

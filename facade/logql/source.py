@@ -32,9 +32,10 @@ class LogSource:
         held: gets the reservation of `memory`.
 
     Attributes:
-        labels: the configured labels, which identify a stream.
+        labels: the setting `loki_labels`.
         memory: counts what the query keeps.
         caveats: of the answer, under the names that its user knows.
+        hints: further warnings.
     """
 
     def __init__(
@@ -44,6 +45,7 @@ class LogSource:
         self.labels, self.scheduler = labels, client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
         self.caveats = Caveats()
+        self.hints: list[str] = []
         self._slices = TimeSlices(client.scheduler)
 
     def rows(

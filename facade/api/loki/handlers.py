@@ -37,7 +37,7 @@ from facade.api.loki.schema import (
 from facade.api.read.handlers import stream
 from facade.api.responses import CHUNK_BYTES, joined
 from facade.api.services import Services
-from facade.logql import detection, label_lists, parser, volumes
+from facade.logql import detection, hints, label_lists, parser, volumes
 from facade.logql.lines import LineScanner
 from facade.logql.metrics.evaluation import evaluate
 from facade.logql.metrics.grid import Grid
@@ -175,7 +175,7 @@ def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection
 
 
 def _envelope(source: LogSource, data: LokiData) -> LokiResult:
-    return LokiResult(status="success", warnings=source.caveats.sentences() or UNSET, data=data)
+    return LokiResult(status="success", warnings=[*source.caveats.sentences(), *source.hints] or UNSET, data=data)
 
 
 def _streams(
@@ -186,6 +186,8 @@ def _streams(
     span, limit, is_backward = given.time_range(), given.limit(), given.is_backward()
     scanner = LineScanner(source, LogPipeline(tree, source.labels))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
+    if not entries:
+        hints.explain_empty(source, tree, span.after, span.before)
     is_categorized = wants_categories(request)
     data = LokiData(result_type="streams", encoding_flags=[CATEGORIZE] if is_categorized else UNSET, result=[])
     return data, encoding.streams(source.scheduler.paced(entries), is_categorized=is_categorized)

@@ -20,6 +20,7 @@ from common.query.loki.line import ERROR, FILTER_ERROR, LabelledLine
 from common.query.loki.readings import Asked, encode_series
 from common.query.loki.stages import LabelFilter, LabelMatcher, LogQuery, NumberFilter
 from common.query.plan import Plan
+from facade.logql import hints
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
 from facade.logql.metrics import plans, sliding
 from facade.logql.metrics.grid import Grid, millisecond_of
@@ -181,14 +182,18 @@ class RangeFunction:
         """A sample for each series and bucket, except for the buckets between windows."""
         starts_ms, length_ms, _ = self._windows
         labels = slice(1, 1 + len(series.names) + (series.without is not None))
+        is_empty = True
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
+                is_empty = False
                 if (row[0] - starts_ms.start) % starts_ms.step < length_ms:
                     number = math.nan if row[-2] is None else row[-2]  # a sum has overflowed
                     yield row[0], series[row[labels]], number, row[-1]
         except TableLimitError as error:  # its advice is in the language of tables
             advice = "choose a longer step, a shorter range, or fewer labels, such as sum by (host) (…)"
             raise QuerySizeError(f"the series of {self._query.function} have too many points; {advice}") from error
+        if is_empty:
+            hints.explain_empty(self._source, self._query.log, *self._windows.bounds())
 
     def _samples_of_lines(self, series: "_SeriesLabels") -> Iterator[Sample]:
         """A sample for each line. The lines are counted first, so that too many are refused at once."""

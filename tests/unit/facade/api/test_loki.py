@@ -199,3 +199,52 @@ def test_a_query_keeps_within_the_memory_of_a_small_server(system, http, path, q
         with client.answers.reserved(client.memory.answer_bytes, must_end=lambda: True):  # all is free again
             pass
     assert "budget_mb" in response.text
+
+
+def push(http, values, parameters=""):
+    body = {"streams": [{"stream": {"job": "web"}, "values": [[str(BEGIN_NS + ns), line] for ns, line in values]}]}
+    assert 204 == http.simulate_post(f"/loki/api/v1/push?{parameters}", json=body).status_code
+
+
+@pytest.mark.parametrize(
+    ("written", "parameters", "after_ns"),
+    [
+        ("22:13:25Z", "", 5_750_000_000),
+        ("22:13:26Z", "", 5_750_000_000),
+        ("22:13:25.125Z", "", 5_125_000_000),
+        ("22:13:22Z", "", 2_000_000_000),
+        ("22:13:22Z", "time=sender", 5_750_000_000),
+    ],
+)
+def test_a_pushed_time_stays_if_the_line_only_rounds_it_or_the_sender_insists(http, written, parameters, after_ns):
+    lines = [f'{{"ts":"2023-11-14T{written}","msg":"paid"}}', f"ts=2023-11-14T{written} msg=paid"]
+    push(http, [(5_750_000_000, line) for line in lines], parameters)
+
+    assert {(str(BEGIN_NS + after_ns), line) for line in lines} == set(entries(get(http, "query_range", query=WEB)))
+
+
+def test_a_pushed_stream_is_one_series_whatever_its_lines_say(http):
+    push(http, [(10**9 * n, f"level=error host=peer-{n} service=ledger") for n in range(1, 7)])
+
+    [series] = get(http, "query", query=f"count_over_time({WEB}[1m])", time=BEGIN_S + 60).json["data"]["result"]
+
+    assert {"job": "web", "service_name": "web", "detected_level": "error"} == series["metric"]
+    assert "6" == series["value"][1]
+    assert ["job", "service_name"] == get(http, "labels").json["data"]
+
+
+@pytest.mark.parametrize(
+    ("query", "has_warning"),
+    [
+        (f'{WEB} | status="500"', True),
+        ('sum(rate({status="500"}[1m]))', True),
+        (f"sum(rate({WEB} | status >= 500 [1m]))", True),
+        (f'{WEB} | status="404"', False),
+        (f'{WEB} |= "other"', False),
+        (f'{WEB} | json | status="500"', False),
+    ],
+)
+def test_an_answer_that_is_empty_for_lack_of_a_parser_says_so(http, query, has_warning):
+    push(http, [(10**9, '{"msg":"failed","status":500}')])
+
+    assert has_warning == ("needs a parser" in get(http, "query_range", query=query).text)
