@@ -74,17 +74,17 @@ def fields(source: LogSource, lines: Iterable[LabelledLine]) -> dict[str, Detect
     return dict(detected)
 
 
-class _Finding(NamedTuple):
+class _FoundField(NamedTuple):
     name: str
     value: str
     parser: str = ""
     json_path: tuple[str, ...] = ()
 
 
-def _findings(line: LabelledLine) -> list[_Finding]:
+def _findings(line: LabelledLine) -> list[_FoundField]:
     """The fields of a line. Its parser is `json` if the line is valid for that, and else `logfmt`."""
     findings = [
-        _Finding(name, value)
+        _FoundField(name, value)
         for name, value in line.labels.items()
         if (name in line.parsed or name not in line.stream) and name not in ERROR_LABELS
     ]
@@ -100,7 +100,7 @@ def _findings(line: LabelledLine) -> list[_Finding]:
     for name, value in copy.labels.items():
         if name in copy.parsed and name not in ERROR_LABELS:
             json_path = paths.get(name) or paths.get(name.removesuffix(EXTRACTED), ())
-            findings.append(_Finding(name, value, parser.kind, json_path))
+            findings.append(_FoundField(name, value, parser.kind, json_path))
     return findings
 
 

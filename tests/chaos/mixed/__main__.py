@@ -31,6 +31,7 @@ from tests.support.versions import checkout_of
 ACTIVITIES = {
     "posts": (Client.post, 0.08),
     "late-clock": (Client.ship_late, 0.5),
+    "pushes": (Client.push, 2.0),
     "unset-clock": (Client.ship_unset, 3.0),
     "backfills": (Client.backfill, 20.0),
     "keyed-backfill": (Client.backfill_keyed, None),
@@ -42,6 +43,7 @@ ACTIVITIES = {
     "newest": (Client.read_newest, 0.5),
     "counts": (Client.count, 0.7),
     "tables": (Client.tabulate, 1.5),
+    "logql": (Client.read_pushed, 2.0),
     "look-ups": (Client.look_up, 0.2),
     "consumer": (Client.consume, 0.1),
     "flood": (Client.flood, 2.0),

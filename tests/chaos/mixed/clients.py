@@ -21,6 +21,7 @@ HISTORY_MS = 2 * HOUR_MS  # the time that the initial history spans
 # The keys of this many messages would fill most of the size limit if each took a row of 220 bytes.
 KEYED_BACKFILL = LIMIT_BYTES // 280
 HOSTS = ("web-1", "web-2", "web-3", "web-4")
+PUSHER = "pusher"  # the host whose lines come through Loki's API
 SHIP = {"msg_field": "log", "time_field": "t", "key_field": "key", "results": "all"}
 NOT_ERASABLE = (HTTPStatus.FORBIDDEN,)
 JSON = {"Content-Type": "application/json"}
@@ -78,6 +79,21 @@ class Client:
         """Ship a batch from a host whose clock is an hour behind."""
         topic = self._topic()
         self._ship([self._ledger.new("late", ids.now_ms() - HOUR_MS, RANDOM_BYTES, topic=topic) for _ in range(5)])
+
+    def push(self):
+        """Push JSON lines through Loki's API. It tells no ids, so they are looked up."""
+        topic, time_ms = self._topic(), self._protected_ms()
+        entries = [self._ledger.new(PUSHER, time_ms, RANDOM_BYTES // 6, topic=topic) for _ in range(10)]
+        values = [[str(time_ms * 1_000_000), _pushed_line(entry)] for entry in entries]
+        path = f"/loki/api/v1/push?{urlencode(_topic_of(entries[0]))}"
+        body = {"streams": [{"stream": {"host": PUSHER}, "values": values}]}
+        if not self._call("POST", path, (HTTPStatus.NO_CONTENT,), body, is_new=True):
+            return
+        if reply := self._call("GET", _path("/v1/messages", Query(time_ms, time_ms + 1, host=PUSHER), limit=1_000)):
+            message_ids = {message["msg"]: message["id"] for message in reply.document["messages"]}
+            for entry in entries:
+                if entry.text in message_ids:
+                    self._ledger.acknowledged(entry, message_ids[entry.text])
 
     def flood(self):
         """Ship a fifth of what DEBUG may keep, old enough for retention by size."""
@@ -314,6 +330,19 @@ class Client:
             self._ledger.count(query, sum(by_host.values()), began_s)
             self._ledger.count(query._replace(host=host), by_host.get(host, 0), began_s)
 
+    def read_pushed(self):
+        """Read pushed lines with LogQL, which must restore each as it was sent."""
+        query, began_s = Query(self._protected_ms(), ids.now_ms() + MINUTE_MS, host=PUSHER), time.monotonic()
+        logql = f'{{host="{PUSHER}"}} |= `"n": ` | json | n >= 0'
+        given = {"query": logql, "start": query.from_ms * 1_000_000, "end": query.to_ms * 1_000_000, "limit": 5_000}
+        if reply := self._call("GET", f"/loki/api/v1/query_range?{urlencode(given)}"):
+            lines = [line for stream in reply.document["data"]["result"] for _, line in stream["values"]]
+            for line in lines:
+                if line != _pushed_line(entry := self._ledger.entries[json.loads(line)["n"]]):
+                    self._ledger.violate("altered", f"LogQL shows {line}", entry)
+            if len(lines) < given["limit"]:
+                self._ledger.count(query, len(lines), began_s)
+
     def look_up(self):
         """Read a message of any age by its id."""
         if entry := self._draw():
@@ -439,6 +468,10 @@ class Client:
         host, word = self._chance.choice([*HOSTS, "app"]), word_of(self._chance.randrange(WORDS))
         topics = tuple(self._chance.sample(self._stage.topics, self._chance.randrange(len(self._stage.topics))))
         return query._replace(topics=topics, **self._chance.choice([{}, {}, {"host": host}, {"word": word}]))
+
+
+def _pushed_line(entry):
+    return json.dumps({"ts": ids.text_of_ms(entry.time_ms), "msg": entry.text, "n": entry.number})
 
 
 def _topic_of(entry):

@@ -12,6 +12,7 @@ import psutil
 from common import ids
 from common.errors import PeerError
 from common.protocol.admin import Inspect, Report
+from common.protocol.spellings import as_sent
 from common.rpc.client import ask
 from common.topics import shown_name
 from scripts.launcher import processes
@@ -116,7 +117,12 @@ class Faults:
             began_s = time.monotonic()
             page = convergence.page_of(stage.cluster.transport, stage.node(number).address, after)
             messages = [
-                {"id": one.id, "msg": one.msg, "fields": json.loads(one.fields or "{}"), "topic": shown_name(one.topic)}
+                {
+                    "id": one.id,
+                    "msg": one.msg,
+                    "fields": json.loads(as_sent(one.fields or "{}")),
+                    "topic": shown_name(one.topic),
+                }
                 for one in page.entries
             ]
             self._ledger.page(Query(), messages, began_s, after=after, following=page.next, replica=f"node {number}")
