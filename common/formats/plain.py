@@ -59,6 +59,7 @@ _LAST_PAIRS = lazy_regex(rf"({_LAST_PAIR})[,;]?\s*+", re.ASCII)
 _UP_TO_LAST_PAIRS = lazy_regex(
     rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
 )
+_ENDS_SENTENCE = lazy_regex(r"[A-Za-z0-9]\.\Z")  # as in `declined for user=eve.`
 _OPENING = {")": "(", "]": "[", "}": "{"}
 STARTS_WITH_PAIR = lazy_regex(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = lazy_regex(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
@@ -132,6 +133,8 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     if start == len(line) or SQL.search(line, 0, start):
         return {}
     rest = line[start:]
+    if _ENDS_SENTENCE.search(rest, max(len(rest) - 2, 0)):
+        rest = rest[:-1]
     if "," in rest or ";" in rest:
         rest = " ".join(_LAST_PAIRS.findall(rest))
     fields = _fields_of(_PAIRS.findall(rest))

@@ -35,6 +35,7 @@ BUSINESS_TIME_NAMES = frozenset(("date", "DATE", "Date", "created"))
 LOGFMT_TIME_NAMES = tuple(name for name in TIME_NAMES if name != "created")  # there it is that of a file or an order
 # Applications log what their visitors have sent under these names, so such a text is not read as a line of a log.
 DATA_NAMES = frozenset(("text", "body", "@mt", "MessageTemplate"))
+HOISTED_NAMES = ("fields", "MESSAGE")  # the members that `hoisted` may change
 LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docker's and the application's
 
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.

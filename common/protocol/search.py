@@ -80,14 +80,15 @@ class Search(NamedTuple):
     tree: Annotated[str, Meta(max_length=TREE_CHARACTERS)] = ""
 
     @classmethod
-    def of(cls, query: Condition | StagedQuery, *, is_for_earlier_releases: bool = True) -> "Search":
-        """The search of a query. Nodes of 0.4.0 refuse one that is not for them, which they would misunderstand."""
-        encoded: Expression
-        if is_for_earlier_releases:
-            encoded = _as_extractions(query) or query
-        else:
-            encoded = query if isinstance(query, StagedQuery) else StagedQuery(query, ())
-        return cls(tree=msgspec.json.encode(encoded).decode())
+    def of(cls, query: Condition | StagedQuery) -> "Search":
+        return cls(tree=msgspec.json.encode(_as_extractions(query) or query).decode())
+
+    @classmethod
+    def with_readings(cls, query: Condition | StagedQuery) -> "Search":
+        """A search whose labels may have readings. Nodes of 0.4.0 would misunderstand those, and refuse this form."""
+        return cls(
+            tree=msgspec.json.encode(query if isinstance(query, StagedQuery) else StagedQuery(query, ())).decode()
+        )
 
     def __bool__(self) -> bool:
         """False if there is no condition."""

@@ -10,7 +10,7 @@ from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
 from common.query.loki.parsers import sanitised
-from common.query.text import NOTES, SERVICE_NOTE, FieldValue, as_text, composed
+from common.query.text import NOTES, SERVICE_NAME_NOTE, FieldValue, as_text, composed
 from common.query.tree import LABEL_MARK, Builtin, Subject
 
 LABEL_NAME = "[A-Za-z_][A-Za-z0-9_]{0,127}"
@@ -61,8 +61,8 @@ class Label(NamedTuple):
         names = SERVICE_LABELS if self.name == SERVICE_NAME else (self.name, self.or_label or self.name)
         candidates = {field for field in fields if label_name(field) in names and field not in NOTES}
         ordered = sorted(candidates, key=lambda field: (names.index(label_name(field)), _precedence(field)))
-        if self.name == SERVICE_NAME and SERVICE_NOTE in fields:  # it overrules what a line has given
-            ordered.insert(0, SERVICE_NOTE)
+        if self.name == SERVICE_NAME and SERVICE_NAME_NOTE in fields:  # it overrules what a line has given
+            ordered.insert(0, SERVICE_NAME_NOTE)
         return [*ordered, Builtin.TEXT] if self.or_text else [*ordered]
 
 
@@ -101,7 +101,7 @@ def labels_of(fields: Mapping[str, FieldValue], level: str) -> dict[str, str]:
     for field in sorted(fields, key=_precedence):
         if field not in NOTES and (value := as_text(fields[field])):
             labels.setdefault(label_name(field), value)
-    services = (as_text(fields.get(SERVICE_NOTE, "")), *map(labels.get, SERVICE_LABELS))
+    services = (as_text(fields.get(SERVICE_NAME_NOTE, "")), *map(labels.get, SERVICE_LABELS))
     labels[SERVICE_NAME] = next(filter(None, services), DEFAULTS[SERVICE_NAME])
     labels[DETECTED_LEVEL] = level or DEFAULTS[DETECTED_LEVEL]
     return labels

@@ -11,8 +11,9 @@ import unicodedata
 SPELLINGS = "threefold.numbers"  # the field of `common.protocol.spellings`
 LAYOUT, REMAINDER = "threefold.layout", "threefold.remainder"  # the fields of `common.query.loki.notes`
 SERVICE_NOTE, HOST_NOTE = "threefold.service", "threefold.host"  # the fields of `common.query.sources.NOTE_OF`
+SERVICE_NAME_NOTE = "threefold.service_name"  # the same for LogQL's `service_name`, which has another rule
 # Notes are fields that say how a record was sent. Words are not searched in them, and lists of fields omit them.
-NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE))
+NOTES = frozenset((SPELLINGS, LAYOUT, REMAINDER, SERVICE_NOTE, HOST_NOTE, SERVICE_NAME_NOTE))
 HIDDEN = NOTES - {SPELLINGS}  # responses never have these
 
 FieldValue = str | int | float | bool

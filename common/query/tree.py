@@ -37,9 +37,7 @@ class Builtin(enum.IntEnum):
     TOPIC = 3  # the name by which users know the topic
     SERVICE = 4  # this and the next are derived by `common.query.sources`
     HOST = 5
-    ANY_VALUE = (
-        6  # the text and every field, with numbers and notes. Only nodes use it, for `common.query.loki.required`.
-    )
+    ANY_VALUE = 6  # the text and every field, with numbers and notes; see `common.query.loki.required`
 
 
 Subject = Builtin | str  # a string is the composed name of a field, or stands for one of `common.query.labels`

@@ -22,7 +22,7 @@ from common.query.labels import DETECTED_LEVEL
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
-from common.query.loki.parsers import JsonMember, JsonType
+from common.query.loki.parsers import JsonMember, JsonType, label_value
 from common.query.text import LAYOUT, REMAINDER, fields_of
 from facade.ingest.fields import FieldEncoder, exceeds
 from facade.ingest.records import Push, line_of
@@ -32,7 +32,10 @@ MOST_HOLES = 300  # a line with more values is kept whole, because the fields ha
 MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
-LONG_CHARACTERS = 200  # from which a value is left out of the remainder of a record that is too large
+# Limits for a record that is too large for its usual notes.
+LABELS_BYTES, LINE_PART_BYTES = 16_384, 4_096
+LABEL_CHARACTERS = 2_048  # Loki's limit on the value of a label
+SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
 _NOWHERE = "\0"  # encoded fields never contain it
 
@@ -48,21 +51,22 @@ _RARE_ESCAPE = re.compile(r"\\[ubf]")
 
 def with_notes(
     pushes: Sequence[Push], message_ids: Sequence[str], texts: Sequence[str], all_fields: Sequence[str]
-) -> list[str]:
-    """The encoded fields of some messages, each with its notes. An id is "" unless its time is that of its record."""
-    result = []
+) -> tuple[list[str], list[str]]:
+    """The texts of some messages, and their encoded fields with notes. An id is "" unless it has its record's time."""
+    new_texts = list(texts)
+    new_fields: list[str] = []
     stream = _Stream({})
     for push, message_id, text, fields in zip(pushes, message_ids, texts, all_fields, strict=True):
         if push.labels is not stream.labels:
             stream = _Stream(push.labels)
         line = push.line if push.line.isascii() else as_unicode(push.line)
-        members = _members(fields)
-        line_note, remainder = _line_note(line, message_id, text, members)
-        noted = _joined(members, stream.note(members, push.metadata) + line_note, remainder)
+        encoded = _with_commas(fields)
+        line_part, remainder = _line_part(line, message_id, text, encoded)
+        noted = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
         if len(noted) > FIELDS_BYTES // 4 and exceeds([noted], FIELDS_BYTES):
-            noted = _within_limit(push, line, text, fields)
-        result.append(noted)
-    return result
+            new_texts[len(new_fields)], noted = _within_limit(push, line, text, fields)
+        new_fields.append(noted)
+    return new_texts, new_fields
 
 
 class _Stream:
@@ -72,44 +76,40 @@ class _Stream:
         self.labels = labels
         self._texts = _as_texts(labels)
         self._usual_members = f",{canonical(self._texts)[1:-1]}," if self._texts else ","
-        self._usual_note = notes.encode_labels(list(self._texts), [])
+        self._usual_part = notes.encode_labels(list(self._texts), [])
 
-    def note(self, members: str, metadata: Mapping[str, Any]) -> str:
-        """`members` are the stored fields between commas."""
-        has_usual_labels = self._usual_members in members
-        if has_usual_labels and not metadata:
-            return self._usual_note
-        stream = tuple(self._texts) if has_usual_labels else _sent_labels(self._texts, members)
-        values = _as_texts(metadata)
-        if level := values.get(DETECTED_LEVEL):
-            values[DETECTED_LEVEL] = notes.LEVELS.get(level.lower(), level)
-        return notes.encode_labels(stream, _sent_labels(values, members))
+    def labels_part(self, encoded: str, push: Push) -> str:
+        has_usual_labels = self._usual_members in encoded
+        if has_usual_labels and not push.metadata:
+            return self._usual_part
+        stream = tuple(self._texts) if has_usual_labels else _sent_labels(self._texts, encoded)
+        return notes.encode_labels(stream, _sent_labels(_metadata_of(push), encoded))
 
 
 class _Filling:
     """Where the values of a line are stored. The next line with the same skeleton usually has them in the same places.
 
     Attributes:
-        note: the second half of a layout.
+        line_part: the second half of a layout.
     """
 
     def __init__(self, skeleton: "_Skeleton", holes: Sequence[Hole | Clock]) -> None:
-        self.note = notes.encode_line(skeleton.literals, holes)
+        self.line_part = notes.encode_line(skeleton.literals, holes)
         self._in_remainder = [index for index, hole in enumerate(holes) if notes.has_remainder(hole)]
         self._texts = [index for index, hole in enumerate(holes) if hole is Hole.TEXT]
         self._clock = next(((index, hole) for index, hole in enumerate(holes) if isinstance(hole, Clock)), None)
         fields = [index for index, hole in enumerate(holes) if hole is Hole.FIELD]
         self._is_usual = len(fields) + len(self._texts) + bool(self._clock) == len(holes)
         # With the values in their places, this is a part of the encoded fields.
-        members = (skeleton.member(index, "\1").removesuffix(",") for index in fields)
-        pieces = ("".join(members) + ",").replace("{", "{{").replace("}", "}}").split("\1")
+        encoded = (skeleton.member(index, "\1").removesuffix(",") for index in fields)
+        pieces = ("".join(encoded) + ",").replace("{", "{{").replace("}", "}}").split("\1")
         self._members = (
             "".join(f"{piece}{{{index}}}" for piece, index in zip(pieces, fields, strict=False)) + pieces[-1]
         )
 
-    def take(self, values: list[str], time_ns: int, text: str, members: str) -> bool:
+    def take(self, values: list[str], time_ns: int, text: str, encoded: str) -> bool:
         """True if a line without rare escapes has its values in these places. Its time is then cut to the rest."""
-        if not self._is_usual or self._members.format(*values) not in members:
+        if not self._is_usual or self._members.format(*values) not in encoded:
             return False
         for index in self._texts:
             if f'"{values[index]}"' != encode(text).decode():
@@ -135,10 +135,10 @@ class _Skeleton:
         latest: the filling of the previous line.
     """
 
-    def __init__(self, literals: list[str], members: list[JsonMember]) -> None:
+    def __init__(self, literals: list[str], of_holes: list[JsonMember]) -> None:
         self.literals = literals
-        self.kinds = [member.kind for member in members]
-        self.keys = [_key(".".join(member.path)) for member in members]
+        self.kinds = [member.kind for member in of_holes]
+        self.keys = [_key(".".join(member.path)) for member in of_holes]
         self.latest: _Filling | None = None
         self._fillings: dict[tuple[Hole | Clock, ...], _Filling] = {}
 
@@ -148,19 +148,19 @@ class _Skeleton:
             f'{self.keys[index]}"{value}",' if self.kinds[index] is JsonType.STRING else f"{self.keys[index]}{value},"
         )
 
-    def hole(self, index: int, value: str, text: str, members: str) -> Hole:
+    def hole(self, index: int, value: str, text: str, encoded: str) -> Hole:
         """Where a value is stored."""
         key, kind = self.keys[index], self.kinds[index]
         if kind is JsonType.ARRAY:
-            return Hole.ARRAY if f"{key}{canonical(f'[{value}]')}," in members else Hole.REMAINDER
+            return Hole.ARRAY if f"{key}{canonical(f'[{value}]')}," in encoded else Hole.REMAINDER
         if "\\" in value and _RARE_ESCAPE.search(value):
             return Hole.REMAINDER
         member = self.member(index, value)
-        if member in members:
+        if member in encoded:
             return Hole.FIELD
         if kind is JsonType.STRING and value.removesuffix("\\n") == notes.escaped(text):
             return Hole.TEXT if value == notes.escaped(text) else Hole.TEXT_AND_BREAK
-        is_renamed = EXTRACTED in members and f"{key[:-2]}{EXTRACTED}{member[len(key) - 2 :]}" in members
+        is_renamed = EXTRACTED in encoded and f"{key[:-2]}{EXTRACTED}{member[len(key) - 2 :]}" in encoded
         return Hole.RENAMED if is_renamed else Hole.REMAINDER
 
     def filling(self, holes: Sequence[Hole | Clock]) -> _Filling:
@@ -173,7 +173,7 @@ class _Skeleton:
         return filling
 
 
-def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str, str | None]:
+def _line_part(line: str, message_id: str, text: str, encoded: str) -> tuple[str, str | None]:
     """The second half of a layout, and the remainder if there is one."""
     skeleton, values = _split(line)
     if not skeleton:
@@ -181,13 +181,13 @@ def _line_note(line: str, message_id: str, text: str, members: str) -> tuple[str
     time_ns = ids.time_ns(message_id) if message_id else None
     filling = skeleton.latest
     has_rare_escape = "\\" in line and _RARE_ESCAPE.search(line)
-    if not filling or time_ns is None or has_rare_escape or not filling.take(values, time_ns, text, members):
-        holes: list[Hole | Clock] = [skeleton.hole(index, value, text, members) for index, value in enumerate(values)]
+    if not filling or time_ns is None or has_rare_escape or not filling.take(values, time_ns, text, encoded):
+        holes: list[Hole | Clock] = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
         for index, hole in enumerate(holes):
             if hole is Hole.REMAINDER and time_ns is not None and (found := clocks.find(values[index], time_ns)):
                 holes[index], values[index] = found
         filling = skeleton.filling(holes)
-    return filling.note, filling.remainder(values)
+    return filling.line_part, filling.remainder(values)
 
 
 def _split(line: str) -> tuple[_Skeleton | None, list[str]]:
@@ -224,7 +224,7 @@ _cached_skeleton = functools.lru_cache(maxsize=512)(_skeleton)
 
 
 def _key(name: str) -> str:
-    """How a member with this name begins in `_members`. After a value that ends with a comma, `,` could fake one."""
+    """How a member begins in `_with_commas`. A name such as `,` could be mistaken for the middle of `"a,","b"`."""
     return f'{_NOWHERE}":' if name.startswith(",") else f",{canonical(name)}:"
 
 
@@ -236,52 +236,87 @@ def _as_texts(labels: Mapping[str, Any]) -> dict[str, str]:
     }
 
 
-def _sent_labels(labels: Mapping[str, str], members: str) -> tuple[SentLabel, ...]:
+def _metadata_of(push: Push) -> dict[str, str]:
+    metadata = _as_texts(push.metadata)
+    if level := metadata.get(DETECTED_LEVEL):
+        metadata[DETECTED_LEVEL] = notes.LOKI_LEVELS.get(level.lower(), level)
+    return metadata
+
+
+def _sent_labels(labels: Mapping[str, str], encoded: str) -> tuple[SentLabel, ...]:
     return tuple(
-        name if f"{_key(name)}{canonical(value)}," in members else (name, value) for name, value in labels.items()
+        name if f"{_key(name)}{canonical(value)}," in encoded else (name, value) for name, value in labels.items()
     )
 
 
-def _members(fields: str) -> str:
-    """Encoded fields between two commas. One with the name of a note is renamed, as for a line read from 0.4.0."""
-    members = f",{fields[1:-1]}," if fields else ","
-    if "threefold." in members:
+def _with_commas(fields: str) -> str:
+    """Encoded fields with commas in place of their braces. One that has the name of a note is renamed."""
+    encoded = f",{fields[1:-1]}," if fields else ","
+    if "threefold." in encoded:
         for name in (LAYOUT, REMAINDER):
             free = name
-            while _key(free) in members:
+            while _key(free) in encoded:
                 free += EXTRACTED
-            members = members.replace(_key(name), _key(free))
-    return members
+            encoded = encoded.replace(_key(name), _key(free))
+    return encoded
 
 
-def _joined(members: str, layout: str, remainder: str | None) -> str:
+def _joined(encoded: str, layout: str, remainder: str | None) -> str:
     end = "}" if remainder is None else f',"{REMAINDER}":{encode(remainder).decode()}}}'
-    return f'{{{members[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
+    return f'{{{encoded[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
 
-def _within_limit(push: Push, line: str, text: str, fields: str) -> str:
-    """The fields of a record that has no room for its notes. Its long values come back as they are stored."""
-    members = _members(fields)
-    stream, metadata = (
-        [name for name in _as_texts(sent) if _key(name) in members] for sent in (push.labels, push.metadata)
-    )
-    line_note, remainder = "$t", None
+def _within_limit(push: Push, line: str, text: str, fields: str) -> tuple[str, str]:
+    """The text and the fields of a record that has no room for its notes. Its fields are truncated to make some.
+
+    A line that fits a text becomes the text, and so stays exact. A longer one is restored from its truncated values if
+    all of them are stored, and is else truncated as a whole.
+    """
+    labels_part = _short_labels(push, _with_commas(fields))
+    decoded = fields_of("{" + _with_commas(fields)[1:-1] + "}")
+    room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
+    encoder = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room))
+    whole, shorter = encoder.encode_one(line, decoded)
+    if whole != line:
+        _, fields = encoder.encode_one(text, decoded)
+        if line_part := _of_truncated_values(line, text, _with_commas(fields)):
+            return text, _joined(_with_commas(fields), labels_part + line_part[0], line_part[1])
+    return whole, _joined(_with_commas(shorter), labels_part + "$t", None)
+
+
+def _short_labels(push: Push, encoded: str) -> str:
+    """The first half of a layout within LABELS_BYTES. It has the values, because a field may yet be dropped."""
+    stream = _as_texts(push.labels)
+    metadata = _metadata_of(push)
+
+    def sent(name: str, value: str) -> SentLabel:
+        is_own_field = _key(name) in encoded and not (name in stream and name in metadata)
+        return name if len(value) > LABEL_CHARACTERS and is_own_field else (name, value[:LABEL_CHARACTERS])
+
+    sent_stream, sent_metadata = ([sent(*label) for label in labels.items()] for labels in (stream, metadata))
+    while text_bytes(canonical(part := notes.encode_labels(sent_stream, sent_metadata))) > LABELS_BYTES:
+        longer = sent_metadata or sent_stream
+        del longer[len(longer) // 2 :]
+    return part
+
+
+def _of_truncated_values(line: str, text: str, encoded: str) -> tuple[str, str | None] | None:
+    """Like `_line_part`, but a long value may be the truncated one that is stored; None if that is not enough."""
     skeleton, values = _split(line)
-    if skeleton:
-        holes = [skeleton.hole(index, value, text, members) for index, value in enumerate(values)]
-        for index, value in enumerate(values):
-            if holes[index] is Hole.REMAINDER and len(value) > LONG_CHARACTERS:
-                of_field = Hole.ARRAY if skeleton.kinds[index] is JsonType.ARRAY else Hole.FIELD
-                holes[index] = of_field if skeleton.keys[index] in members else Hole.TEXT
-        filling = _Filling(skeleton, holes)
-        line_note, remainder = filling.note, filling.remainder(values)
-    if text_bytes(line_note + (remainder or "")) > FIELDS_BYTES // 8:
-        line_note, remainder = "$t", None
-    layout = notes.encode_labels(stream, metadata) + line_note
-    room = FIELDS_BYTES - text_bytes(_joined(",", layout, remainder))
-    if room < FIELDS_BYTES // 4:  # hundreds of very long names
-        return fields
-    _, shorter = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(
-        text, fields_of(f"{{{members[1:-1]}}}")
-    )
-    return _joined(_members(shorter), layout, remainder)
+    if not skeleton:
+        return None
+    holes = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
+    for index, value in enumerate(values):
+        if holes[index] is not Hole.REMAINDER or len(value) <= SHORT_CHARACTERS:
+            continue
+        if skeleton.kinds[index] is not JsonType.STRING:
+            return None
+        start = label_value(value)[:SHORT_CHARACTERS]
+        if text.startswith(start):
+            holes[index] = Hole.TEXT
+        elif skeleton.keys[index] + canonical(start)[:-1] in encoded:
+            holes[index] = Hole.FIELD
+    filling = _Filling(skeleton, holes)
+    remainder = filling.remainder(values)
+    fits = holes.count(Hole.TEXT) <= 1 and text_bytes(_joined(",", filling.line_part, remainder)) <= LINE_PART_BYTES
+    return (filling.line_part, remainder) if fits else None

@@ -26,6 +26,7 @@ from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, 
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
     DATA_NAMES,
+    HOISTED_NAMES,
     JSON,
     LOGFMT,
     LOGFMT_TIME_NAMES,
@@ -37,8 +38,11 @@ from common.formats.wrappers import (
 )
 from common.protocol.search import NAME_CHARACTERS
 from common.query import levels, sources
+from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
 from common.query.level_fields import is_read, stated_by
+from common.query.loki.notes import EXTRACTED
 from common.query.sources import JOB
+from common.query.text import HIDDEN, SERVICE_NAME_NOTE
 from common.query.tree import Subject
 from common.regex import lazy_regex
 from facade.ingest.fields import FEWEST_ROWS
@@ -68,7 +72,7 @@ _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warnin
 _SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
 _PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
 _OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
-_NOT_PLAIN = ("fields", "MESSAGE")  # members that `common.formats.wrappers.hoisted` may change
+SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
 _LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
@@ -160,6 +164,10 @@ class LineReader:
             record.time = time or record.time
         if (_may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
+        if not HIDDEN.isdisjoint(record.fields):  # a line must not write our notes
+            record.fields = {
+                name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
+            }
         doubtful = self._take_pairs(record, prose) if "=" in prose else ()
         if JOB in record.fields and (record.has_job_of_line or JOB not in given):
             doubtful = (*doubtful, JOB)
@@ -170,7 +178,7 @@ class LineReader:
     def _take_plain_json(self, record: LogRecord) -> str:
         """A shortcut of `_take_layers` for the usual pushed line: JSON with a plain text. Returns that text, or ""."""
         members = json_in(record.text) if record.text.startswith('{"') else None
-        if type(members) is not dict or not members.keys().isdisjoint(_NOT_PLAIN):
+        if type(members) is not dict or not members.keys().isdisjoint(HOISTED_NAMES):
             return ""
         name = text_name(members)
         message: str = members[name] if name and name not in DATA_NAMES else ""
@@ -233,7 +241,7 @@ class LineReader:
         if not pairs:
             return ()
         known = _flat(self._defaults, record.shared, record.fields)
-        room = self._most_fields - len(known) - len(sources.NOTE_OF)  # a pair must not displace another field
+        room = self._most_fields - len(known) - len(SOURCE_NOTES)  # a pair must not displace another field
         is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
         added = pairs if is_usual else _beside(known, pairs, room)
         if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
@@ -251,6 +259,9 @@ class LineReader:
             if any(name in sources.FIELDS[subject] for name in doubtful):
                 name = _source(subject, record.text, trusted) or _source(subject, "", plain)
                 record.fields = {**record.fields, note: name or sources.DENIALS[note]}
+        if any(name in SERVICE_LABELS for name in doubtful):
+            name = _service_name(trusted) or _service_name(plain) or DEFAULTS[SERVICE_NAME]
+            record.fields = {**record.fields, SERVICE_NAME_NOTE: name}
 
     def _take_prefix(self, record: LogRecord, prefix: dict[str, str], line: str, *, is_before_text: bool) -> None:
         if (written := prefix.pop("time", "")) and not is_before_text:
@@ -320,9 +331,9 @@ class LineReader:
                 if known is None:
                     fields[name] = value
                 elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                    free = f"{name}_extracted"
+                    free = name + EXTRACTED
                     while fields.get(free, labels.get(free)) not in (None, value):
-                        free += "_extracted"
+                        free += EXTRACTED
                     fields[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
@@ -405,6 +416,13 @@ def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:
     return next(iter(sources.source_of(subject, text, names).values()), "")
 
 
+def _service_name(fields: Mapping[str, Any]) -> str:
+    """The `service_name` that LogQL gives a record of these fields; "" for none."""
+    return next(
+        (line_of(fields[str(name)]) for name in Label(SERVICE_NAME).sources(fields) if fields[str(name)] != ""), ""
+    )
+
+
 def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> dict[str, Any]:
     """At most `room` pairs that say something new. One that contradicts a known field is named NAME_extracted."""
     added: dict[str, Any] = {}
@@ -412,7 +430,7 @@ def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> di
         if len(added) < room and not name.startswith(_OWN_PREFIX):
             free = name
             while free in added or (free in known and known[free] not in (value, line_of(value))):
-                free += "_extracted"
+                free += EXTRACTED
             if free not in known:
                 added[free] = value
     return added

@@ -210,7 +210,7 @@ class MessageMaker:
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
             texts, fields = encoder.encode(run.texts, members)
             if run.pushes:
-                fields = layouts.with_notes(run.pushes, made if kind == _VALID else [""] * count, texts, fields)
+                texts, fields = layouts.with_notes(run.pushes, made if kind == _VALID else [""] * count, texts, fields)
             yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
 
 

@@ -31,7 +31,7 @@ def explain_empty(source: LogSource, query: LogQuery, after: str, before: str) -
     by_fields = (
         filters.label_condition(test, lambda name: Label(name).subject) for test in (*query.selector, *label_filters)
     )
-    search = Search.of(And((*by_fields, Not(by_labels))), is_for_earlier_releases=False)
+    search = Search.with_readings(And((*by_fields, Not(by_labels))))
     if len(search.tree) <= TREE_CHARACTERS:
         [[lines]] = source.rows(search, after, before, LINE_COUNT)
         if lines:

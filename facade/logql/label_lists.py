@@ -67,7 +67,7 @@ def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: 
 
 
 def _search(*conditions: Condition | StagedQuery) -> Search:
-    return Search.of(combined(conditions), is_for_earlier_releases=False)
+    return Search.with_readings(combined(conditions))
 
 
 def _distinct(

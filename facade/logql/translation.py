@@ -37,6 +37,7 @@ from common.query.loki.stages import (
     Placeholder,
     Template,
     TextParser,
+    names_in,
 )
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.stages.base import RowStage
@@ -121,7 +122,7 @@ class Translation:
         for stage_of_search, condition in zip(self._stages, later, strict=True):
             stages += stage_of_search, Where(condition)
         self.query = combined([StagedQuery(first, tuple(stages))])
-        self.search = Search.of(self.query, is_for_earlier_releases=False)
+        self.search = Search.with_readings(self.query)
         if len(self.search.tree) > TREE_CHARACTERS:
             raise RequestError('the filters are too long together; one like host=~"web-.*" can replace a long list')
 
@@ -340,7 +341,7 @@ class Translation:
 
     def _keep(self, choices: tuple[str | LabelMatcher, ...]) -> None:
         self._choose_by_value(choices)
-        labels = [choice if isinstance(choice, str) else choice.label for choice in choices]
+        labels = names_in(choices)
         self._kept = set(labels) if self._kept is None else self._kept.intersection(labels)
         self._sources = {label: source for label, source in self._sources.items() if label in labels}
         self._named += labels

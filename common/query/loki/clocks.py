@@ -1,4 +1,7 @@
-"""Spells the time of a record as its line has it, so that this value need not be stored. It differs in each line."""
+"""Spells the time of a record as its line has it, so that the line need not store it.
+
+Storing it would take a sixth of the disk, because it differs in each line.
+"""
 
 import functools
 import re
@@ -62,7 +65,7 @@ class Clock(NamedTuple):
         )
 
     def may_contain(self, word: str) -> bool:
-        """False if no value of this clock has a word in lower case."""
+        """False if this clock can never produce a word, which is given in lower case."""
         if self.style in (EPOCH, DIGITS):
             return bool(_IN_NUMBER.fullmatch(word))
         has_long_numbers = self.has_rest or self.digits == MOST_DIGITS
@@ -87,7 +90,7 @@ def find(value: str, time_ns: int) -> tuple[Clock, str] | None:
 
 
 def may_be_in_time(word: str) -> bool:
-    """False if no clock spells a word in lower case that has no colon, blank or comma."""
+    """False if no clock can produce a word. It is given in lower case, and has no colon, blank or comma."""
     return bool(_IN_ISO.fullmatch(word))
 
 

@@ -6,21 +6,12 @@ The reasons are Go's too, because they are shown in the label `__error_details__
 
 import json
 import math
-import operator
 import re
 from fractions import Fraction
 
 from common.query import quantities
-from common.query.loki.stages import NumberFilter
+from common.query.loki.stages import COMPARISONS, NumberFilter
 
-_RELATIONS = {
-    "==": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    "<=": operator.le,
-    ">": operator.gt,
-    ">=": operator.ge,
-}
 _DECIMAL = r"(?:[0-9]++\.?+[0-9]*+|\.[0-9]++)"
 _FLOAT = re.compile(rf"[-+]?(?:{_DECIMAL}(?:[eE][-+]?[0-9]++)?|(?i:inf(?:inity)?))|(?i:nan)")
 _HEXADECIMAL = re.compile(r"[-+]?0[xX](?:[0-9a-fA-F]++\.?+[0-9a-fA-F]*+|\.[0-9a-fA-F]++)[pP][-+]?[0-9]{1,3}")
@@ -45,7 +36,7 @@ def compare(number_filter: NumberFilter, text: str) -> bool:
         value, bound = size(text), int(bound)
     else:
         value = number(text)
-    return bool(_RELATIONS[number_filter.operator](value, bound))
+    return bool(COMPARISONS[number_filter.operator](value, bound))
 
 
 def respelled(kind: str, text: str) -> str | None:

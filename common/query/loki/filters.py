@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Literal
 
 import re2
+from msgspec.structs import replace
 
 from common.errors import RequestError
 from common.query import quantities, tree
@@ -17,6 +18,13 @@ NOTHING = Not(EVERYTHING)
 
 _LITERAL = r"(?:[^\\.+*?()|\[\]{}^$]|\\[ -/:-@\[-`{-~])*+"  # a regular expression that matches only itself
 _MATCH_ANY_LINE = ("", ".*", "(?i)")  # as dashboards send them for an empty search box
+
+
+def strict(label_filter: LabelFilter) -> LabelFilter:
+    """The same filter, in which each comparison rejects a value that it cannot convert."""
+    if isinstance(label_filter, FilterGroup):
+        return FilterGroup(label_filter.operator, tuple(map(strict, label_filter.operands)))
+    return replace(label_filter, is_strict=True) if isinstance(label_filter, NumberFilter) else label_filter
 
 
 def tests_in(label_filter: LabelFilter) -> list[LabelMatcher | NumberFilter]:
@@ -65,9 +73,11 @@ def matches(matcher: LabelMatcher, value: str) -> bool:
     return holds(_condition_of(matcher), lambda _: (value,))
 
 
-def passes(matcher: LabelMatcher, value: str) -> bool:
+def matches_pushed(matcher: LabelMatcher, value: str) -> bool:
     """`matches` for a filter on a pushed line. There, as in Loki, the empty expression of a variable matches all."""
-    return matcher.operator == "=~" if has_empty_expression(matcher) else matches(matcher, value)
+    if has_empty_expression(matcher):
+        return matcher.operator == "=~"
+    return matches(matcher, value)
 
 
 def has_empty_expression(matcher: LabelMatcher) -> bool:

@@ -23,11 +23,13 @@ from common.query.loki.stages import (
     Placeholder,
     Template,
     TextParser,
+    names_in,
 )
 from common.query.tree import compiled
 
 ERROR, ERROR_DETAILS = ERROR_LABELS = ("__error__", "__error_details__")
 JSON_ERROR, FILTER_ERROR = "JSONParserErr", "LabelFilterErr"
+JSON_STARTS = ('"', "{", "[")  # `| json name="path"` gives any other line an error
 # Templates could double a line in each stage. Together they may write GROWTH times its size, plus EXTRA_CHARACTERS.
 GROWTH, EXTRA_CHARACTERS = 16, 16_384
 
@@ -107,7 +109,7 @@ class LabelledLine:
         return self._compares(label_filter)
 
     def _matches(self, matcher: LabelMatcher, value: str) -> bool:
-        return filters.passes(matcher, value)
+        return filters.matches_pushed(matcher, value)
 
     def _compares(self, number_filter: NumberFilter) -> bool:
         """A value that cannot be converted passes, and gives the line an error."""
@@ -116,6 +118,8 @@ class LabelledLine:
         try:
             return conversions.compare(number_filter, value)
         except ValueError as error:
+            if number_filter.is_strict:
+                return False
             if not self.value(ERROR):
                 self._fail(FILTER_ERROR, str(error))
             return True
@@ -138,7 +142,7 @@ class LabelledLine:
         """Unlike plain `json`, it replaces what earlier parsers have made, and overlooks most mistakes."""
         if not self.text:
             return
-        if self.text[0] not in '"{[':
+        if self.text[0] not in JSON_STARTS:
             self._set(ERROR, JSON_ERROR)
             return
         members = parsers.members_by_path(self.text)
@@ -220,13 +224,12 @@ class LabelledLine:
     def _filled(self, placeholder: Placeholder) -> str:
         return self.text if placeholder.label is None else self.value(placeholder.label)
 
-    def _chosen(self, choices: Iterable[str | LabelMatcher]) -> set[str]:
+    def _chosen(self, choices: tuple[str | LabelMatcher, ...]) -> set[str]:
         """The labels that `drop` or `keep` names, by themselves or with a value that they have."""
-        return {
-            choice if isinstance(choice, str) else choice.label
-            for choice in choices
-            if isinstance(choice, str) or filters.matches(choice, self.value(choice.label))
-        }
+        chosen = (
+            choice for choice in choices if isinstance(choice, str) or filters.matches(choice, self.value(choice.label))
+        )
+        return set(names_in(tuple(chosen)))
 
     def _all_names(self) -> set[str]:
         return set(self.labels)

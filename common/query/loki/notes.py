@@ -35,14 +35,14 @@ from common.query.text import LAYOUT, REMAINDER, FieldValue, as_text
 
 EXTRACTED = "_extracted"  # the suffix of a name that a label or a field has already
 # The first of these labels of a stream gives it the label `service_name`, as by Loki's `discover_service_name`.
-SERVICE_LABELS = (
+LOKI_SERVICE_LABELS = (
     *("service", "app", "application", "app_name", "name", "app_kubernetes_io_name"),
     *("container", "container_name", "k8s_container_name", "component", "workload", "job", "k8s_job_name"),
 )
 # Loki's spellings of the levels that a shipper may send as `detected_level`. It leaves any other value as it is.
-LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
-LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
-LEVELS |= {"err": "error"}
+LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "error", "critical", "fatal")}
+LOKI_LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
+LOKI_LEVELS |= {"err": "error"}
 CLOCK_MARK = "${"  # begins a clock in a layout
 MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number
 
@@ -219,7 +219,7 @@ def members_of_holes(members: Sequence[JsonMember]) -> list[JsonMember]:
 def _decode_layout(note: str) -> PushLayout:
     stream_labels, metadata_labels, encoded_line = _split_note(note)
     stream = _labels(stream_labels, taken=())
-    service = next(filter(stream.__contains__, SERVICE_LABELS), None)
+    service = next(filter(stream.__contains__, LOKI_SERVICE_LABELS), None)
     stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
     metadata = _labels(metadata_labels, taken=stream)
 

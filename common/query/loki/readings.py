@@ -17,17 +17,17 @@ from common.query.loki import conversions, extraction, filters
 from common.query.loki.line import ERROR_LABELS, LabelledLine
 from common.query.loki.notes import EXTRACTED, PushedEntry, compact
 from common.query.loki.stages import (
-    Decolorize,
     Drop,
     FieldParser,
     Keep,
     LabelFilter,
     LabelFormat,
     LineFilter,
-    LineFormat,
     NumberFilter,
     PipelineStage,
     TextParser,
+    changes_line,
+    names_in,
 )
 
 STAGES = 200  # limit on the stages of a reading; LogQL's own is lower
@@ -63,7 +63,7 @@ class PushReading(Struct, frozen=True, array_like=True):
         """A reading without the stages that cannot change its result."""
         if label and not any(may_change(stage, label) for stage in stages):
             return cls(asked, label)
-        if asked is Asked.LINE and not any(isinstance(stage, LineFormat | Decolorize) for stage in stages):
+        if asked is Asked.LINE and not any(map(changes_line, stages)):
             return cls(asked)
         return cls(asked, label, tuple(stage for stage in stages if not isinstance(stage, LineFilter)))
 
@@ -89,11 +89,11 @@ class PushReading(Struct, frozen=True, array_like=True):
             case Asked.NUMBER | Asked.DURATION | Asked.SIZE:
                 return conversions.respelled(self.asked, line.value(self.label))
             case Asked.ALL_LABELS | Asked.LABELS_WITH_VALUE:
-                return encode_series(line.labels, keeps_empty=self.asked is Asked.ALL_LABELS)
+                return series_key(line.labels, keeps_empty=self.asked is Asked.ALL_LABELS)
             case Asked.STREAM_LABEL:
                 return entry.stream.get(self.label)
             case Asked.STREAM:
-                return encode_labels(entry.stream)
+                return labels_key(entry.stream)
         return compact(sorted(entry.stream))
 
 
@@ -103,15 +103,15 @@ def decode_reading(encoded: str) -> PushReading:
     return msgspec.json.decode(encoded, type=PushReading)
 
 
-def encode_labels(labels: Mapping[str, str]) -> str:
+def labels_key(labels: Mapping[str, str]) -> str:
     """Some labels as a text that is equal for equal labels."""
     return compact(dict(sorted(labels.items())))
 
 
-def encode_series(labels: Mapping[str, str], *, keeps_empty: bool) -> str:
-    """`encode_labels` for those labels of a line that identify its series."""
+def series_key(labels: Mapping[str, str], *, keeps_empty: bool) -> str:
+    """`labels_key` for those labels of a line that identify its series."""
     wanted = (name for name, value in labels.items() if name not in ERROR_LABELS and (value or keeps_empty))
-    return encode_labels({name: labels[name] for name in wanted})
+    return labels_key({name: labels[name] for name in wanted})
 
 
 def may_change(stage: PipelineStage, label: str) -> bool:
@@ -125,7 +125,7 @@ def may_change(stage: PipelineStage, label: str) -> bool:
         case LabelFormat(assignments):
             return any(label in assignment for assignment in assignments)
         case Drop(choices):
-            return any(label == (choice if isinstance(choice, str) else choice.label) for choice in choices)
+            return label in names_in(choices)
         case Keep(choices):
             return label not in (*choices, *ERROR_LABELS)
     is_comparison = isinstance(stage, LabelFilter) and NumberFilter in map(type, filters.tests_in(stage))

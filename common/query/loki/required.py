@@ -14,12 +14,11 @@ from common.query.loki.line import ERROR_LABELS
 from common.query.loki.notes import EXTRACTED
 from common.query.loki.readings import Asked, PushReading, decode_reading
 from common.query.loki.stages import (
-    Decolorize,
     LabelFormat,
     LabelMatcher,
     LineFilter,
-    LineFormat,
     PipelineStage,
+    changes_line,
 )
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, OneOf, Or, Regex, Term, terms
 from common.query.words import Words
@@ -28,7 +27,8 @@ MOST_WORDS = 48
 WORDS_OF_TEXT = 3  # the longest ones
 SHORTEST_WORD = 2
 
-# Only ASCII, because folding may join other characters. A layout respells $ and quotes, and the rest ends a value.
+# Only ASCII, because folding may join other characters. Excluded are $ and quotes, which a layout encodes, and the
+# punctuation of JSON, which may end a value.
 _INSIDE_VALUE = re.compile(r"[!#%&(-+\--9;-Z^-z|~]+")
 _NEVER_ESCAPED = re.compile("[A-Za-z0-9]+")
 _HAS_ESCAPE = Contains(Builtin.ANY_VALUE, "\\u")  # any character may be written as \u0041
@@ -43,20 +43,23 @@ def for_term(term: Term, label: Label) -> Condition:
         condition = _of_stages(reading.stages)
     elif isinstance(term, OneOf) and not reading.stages:
         condition = _any_of([_of_value(reading.label, value) for value in term.values])
-    return condition if sum(1 for _ in terms(condition)) <= MOST_WORDS else EVERYTHING
+    return _limited(condition)
 
 
 @functools.lru_cache(maxsize=256)
 def for_line_filter(line_filter: LineFilter) -> Condition:
     """The same for a record whose line has one of the values of a filter."""
-    condition = _of_line_filter(line_filter)
+    return _limited(_of_line_filter(line_filter))
+
+
+def _limited(condition: Condition) -> Condition:
     return condition if sum(1 for _ in terms(condition)) <= MOST_WORDS else EVERYTHING
 
 
 def _of_stages(stages: tuple[PipelineStage, ...]) -> Condition:
     conditions = []
     for stage in stages:
-        if isinstance(stage, LineFormat | LabelFormat | Decolorize):  # later filters may see what was never stored
+        if changes_line(stage) or isinstance(stage, LabelFormat):  # later filters may see what was never stored
             break
         if isinstance(stage, LineFilter) and not stage.is_negated:
             conditions.append(_of_line_filter(stage))
@@ -85,17 +88,26 @@ def _of_text(text: str) -> Condition:
     """The condition for a part of a line."""
     pieces = []
     for piece in _INSIDE_VALUE.finditer(text):
-        may_follow_backslash = piece.start() == 0 or text[piece.start() - 1] == "\\"
-        is_escape = may_follow_backslash and piece[0][0] in "nrtNRT"  # the stored value has a line break or a tab
-        may_take_accent = not text[piece.end() : piece.end() + 1].isascii() or piece.end() == len(text)
-        pieces.append(piece[0][is_escape : len(piece[0]) - (may_take_accent and piece[0][-1].isalpha())])
+        word = _without_escape(text, piece)
+        may_take_accent = piece.end() == len(text) or not text[piece.end()].isascii()
+        if may_take_accent and word[-1:].isalpha():  # an index would have both as one letter
+            word = word[:-1]
+        pieces.append(word)
     return _all_words(pieces)
+
+
+def _without_escape(text: str, piece: re.Match[str]) -> str:
+    """A piece of a text, without a first letter that may stand for a line break or a tab in the stored value."""
+    may_follow_backslash = piece.start() == 0 or text[piece.start() - 1] == "\\"
+    return piece[0][1:] if may_follow_backslash and piece[0][0] in "nrtNRT" else piece[0]
 
 
 def _of_value(label: str, value: str) -> Condition:
     """The condition for the value of a label. Some values are derived, and other characters may be escaped."""
     is_derived = label.removesuffix(EXTRACTED) in (DETECTED_LEVEL, *ERROR_LABELS) or value == DEFAULTS.get(label)
-    return EVERYTHING if is_derived or not value.isascii() else _all_words(_NEVER_ESCAPED.findall(value))
+    if is_derived or not value.isascii():
+        return EVERYTHING
+    return _all_words([_without_escape(value, piece) for piece in _NEVER_ESCAPED.finditer(value)])
 
 
 def _all_words(pieces: list[str]) -> Condition:

@@ -1,10 +1,14 @@
 """The syntax tree of a log query in LogQL. Facades send its stages to the nodes."""
 
+import operator
 from typing import Literal
 
 from msgspec import Struct
 
+from common.query.tree import RELATIONS
+
 Comparison = Literal["==", "!=", "<", "<=", ">", ">="]
+COMPARISONS = {"==": operator.eq, "!=": operator.ne, **RELATIONS}
 
 
 class Node(Struct, frozen=True, array_like=True, tag=True):
@@ -20,12 +24,16 @@ class LabelMatcher(Node, frozen=True):
 
 
 class NumberFilter(Node, frozen=True):
-    """`status >= 500` or `took > 1s`. `value` is a text that `common.query.quantities` reads as a `kind`."""
+    """`status >= 500` or `took > 1s`. `value` is a text that `common.query.quantities` reads as a `kind`.
+
+    A pushed line whose value cannot be converted passes, and gets an error. If it `is_strict`, it is rejected instead.
+    """
 
     label: str
     operator: Comparison
     kind: Literal["number", "duration", "size"]
     value: str
+    is_strict: bool = False
 
 
 class FilterGroup(Node, frozen=True):
@@ -116,3 +124,12 @@ class LogQuery(Node, frozen=True):
 
     selector: tuple[LabelMatcher, ...]
     stages: tuple[PipelineStage, ...] = ()
+
+
+def changes_line(stage: PipelineStage) -> bool:
+    return isinstance(stage, LineFormat | Decolorize)
+
+
+def names_in(choices: tuple[str | LabelMatcher, ...]) -> list[str]:
+    """The labels that `drop` or `keep` names, with or without a value."""
+    return [choice if isinstance(choice, str) else choice.label for choice in choices]

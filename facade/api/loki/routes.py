@@ -35,7 +35,7 @@ _RANGE: Named = {
     "since": (str, "A duration, by default 1h"),
 }
 _LIST_RANGE: Named = _RANGE | {
-    "end": (str, "By default now; if it equals `start`, the range is five minutes around it")
+    "end": (str, "By default now; if it equals `start`, the range is the five-minute interval that contains it")
 }
 _SHAPE: Named = {
     "step": (str, "Between two samples: seconds or a duration; by default a 250th of the range"),

@@ -137,15 +137,17 @@ class Inference:
         return record
 
     def _is_job_a_label(self, members: Mapping[str, object], text_name: str, time_name: str) -> bool:
-        """True if a shipper has written an object. It has a shipper's name for the text or the time, and no level.
+        """True if `job` is a shipper's label.
 
-        So has whoever names the text with `msg_field`. The collector, which has no batches, sends only the lines of
-        applications.
+        It is if the request names the text with `msg_field`, or if the object has no level, but a shipper's name for
+        the text or the time.
         """
+        if not self.has_batches or type(members[JOB]) is not str:  # the collector sends only the lines of applications
+            return False
         if self.msg_field and text_name == self.msg_field:
-            return self.has_batches and type(members[JOB]) is str
+            return True
         is_shipped = text_name == "log" or Dated.by(time_name, members) is Dated.SHIPPED
-        return self.has_batches and is_shipped and type(members[JOB]) is str and not level_fields(tuple(members))
+        return is_shipped and not level_fields(tuple(members))
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""

@@ -100,7 +100,7 @@ def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str,
     record = LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
     record.push = Push(line, labels, metadata)
     if not line.strip():  # Loki stores a blank line too, but our texts are never empty
-        record.text = record.text or " " if is_blank(line, metadata) else line_of(metadata)
+        record.text = (record.text or " ") if is_blank(line, metadata) else line_of(metadata)
         record.reading = Reading.VERBATIM
     return record
 

@@ -6,6 +6,7 @@ import operator
 from collections.abc import Callable, Iterator
 
 from common.errors import RequestError
+from common.query.loki.stages import COMPARISONS
 from facade.logql.metrics.vectors import Labels, PacedLoop, Vector, group_of, text_of, without_copy_number
 from facade.logql.syntax import BinaryOperation
 
@@ -15,7 +16,7 @@ class Combiner:
 
     def __init__(self, query: BinaryOperation, paced: PacedLoop) -> None:
         self._operator, self._matching, self._paced = query.operator, query.matching, paced
-        self._is_filter = query.operator in _COMPARISONS and not query.is_bool
+        self._is_filter = query.operator in COMPARISONS and not query.is_bool
         self._key_of = functools.cache(functools.partial(group_of, query.matching.key))
 
     def with_number(self, vector: Vector, number: float, *, is_left: bool) -> Vector:
@@ -108,14 +109,6 @@ def _power(base: float, exponent: float) -> float:
         return math.copysign(math.inf, base) if exponent % 2 == 1 else math.inf
 
 
-_COMPARISONS = {
-    "==": operator.eq,
-    "!=": operator.ne,
-    "<": operator.lt,
-    "<=": operator.le,
-    ">": operator.gt,
-    ">=": operator.ge,
-}
 _OPERATORS: dict[str, Callable[[float, float], float]] = {
     "+": operator.add,
     "-": operator.sub,
@@ -123,5 +116,5 @@ _OPERATORS: dict[str, Callable[[float, float], float]] = {
     "/": lambda left, right: left / right if right else math.nan,  # as in Loki; Prometheus gives an infinity
     "%": lambda left, right: math.fmod(left, right) if right and math.isfinite(left) else math.nan,
     "^": _power,
-    **_COMPARISONS,
+    **COMPARISONS,
 }

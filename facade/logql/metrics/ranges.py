@@ -8,6 +8,7 @@ import json
 import math
 import sys
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from common.errors import QuerySizeError, RequestError, TableLimitError
 from common.query import functions, quantities
@@ -16,9 +17,9 @@ from common.query.expressions import Value
 from common.query.functions.base import StateAggregate, is_huge
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import conversions, filters
-from common.query.loki.line import ERROR, FILTER_ERROR, LabelledLine
-from common.query.loki.readings import Asked, encode_series
-from common.query.loki.stages import LabelFilter, LabelMatcher, LogQuery, NumberFilter
+from common.query.loki.line import ERROR, LabelledLine
+from common.query.loki.readings import Asked, series_key
+from common.query.loki.stages import Drop, LabelFilter, LogQuery, names_in
 from common.query.plan import Plan
 from facade.logql import hints
 from facade.logql.lines import LABEL_BYTES, LineScanner, check_formatted
@@ -77,24 +78,10 @@ class RangeFunction:
 
     def vectors(self, named: set[str], grouping: LabelGrouping | None) -> Iterator[Vector]:
         """The vector of each point. Unless `by` names them, a series has all its labels and the `named` fields."""
-        if grouping and not grouping.without:
-            series = _SeriesLabels(sorted(grouping.labels), None, self._source.memory)
-        else:
-            without = set(grouping.labels if grouping else ())
-            created = {*self._source.labels, *self._translation.created} - {self._label}
-            names = [
-                name
-                for name in sorted((created | named) - without)
-                if self._translation.source(name) is not Derived.ABSENT
-            ]
-            series = _SeriesLabels(names, without | {self._label}, self._source.memory)
-            series.keeps_empty = not grouping  # as in Loki
-        if len(series.names) > SERIES_LABELS:
+        series = _SeriesLabels(self._identity(named, grouping), self._source.memory)
+        if len(series.identity.names) > SERIES_LABELS:
             raise RequestError(f"a series has over {SERIES_LABELS} labels; name fewer, such as sum by (host) (…)")
-        if DETECTED_LEVEL in series.names:
-            # Explore asks for both, and prefers `level`. In other records, that is a field such as pino's "30".
-            series.only_pushed = {"level"}
-        if ERROR not in series.names:
+        if ERROR not in series.identity.names:
             self._leave_out_errors()
         vectors = self._totals(series)
         if self._query.function not in ("rate", "bytes_rate"):
@@ -102,24 +89,43 @@ class RangeFunction:
         seconds = self._query.range_ms / 1_000
         return ({series: total / seconds for series, total in vector.items()} for vector in vectors)
 
+    def _identity(self, named: set[str], grouping: LabelGrouping | None) -> "_Identity":
+        has_by = grouping and not grouping.without
+        wanted = set(grouping.labels) if grouping and has_by else named
+        # Explore asks for both, and prefers `level`. In other records, that is a field such as pino's "30".
+        only_pushed = {"level"} if DETECTED_LEVEL in wanted else set()
+        if has_by:
+            return _Identity(sorted(wanted), only_pushed)
+        without = set(grouping.labels if grouping else ())
+        usual = {*self._source.labels, *self._translation.created} - {self._label}
+        names = [
+            name for name in sorted((usual | named) - without) if self._translation.source(name) is not Derived.ABSENT
+        ]
+        # As in Loki, `without` also removes the labels that are empty.
+        return _Identity(
+            names, only_pushed, has_all_labels=True, without=(*without, self._label), keeps_empty=not grouping
+        )
+
     def _leave_out_errors(self) -> None:
-        """A pushed line passes a comparison that cannot read its value. Loki refuses to count it; we skip it."""
+        """Skip the values that a comparison cannot convert, where Loki would fail. A query may handle them itself."""
         log = self._query.log
-        tests = [test for stage in log.stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage)]
-        if any(isinstance(test, NumberFilter) for test in tests) and all(test.label != ERROR for test in tests):
-            stages = (*log.stages, LabelMatcher(ERROR, "!=", FILTER_ERROR))
-            self._pipeline = LogPipeline(LogQuery(log.selector, stages), self._source.labels)
+        tested = [
+            test.label for stage in log.stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage)
+        ]
+        dropped = [name for stage in log.stages if isinstance(stage, Drop) for name in names_in(stage.labels)]
+        if tested and ERROR not in (*tested, *dropped):
+            stages = (filters.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages)
+            self._pipeline = LogPipeline(LogQuery(log.selector, tuple(stages)), self._source.labels)
             self._translation = self._pipeline.translation
 
     def _totals(self, series: "_SeriesLabels") -> Iterator[Vector]:
-        translation, measured = self._translation, self._measured()
-        is_whole = series.without is not None
+        translation, measured, identity = self._translation, self._measured(), series.identity
         subjects = [
-            translation.key(name, of_pushed=not is_whole, of_others=name not in series.only_pushed)
-            for name in series.names
+            translation.key(name, of_pushed=not identity.has_all_labels, of_others=name not in identity.only_pushed)
+            for name in identity.names
         ]
-        if series.without is not None:
-            subjects.append(translation.key_of_all_labels(series.without, keeps_empty=series.keeps_empty))
+        if identity.has_all_labels:
+            subjects.append(translation.key_of_all_labels(identity.without, keeps_empty=identity.keeps_empty))
         keys = [Value(subject) for subject in subjects if subject]
         if isinstance(measured, Derived) or len(keys) < len(subjects) or not translation.is_exact:
             return self._slide(self._samples_of_lines(series))
@@ -181,7 +187,7 @@ class RangeFunction:
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
         starts_ms, length_ms, _ = self._windows
-        labels = slice(1, 1 + len(series.names) + (series.without is not None))
+        labels = slice(1, 1 + series.identity.width)
         is_empty = True
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
@@ -200,9 +206,11 @@ class RangeFunction:
         after, before = self._windows.bounds()
         [[matches]] = self._source.rows(self._translation.search, after, before, plans.LINE_COUNT)
         check_formatted(matches)
+        if not matches:
+            hints.explain_empty(self._source, self._query.log, after, before)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
             if (number := self._number_of(line)) is not None:
-                yield millisecond_of(message_id), series.of_line(line), number, 1
+                yield millisecond_of(message_id), series[series.identity.values_of(line)], number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
         """What a line contributes, with the caveats that a table would have; None if it has no number."""
@@ -222,41 +230,55 @@ class RangeFunction:
         return number
 
 
-class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
-    """The labels of each series by their values, so that all its samples share one object.
+class _Identity(NamedTuple):
+    """What tells the series of a range function apart.
 
     Attributes:
         names: of the labels.
-        without: unless it is None, a pushed line has all its labels instead, except for these. They are a further
-            value, encoded by `encode_series`.
-        keeps_empty: those include the labels with an empty value.
-        only_pushed: the names that the series of other records omit.
+        only_pushed: those that records of other routes omit.
+        has_all_labels: a pushed line has all its labels instead, as one further value from `series_key`.
+        without, keeps_empty: which of all its labels do not count.
     """
 
-    def __init__(self, names: Sequence[str], without: set[str] | None, memory: LogqlMemory) -> None:
-        self.names = names
-        self.without = without
-        self.keeps_empty = True
-        self.only_pushed: set[str] = set()
-        self._memory = memory
+    names: Sequence[str]
+    only_pushed: set[str]
+    has_all_labels: bool = False
+    without: tuple[str, ...] = ()
+    keeps_empty: bool = True
 
-    def of_line(self, line: LabelledLine) -> Labels:
+    @property
+    def width(self) -> int:
+        """The number of values."""
+        return len(self.names) + 1 if self.has_all_labels else len(self.names)
+
+    def values_of(self, line: LabelledLine) -> tuple[str | None, ...]:
         if isinstance(line, StoredLine):
-            return self[tuple(None if name in self.only_pushed else line.get(name) for name in self.names)]
-        if self.without is None:
-            return self[tuple(map(line.get, self.names))]
+            values = [None if name in self.only_pushed else line.get(name) for name in self.names]
+            return (*values, None) if self.has_all_labels else tuple(values)
+        if not self.has_all_labels:
+            return tuple(map(line.get, self.names))
         labels = {name: value for name, value in line.labels.items() if name not in self.without}
-        return self[(*[None] * len(self.names), encode_series(labels, keeps_empty=self.keeps_empty))]
+        return (*[None] * len(self.names), series_key(labels, keeps_empty=self.keeps_empty))
+
+    def labels_of(self, values: tuple[str | None, ...]) -> dict[str, str]:
+        if self.has_all_labels and (of_pushed := values[-1]):
+            labels: dict[str, str] = json.loads(of_pushed)
+            return labels
+        return {name: value for name, value in zip(self.names, values, strict=False) if value is not None}
+
+
+class _SeriesLabels(dict[tuple[str | None, ...], Labels]):
+    """The labels of each series by their values, so that all its samples share one object."""
+
+    def __init__(self, identity: _Identity, memory: LogqlMemory) -> None:
+        self.identity = identity
+        self._memory = memory
 
     def __missing__(self, values: tuple[str | None, ...]) -> Labels:
         if len(self) == INNER_SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"a range function has over {INNER_SERIES:,} series; {advice}")
-        self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values if value))
-        if len(values) > len(self.names) and (of_pushed := values[-1]):
-            labels = json.loads(of_pushed)
-            self._memory.add(LABEL_BYTES * len(labels))
-        else:
-            labels = {name: value for name, value in zip(self.names, values, strict=False) if value is not None}
+        labels = self.identity.labels_of(values)
+        self._memory.add(SERIES_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in labels.values()))
         self[values] = frozenset(labels.items())
         return self[values]

@@ -11,6 +11,7 @@ from common.query.arrow import quantities as arrow_quantities
 from common.query.cost import TimeBudget
 from common.query.loki import conversions
 from common.query.loki.stages import NumberFilter
+from nodes.query.parsing_terms import RELATIONS
 from nodes.query.pushed.records import first_present, mapped
 
 _USUAL = {
@@ -19,14 +20,7 @@ _USUAL = {
     "size": "^[0-9]{1,15}$|^[0-9]{1,6}([kKMG]i?)?B$",
 }
 _READERS = {"number": arrow_quantities.numbers, "duration": arrow_quantities.seconds, "size": arrow_quantities.sizes}
-_RELATIONS = {
-    "==": pc.equal,
-    "!=": pc.not_equal,
-    "<": pc.less,
-    "<=": pc.less_equal,
-    ">": pc.greater,
-    ">=": pc.greater_equal,
-}
+_RELATIONS = {"==": pc.equal, "!=": pc.not_equal, **RELATIONS}
 
 
 def compared(values: pa.Array, number_filter: NumberFilter, budget: TimeBudget) -> pa.Array:

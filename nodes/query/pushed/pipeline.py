@@ -15,14 +15,13 @@ from common.query.arrow import columns, strings
 from common.query.cost import STEP_WORK
 from common.query.labels import DETECTED_LEVEL
 from common.query.loki import extraction, filters, required
-from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR
+from common.query.loki.line import ERROR, ERROR_DETAILS, ERROR_LABELS, FILTER_ERROR, JSON_ERROR, JSON_STARTS
 from common.query.loki.notes import EXTRACTED, compact, escaped
-from common.query.loki.readings import YES, Asked, PushReading, encode_labels, encode_series, may_change
+from common.query.loki.readings import YES, Asked, PushReading, labels_key, may_change, series_key
 from common.query.loki.stages import (
     Decolorize,
     Drop,
     FieldParser,
-    FilterGroup,
     Keep,
     LabelFilter,
     LabelFormat,
@@ -33,6 +32,8 @@ from common.query.loki.stages import (
     PipelineStage,
     Placeholder,
     TextParser,
+    changes_line,
+    names_in,
 )
 from common.query.tree import compiled
 from nodes.query.pushed import numbers, parsing
@@ -66,7 +67,7 @@ def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR
             names = {name for layout in records.layouts for name in layout.stream}
             if len(names) > MOST_LABELS:
                 return records.for_each(reading.of_entry)
-            return combined({name: records.stream_label(name) for name in names}, len(records), encode_labels)
+            return combined({name: records.stream_label(name) for name in names}, len(records), labels_key)
     return records.by_layout([compact(sorted(layout.stream)) for layout in records.layouts], pa.string())
 
 
@@ -104,12 +105,12 @@ class _Pipeline:
         if not isinstance(stage, LineFilter):
             return self._test(earlier, stage)[0]
         is_found = (
-            self._find(self.line(earlier), stage) if any(map(_changes_line, earlier)) else self._find_in_pushed(stage)
+            self._find(self.line(earlier), stage) if any(map(changes_line, earlier)) else self._find_in_pushed(stage)
         )
         return pc.invert(is_found) if stage.is_negated else is_found
 
     def line(self, stages: Stages) -> pa.Array:
-        stages = _up_to_last(stages, _changes_line)
+        stages = _up_to_last(stages, changes_line)
         if stages not in self._lines:
             self._lines[stages] = self._line_after(stages[:-1], stages[-1]) if stages else self._records.lines
         return self._lines[stages]
@@ -127,7 +128,7 @@ class _Pipeline:
         names = self._possible_names(reading.stages)
         if names is None or len(names) > MOST_LABELS:
             return self._records.for_each(reading.of_entry)
-        encode = partial(encode_series, keeps_empty=reading.asked is Asked.ALL_LABELS)
+        encode = partial(series_key, keeps_empty=reading.asked is Asked.ALL_LABELS)
         return combined({name: self.label(reading.stages, name) for name in names}, len(self._records), encode)
 
     def _find_in_pushed(self, line_filter: LineFilter) -> pa.Array:
@@ -167,7 +168,7 @@ class _Pipeline:
                 case FieldParser(paths=()):
                     names = None
                 case Keep(choices):
-                    names = {choice if isinstance(choice, str) else choice.label for choice in choices}
+                    names = set(names_in(choices))
                 case FieldParser(paths=made) | LabelFormat(made) if names is not None:
                     names.update(name + suffix for name, _ in made for suffix in ("", EXTRACTED))
                 case TextParser() if names is not None:
@@ -246,7 +247,7 @@ class _Pipeline:
     def _at_path(self, earlier: Stages, path: tuple[str, ...], name: str) -> pa.Array:
         """`| json name="path"` replaces all but a sent label. If it finds nothing in JSON, the label is empty."""
         lines = self._json_lines(earlier)
-        is_json = _is_among(lines.first_characters(), '"{[')
+        is_json = _is_among(lines.first_characters(), JSON_STARTS)
         found = columns.only(lines.value_at(path), is_json)
         empty = columns.only(pa.repeat("", len(is_json)), is_json)
         return first_present(self.label((), name), found, self.label(earlier, name), empty)
@@ -254,7 +255,7 @@ class _Pipeline:
     def _error(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
         before = columns.plain(self.label(earlier, ERROR))
         if isinstance(stage, LabelFilter):
-            if any(test.label in ERROR_LABELS for test in filters.tests_in(stage)) and isinstance(stage, FilterGroup):
+            if _reads_own_error(stage):
                 return None
             return pc.coalesce(before, pc.if_else(self._test(earlier, stage)[1], FILTER_ERROR, before))
         if not isinstance(stage, FieldParser):
@@ -264,8 +265,8 @@ class _Pipeline:
         lines = self._json_lines(earlier)
         if stage.paths:
             starts = lines.first_characters()
-            is_invalid = pc.and_(_is_among(starts, '"{['), lines.has_invalid([path for _, path in stage.paths]))
-            fails = pc.or_(is_invalid, pc.invert(_is_among(starts, ("", *'"{['))))
+            is_invalid = pc.and_(_is_among(starts, JSON_STARTS), lines.has_invalid([path for _, path in stage.paths]))
+            fails = pc.or_(is_invalid, pc.invert(_is_among(starts, ("", *JSON_STARTS))))
         else:
             fails = lines.has_mistake()
         return pc.if_else(fails, JSON_ERROR, before)
@@ -275,17 +276,17 @@ class _Pipeline:
         match label_filter:
             case LabelMatcher(name):
                 results = mapped(
-                    self.label(earlier, name), partial(filters.passes, label_filter), pa.bool_(), self._budget
+                    self.label(earlier, name), partial(filters.matches_pushed, label_filter), pa.bool_(), self._budget
                 )
-                return results.fill_null(filters.passes(label_filter, "")), self._constant(value=False)
+                return results.fill_null(filters.matches_pushed(label_filter, "")), self._constant(value=False)
             case NumberFilter(name):
                 values = self.label(earlier, name)
                 results = numbers.compared(values, label_filter, self._budget)
+                if label_filter.is_strict:
+                    return results.fill_null(fill_value=False), self._constant(value=False)
                 fails = pc.and_(values.is_valid(), results.is_null())
                 return pc.coalesce(results, fails), fails
-        tests = filters.tests_in(label_filter)
-        if any(test.label in ERROR_LABELS for test in tests) and any(isinstance(test, NumberFilter) for test in tests):
-            # One test may set the error that the next one looks at.
+        if _reads_own_error(label_filter):
             results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
             return results.is_valid(), self._constant(value=False)
         passes, fails = self._test(earlier, label_filter.operands[0])
@@ -298,7 +299,7 @@ class _Pipeline:
         return passes, fails
 
     def _json_lines(self, earlier: Stages) -> parsing.JsonLines:
-        stages = _up_to_last(earlier, _changes_line)
+        stages = _up_to_last(earlier, changes_line)
         if stages not in self._json:
             self._json[stages] = parsing.JsonLines(self._records, self.line(stages) if stages else None)
         return self._json[stages]
@@ -317,9 +318,12 @@ def _up_to_last(stages: Stages, matters: Callable[[PipelineStage], bool]) -> Sta
     return stages
 
 
-def _changes_line(stage: PipelineStage) -> bool:
-    return isinstance(stage, LineFormat | Decolorize)
+def _reads_own_error(label_filter: LabelFilter) -> bool:
+    """True if one test of a filter may set the error that another one looks at."""
+    tests = filters.tests_in(label_filter)
+    has_comparison = any(isinstance(test, NumberFilter) for test in tests)
+    return len(tests) > 1 and has_comparison and any(test.label in ERROR_LABELS for test in tests)
 
 
-def _is_among(values: pa.Array, choices: str | tuple[str, ...]) -> pa.Array:
+def _is_among(values: pa.Array, choices: tuple[str, ...]) -> pa.Array:
     return pc.is_in(values, pa.array(list(choices), pa.string()))

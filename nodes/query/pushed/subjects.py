@@ -11,7 +11,7 @@ from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL, SERVICE_NAME, Label
 from common.query.loki import notes
 from common.query.loki.clocks import Clock
-from common.query.loki.notes import SERVICE_LABELS, HoleSource
+from common.query.loki.notes import LOKI_SERVICE_LABELS, HoleSource
 from common.query.loki.readings import Asked, decode_reading
 from common.query.text import LAYOUT
 from common.query.tree import Builtin, Subject
@@ -90,7 +90,7 @@ def _sent_fields(
     records = Counter[int]()
     for code, count in zip(cube.codes[axis], cube.counts, strict=True):
         records[code] += count
-    names = (name, *SERVICE_LABELS) if name == SERVICE_NAME else (name,)
+    names = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
     used, senders = set[str](), Counter[str]()  # the fields that some record takes; how many records have sent each
     for code, count in records.items():
         sent = labels_of(notes.decode_layout(cube.values[axis][code]))

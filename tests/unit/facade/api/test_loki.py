@@ -248,3 +248,14 @@ def test_an_answer_that_is_empty_for_lack_of_a_parser_says_so(http, query, has_w
     push(http, [(10**9, '{"msg":"failed","status":500}')])
 
     assert has_warning == ("needs a parser" in get(http, "query_range", query=query).text)
+
+
+def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_error(http):
+    push(http, [(10**9, "took=abc"), (2 * 10**9, "took=2s")])
+
+    def count(stages):
+        answer = get(http, "query", query=f"sum(count_over_time({WEB} {stages} [1m]))", time=BEGIN_S + 60)
+        return answer.json["data"]["result"][0]["value"][1]
+
+    assert "1" == count("| json | logfmt | took > 1s")
+    assert "2" == count("| logfmt | took > 1s | drop __error__")

@@ -199,3 +199,27 @@ def test_the_shortcut_for_usual_json_gives_the_same_records(monkeypatch):
     monkeypatch.setattr(LineReader, "_take_plain_json", lambda _reader, _record: "")
 
     assert quick == [(message.msg, message.fields) for message in messages_of(body)]
+
+
+@pytest.mark.parametrize(("members", "characters"), [(200, 250), (310, 100), (3, 20_000)])
+def test_a_line_that_leaves_no_room_for_its_notes_stays_exact_and_in_its_stream(members, characters):
+    line = json.dumps({"msg": "paid"} | {f"k{n}": "é" + "x" * characters for n in range(members)})
+
+    [entry] = map(restored, pushed([line], {"app": "web"}, {"app": "other"}))
+
+    assert line == entry.line
+    assert "web" == entry.stream["app"]
+
+
+def test_a_line_with_too_many_long_values_is_truncated_as_a_whole():
+    line = json.dumps({"msg": "paid"} | {f"k{n}": "x" * 400 for n in range(200)})
+
+    [entry] = map(restored, pushed([line]))
+
+    start, end = entry.line.split("[...]")
+    assert line.startswith(start)
+    assert line.endswith(end)
+
+
+def test_a_capture_may_have_the_escapes_of_the_line():
+    assert found(r'{app="shop"} | regexp `:"(?P<m>.*)"` | m=`one\ntwo`', pushed([r'{"msg":"one\ntwo"}']))
