@@ -4,8 +4,7 @@ A line is read from the outside in: the prefix of a container runtime, JSON obje
 at last an access line or logfmt. An outer field wins, and an inner one that contradicts it is named NAME_extracted.
 Only a prefix yields to the line behind it, and its field is then named prefix.NAME. Colours are skipped.
 
-Pairs at the end of the innermost text come last. They only add fields: the time, the level, the service and the host
-remain what they are without them.
+Pairs at the end of the innermost text come last; see `pairs`.
 
 The outermost layer supplies the time, unless it is a shipper, which only knows when it read the line. An inner time
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
@@ -13,9 +12,7 @@ then replaces it, provided that it has a usual name and an offset, and can be st
 
 import re
 from collections.abc import Container, Iterable, Iterator, Mapping
-from functools import lru_cache
 from itertools import groupby
-from types import NoneType
 from typing import Any
 
 from common.config import Limits
@@ -36,25 +33,23 @@ from common.formats.wrappers import (
     pop_logfmt_text,
     text_name,
 )
-from common.protocol.search import NAME_CHARACTERS
-from common.query import levels, sources
-from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
-from common.query.level_fields import is_read, stated_by
+from common.query import levels
+from common.query.level_fields import stated_by
 from common.query.loki.notes import EXTRACTED
 from common.query.sources import JOB
-from common.query.text import HIDDEN, SERVICE_NAME_NOTE
-from common.query.tree import Subject
+from common.query.text import HIDDEN
 from common.regex import lazy_regex
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
 from facade.ingest.maker import ns_of
+from facade.ingest.members import leaves_of, name_beside
+from facade.ingest.pairs import PairReader
 from facade.ingest.records import NO_FIELDS, Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
-from facade.ingest.turns import checkpoint
+from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
-CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 KNOWN_HOSTS = 1_000  # limit on the names that a reader remembers
 FEW_LEVELS = 4  # of objects within objects
 SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
@@ -69,10 +64,6 @@ _MAY_HAVE_FIELDS = lazy_regex(
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
-_SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
-_PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
-_OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
-SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
 _LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
@@ -99,7 +90,7 @@ class LineReader:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
         self.hosts: set[str] = set()
-        self._defaults = defaults
+        self._pairs = PairReader(most_fields, defaults)
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
         self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
 
@@ -168,11 +159,8 @@ class LineReader:
             record.fields = {
                 name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
             }
-        doubtful = self._take_pairs(record, prose) if "=" in prose else ()
-        if JOB in record.fields and (record.has_job_of_line or JOB not in given):
-            doubtful = (*doubtful, JOB)
-        if doubtful:
-            self._note_sources(record, doubtful)
+        if "=" in prose or JOB in record.fields:
+            self._pairs.read(record, prose, has_job_of_line=record.has_job_of_line or JOB not in given)
         return record
 
     def _take_plain_json(self, record: LogRecord) -> str:
@@ -232,36 +220,6 @@ class LineReader:
                 self._add(record, {name: time})
             else:
                 record.fields = {**record.fields, name: time}
-
-    def _take_pairs(self, record: LogRecord, prose: str) -> tuple[str, ...]:
-        """Add the pairs at the end of a text. Returns the added names that might pass for a service or a host."""
-        pairs = pairs_at_end(prose)
-        if len(prose) > CHECKPOINT_CHARACTERS:
-            checkpoint()
-        if not pairs:
-            return ()
-        known = _flat(self._defaults, record.shared, record.fields)
-        room = self._most_fields - len(known) - len(SOURCE_NOTES)  # a pair must not displace another field
-        is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
-        added = pairs if is_usual else _beside(known, pairs, room)
-        if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
-            added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
-            added = {name: value for name, value in added.items() if name not in known}
-        record.fields = {**record.fields, **added}
-        return tuple(_SOURCE_FIELDS.intersection(added))
-
-    def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
-        """Keep some fields of its line from changing the service or the host of a record."""
-        own = {name: value for name, value in record.fields.items() if name not in doubtful}
-        trusted = _flat(self._defaults, record.shared, own)
-        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in doubtful}
-        for subject, note in sources.NOTE_OF.items():
-            if any(name in sources.FIELDS[subject] for name in doubtful):
-                name = _source(subject, record.text, trusted) or _source(subject, "", plain)
-                record.fields = {**record.fields, note: name or sources.DENIALS[note]}
-        if any(name in SERVICE_LABELS for name in doubtful):
-            name = _service_name(trusted) or _service_name(plain) or DEFAULTS[SERVICE_NAME]
-            record.fields = {**record.fields, SERVICE_NAME_NOTE: name}
 
     def _take_prefix(self, record: LogRecord, prefix: dict[str, str], line: str, *, is_before_text: bool) -> None:
         if (written := prefix.pop("time", "")) and not is_before_text:
@@ -323,18 +281,12 @@ class LineReader:
         elif _are_apart(members, {**labels, **outer}):
             record.fields = {**outer, **members}
         else:
-            record.fields = fields = dict(_leaves(outer))
-            labels = dict(_leaves(labels))
-            for name, value in _leaves(members):
-                if (known := fields.get(name)) is None:
-                    known = labels.get(name)
-                if known is None:
-                    fields[name] = value
-                elif value is not None and known not in (value, line_of(value)):  # a label is always a text
-                    free = name + EXTRACTED
-                    while fields.get(free, labels.get(free)) not in (None, value):
-                        free += EXTRACTED
-                    fields[free] = value
+            record.fields = fields = dict(leaves_of(outer))
+            labels = dict(leaves_of(labels))
+            known = labels | fields
+            for name, value in leaves_of(members):
+                if (free := name_beside(known, name, value)) not in known:
+                    fields[free] = known[free] = value
         if labels and len(record.fields) + len(labels) > self._most_fields:  # the last ones are dropped
             record.fields = {**labels, **record.fields}
 
@@ -390,60 +342,6 @@ def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:
         if type(value) is dict and not _has_no_dots(value, depth - 1):
             return False
     return True
-
-
-def _leaves(members: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
-    """The members with the dotted names that they will have as fields, because only those can contradict each other."""
-    for name, value in members.items():
-        if type(value) is dict and len(prefix) + len(name) < NAME_CHARACTERS:
-            yield from _leaves(value, f"{prefix}{name}.")
-        else:
-            yield prefix + name, value
-
-
-def _flat(*layers_of_fields: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields that some members will become. A later one replaces an earlier one."""
-    flat: dict[str, Any] = {}
-    for members in filter(None, layers_of_fields):
-        is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
-        flat.update(members if is_flat else ((name, value) for name, value in _leaves(members) if value is not None))
-    return flat
-
-
-def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:
-    """The service or the host of a record; "" for none."""
-    names = {name: line_of(fields[name]) for name in _SOURCE_FIELDS.intersection(fields)}
-    return next(iter(sources.source_of(subject, text, names).values()), "")
-
-
-def _service_name(fields: Mapping[str, Any]) -> str:
-    """The `service_name` that LogQL gives a record of these fields; "" for none."""
-    return next(
-        (line_of(fields[str(name)]) for name in Label(SERVICE_NAME).sources(fields) if fields[str(name)] != ""), ""
-    )
-
-
-def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> dict[str, Any]:
-    """At most `room` pairs that say something new. One that contradicts a known field is named NAME_extracted."""
-    added: dict[str, Any] = {}
-    for name, value in pairs.items():
-        if len(added) < room and not name.startswith(_OWN_PREFIX):
-            free = name
-            while free in added or (free in known and known[free] not in (value, line_of(value))):
-                free += EXTRACTED
-            if free not in known:
-                added[free] = value
-    return added
-
-
-@lru_cache(maxsize=256)
-def _has_level_names(names: tuple[str, ...]) -> bool:
-    return any(map(is_read, names))
-
-
-def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:
-    extended = known | added
-    return stated_by(known) != stated_by(extended) and levels.level_of(text, known) != levels.level_of(text, extended)
 
 
 def _may_have_level(fields: Mapping[str, Any]) -> bool:

@@ -17,6 +17,7 @@ from common.protocol.search import NAME_CHARACTERS
 from common.query.levels import level_of
 from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.jsontext import json_in
+from facade.ingest.members import Leaf, leaves_of
 from facade.ingest.records import LogRecord
 from facade.ingest.turns import checkpoint
 
@@ -24,8 +25,6 @@ PART = "threefold.part"  # such as 2/3
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
 SPARE_FIELDS, SPARE_BYTES = 3, 256  # for PART, a level, and a time that cannot be stored
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
-
-Leaf = tuple[str, Any]  # a dotted name and its value
 
 
 class Divider:
@@ -53,7 +52,7 @@ class Divider:
         if self._encoder.are_ordinary([record.text], [record.fields]):
             yield record
             return
-        leaves, most_bytes = _leaves(record.fields), self._limits.message_bytes
+        leaves, most_bytes = list(_paced(leaves_of(record.fields))), self._limits.message_bytes
         texts, fields = [*_pieces(record.text, most_bytes)], record.fields
         has_room = self._free_fields > 0 and self._free_bytes > 0  # else even the shortest line would be divided
         if has_room and not self._are_stored_whole(fields, leaves):
@@ -115,16 +114,11 @@ def _pieces(text: str, most_bytes: int) -> Iterator[str]:
         start += size
 
 
-def _leaves(members: Mapping[str, Any], prefix: str = "") -> list[Leaf]:
-    """The values with their dotted names. An object below a name that is too long is one value."""
-    leaves: list[Leaf] = []
-    for name, value in members.items():
+def _paced(leaves: Iterable[Leaf]) -> Iterator[Leaf]:
+    """The same leaves, with turns for other requests, because a record that is divided may have very many."""
+    for leaf in leaves:
         checkpoint()
-        if isinstance(value, dict) and len(prefix) + len(name) <= STEM_CHARACTERS:
-            leaves += _leaves(value, f"{prefix}{name}.")
-        elif value is not None:
-            leaves.append((prefix + name, value))
-    return leaves
+        yield leaf
 
 
 def _as_text(leaves: list[Leaf], text: str) -> str:
@@ -133,5 +127,5 @@ def _as_text(leaves: list[Leaf], text: str) -> str:
     def line(name: str, value: object) -> str:
         return f"{name}: {value if isinstance(value, str) else json_of(value)}"
 
-    in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _leaves(layer.members)}
+    in_text = {line(*leaf) for layer in layers(text, json_in) for leaf in _paced(leaves_of(layer.members))}
     return "\n".join(written for leaf in leaves if (written := line(*leaf)) not in in_text)

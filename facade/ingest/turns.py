@@ -19,6 +19,7 @@ TURN_S, SHORT_TURN_S = 0.008, 0.001  # turns are short beside single posts, whic
 PAUSE_S = 0.002  # limit on the pause after a turn, so that a batch advances on a facade that is never idle
 CHECKPOINTS = 2_000_000  # limit for one body, several times what the largest real batch needs
 SLICE_ITEMS = 500
+CHECKPOINT_CHARACTERS = 1_000  # a longer line may take long, so others get a turn after it
 
 T = TypeVar("T")
 

@@ -1,0 +1,121 @@
+"""Adds the pairs at the end of a text to the fields of its record.
+
+They only add fields: the time, the level, the service and the host remain what they are without them. Where such a
+pair, or the `job` of a line, would pass for a service or a host, a hidden note keeps the right name.
+"""
+
+from collections.abc import Mapping
+from functools import lru_cache
+from types import NoneType
+from typing import Any
+
+from common.formats.plain import pairs_at_end
+from common.query import levels, sources
+from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
+from common.query.level_fields import is_read, stated_by
+from common.query.sources import JOB
+from common.query.text import SERVICE_NAME_NOTE
+from common.query.tree import Subject
+from facade.ingest.members import leaves_of, name_beside
+from facade.ingest.records import LogRecord, line_of
+from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
+
+_SOURCE_FIELDS = frozenset(name for names in sources.FIELDS.values() for name in names)
+_PLAIN_SOURCES = ("service", "host")  # such a pair is the name, if nothing else is
+_OWN_PREFIX = "threefold."  # of the fields in which we say something about a record
+_SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
+
+
+class PairReader:
+    """The last step of `LineReader`.
+
+    Args:
+        most_fields: the limit on the fields of a message.
+        defaults: the fields that the sender gives to each record that lacks them.
+    """
+
+    def __init__(self, most_fields: int, defaults: Mapping[str, Any]) -> None:
+        self._most_fields = most_fields
+        self._defaults = defaults
+
+    def read(self, record: LogRecord, prose: str, *, has_job_of_line: bool) -> None:
+        """Add the pairs at the end of `prose`, and the notes. With `has_job_of_line`, a field `job` is no label."""
+        doubtful = self._take_pairs(record, prose) if "=" in prose else ()
+        if has_job_of_line and JOB in record.fields:
+            doubtful = (*doubtful, JOB)
+        if doubtful:
+            self._note_sources(record, doubtful)
+
+    def _take_pairs(self, record: LogRecord, prose: str) -> tuple[str, ...]:
+        """Add the pairs at the end of a text. Returns the added names that might pass for a service or a host."""
+        pairs = pairs_at_end(prose)
+        if len(prose) > CHECKPOINT_CHARACTERS:
+            checkpoint()
+        if not pairs:
+            return ()
+        known = _flat(self._defaults, record.shared, record.fields)
+        room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
+        is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)
+        added = pairs if is_usual else _beside(known, pairs, room)
+        if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
+            added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
+            added = {name: value for name, value in added.items() if name not in known}
+        record.fields = {**record.fields, **added}
+        return tuple(_SOURCE_FIELDS.intersection(added))
+
+    def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
+        """Keep some fields of its line from changing the service or the host of a record."""
+        own = {name: value for name, value in record.fields.items() if name not in doubtful}
+        trusted = _flat(self._defaults, record.shared, own)
+        plain = {name: record.fields[name] for name in _PLAIN_SOURCES if name in doubtful}
+        for subject, note in sources.NOTE_OF.items():
+            if any(name in sources.FIELDS[subject] for name in doubtful):
+                name = _source(subject, record.text, trusted) or _source(subject, "", plain)
+                record.fields = {**record.fields, note: name or sources.DENIALS[note]}
+        if any(name in SERVICE_LABELS for name in doubtful):
+            name = _service_name(trusted) or _service_name(plain) or DEFAULTS[SERVICE_NAME]
+            record.fields = {**record.fields, SERVICE_NAME_NOTE: name}
+
+
+def _flat(*layers_of_fields: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields that some members will become. A later one replaces an earlier one."""
+    flat: dict[str, Any] = {}
+    for members in filter(None, layers_of_fields):
+        is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
+        flat.update(members if is_flat else leaves_of(members))
+    return flat
+
+
+def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:
+    """The service or the host of a record; "" for none."""
+    names = {name: line_of(fields[name]) for name in _SOURCE_FIELDS.intersection(fields)}
+    return next(iter(sources.source_of(subject, text, names).values()), "")
+
+
+def _service_name(fields: Mapping[str, Any]) -> str:
+    """The `service_name` that LogQL gives a record of these fields; "" for none."""
+    return next(
+        (line_of(fields[str(name)]) for name in Label(SERVICE_NAME).sources(fields) if fields[str(name)] != ""), ""
+    )
+
+
+def _beside(known: Mapping[str, Any], pairs: Mapping[str, Any], room: int) -> dict[str, Any]:
+    """At most `room` pairs that say something new. One that contradicts a known field is named NAME_extracted."""
+    added: dict[str, Any] = {}
+    taken = dict(known)
+    for name, value in pairs.items():
+        if len(added) < room and not name.startswith(_OWN_PREFIX):
+            free = name_beside(taken, name, value)
+            if free not in taken:
+                added[free] = taken[free] = value
+    return added
+
+
+@lru_cache(maxsize=256)
+def _has_level_names(names: tuple[str, ...]) -> bool:
+    return any(map(is_read, names))
+
+
+def _changes_level(text: str, known: dict[str, Any], added: dict[str, Any]) -> bool:
+    extended = known | added
+    return stated_by(known) != stated_by(extended) and levels.level_of(text, known) != levels.level_of(text, extended)
