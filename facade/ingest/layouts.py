@@ -69,6 +69,14 @@ def with_notes(
     return new_texts, new_fields
 
 
+def without_layouts(all_fields: list[str]) -> list[str]:
+    """The encoded fields of records from other routes, of which none may pass for a pushed one."""
+    if LAYOUT not in "".join(all_fields):
+        return all_fields
+    renamed = ["{" + _with_commas(fields)[1:-1] + "}" if LAYOUT in fields else fields for fields in all_fields]
+    return [new if text_bytes(new) <= FIELDS_BYTES else old for new, old in zip(renamed, all_fields, strict=True)]
+
+
 class _Stream:
     """The labels of a stream, as the first half of a layout."""
 

@@ -136,7 +136,7 @@ class MessageMaker:
         """The message of a single record; raises RequestError if it is older than retention."""
         if isinstance(record, ExactRecord):
             (key,) = _keys([record.key], client, topic)
-            return Message(self._new_id(), record.text, record.fields, key, topic=topic)
+            return Message(self._new_id(), record.text, layouts.without_layouts([record.fields])[0], key, topic=topic)
         encoder = FieldEncoder(self.limits, record.shared)
         (run,) = self._of_records(RecordRun.of([record]), encoder, iter(self._new_id, None), client, topic)
         if isinstance(run, RequestError):
@@ -168,7 +168,7 @@ class MessageMaker:
             elif isinstance(group, ExactRun):
                 made = [*islice(new_ids, len(group.texts))]
                 keys = _keys(group.keys, client, topic)
-                yield MessageRun(made, group.texts, group.fields, keys, topic=topic)
+                yield MessageRun(made, group.texts, layouts.without_layouts(group.fields), keys, topic=topic)
                 checkpoint()
             else:
                 yield from group
@@ -211,6 +211,8 @@ class MessageMaker:
             texts, fields = encoder.encode(run.texts, members)
             if run.pushes:
                 texts, fields = layouts.with_notes(run.pushes, made if kind == _VALID else [""] * count, texts, fields)
+            else:
+                fields = layouts.without_layouts(fields)
             yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
 
 

@@ -134,7 +134,7 @@ class LabelledLine:
             self._add((name, value) for name, value in parsers.logfmt_pairs(self.text) if value or parser.keeps_empty)
         else:
             members, error = parsers.parse_json(self.text)
-            self._add(parsers.json_labels(members))
+            self._add((name, parsers.value_of(member)) for name, member in parsers.members_by_label(members).items())
             if error:
                 self._fail(JSON_ERROR, error)
 

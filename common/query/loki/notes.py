@@ -21,7 +21,7 @@ import enum
 import functools
 import json
 import re
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -44,9 +44,12 @@ LOKI_LEVELS = {level: level for level in ("trace", "debug", "info", "warn", "err
 LOKI_LEVELS |= {"trc": "trace", "dbg": "debug", "inf": "info", "information": "info", "wrn": "warn", "warning": "warn"}
 LOKI_LEVELS |= {"err": "error"}
 CLOCK_MARK = "${"  # begins a clock in a layout
+CACHED_LAYOUTS = 8_192  # of lines; a logger with a dozen optional members has thousands
+CACHED_CHARACTERS = 512  # few of the longer ones are kept
 MARKER = "-\ue000"  # begins the value that stands for a hole in a sample; it is valid in a string and as a number
 
 _PLAIN_NAME = re.compile("[A-Za-z0-9_.-]+")
+_decode_start = json.JSONDecoder().raw_decode
 _HOLE = re.compile(r"\$(\{[^}]*\}|.)")
 # Each replaces a frequent text, in this order. As `$` begins a hole, none of them can occur otherwise.
 _ABBREVIATIONS = (
@@ -91,26 +94,29 @@ Part = str | HoleSource  # a text that is the same in all records of a layout, o
 SentLabel = str | tuple[str, str]  # the name of a field, or a name with its value
 
 
-class PushLayout(NamedTuple):
-    """A decoded LAYOUT.
-
-    Attributes:
-        stream, metadata: the value of each label, by its name in LogQL.
-        line: its parts.
-        remainders: the number of values in the remainder.
-        members: if the line is a JSON object with holes, those of its `sample`. A hole's number follows a MARKER.
-    """
+class LabelLayout(NamedTuple):
+    """The first half of a layout: the value of each label, by its name in LogQL."""
 
     stream: dict[str, Part]
     metadata: dict[str, Part]
-    line: tuple[Part, ...]
+
+
+class LineLayout(NamedTuple):
+    """The second half of a layout.
+
+    Attributes:
+        parts: of the line.
+        sources: those of its holes, in their order.
+        remainders: the number of values in the remainder.
+        members: if the line is a JSON object with holes, those of its sample. A hole's number follows a MARKER.
+        by_label: the member from which `| json` makes each label.
+    """
+
+    parts: tuple[Part, ...]
+    sources: list[HoleSource]
     remainders: int
     members: list[JsonMember] | None
-
-    @property
-    def sources(self) -> list[HoleSource]:
-        """Those of the holes, in their order."""
-        return [part for part in self.line if isinstance(part, HoleSource)]
+    by_label: dict[str, JsonMember]
 
 
 class PushedEntry(NamedTuple):
@@ -123,7 +129,8 @@ class PushedEntry(NamedTuple):
 
 def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEntry:
     """What was pushed, given a record that has a LAYOUT, and its normalised level or ""."""
-    layout = decode_layout(as_text(fields[LAYOUT]))
+    labels_part, line_part = halves(as_text(fields[LAYOUT]))
+    labels, layout = decode_labels(labels_part), decode_line(line_part)
     remainders = as_text(fields.get(REMAINDER, "")).split("\n", layout.remainders - 1)
 
     def filled(part: Part) -> str:
@@ -142,11 +149,11 @@ def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level:
             return value[1:-1]
         return escaped(value) if part.is_escaped else value
 
-    stream = {name: filled(part) for name, part in layout.stream.items()}
-    metadata = {name: filled(part) for name, part in layout.metadata.items()}
+    stream = {name: filled(part) for name, part in labels.stream.items()}
+    metadata = {name: filled(part) for name, part in labels.metadata.items()}
     if DETECTED_LEVEL not in stream:
         metadata.setdefault(DETECTED_LEVEL, level or DEFAULTS[DETECTED_LEVEL])
-    return PushedEntry("".join(map(filled, layout.line)), stream, metadata)
+    return PushedEntry("".join(map(filled, layout.parts)), stream, metadata)
 
 
 def has_remainder(hole: Hole | Clock) -> bool:
@@ -182,13 +189,37 @@ def encode_line(literals: Sequence[str], holes: Sequence[Hole | Clock]) -> str:
     return line.translate(_SWAPPED_QUOTES)
 
 
-@functools.lru_cache(maxsize=1_024)
-def decode_layout(note: str) -> PushLayout:
-    """The layout of a note. One that a client has made up is read as that of a plain line without labels."""
+def halves(layout: str) -> tuple[str, str]:
+    """The results of `encode_labels` and `encode_line` in a layout. Without those, it is that of a plain line."""
     try:
-        return _decode_layout(note.translate(_SWAPPED_QUOTES))
-    except (ValueError, TypeError, RecursionError):
-        return _decode_layout(";;$t")
+        if layout.startswith("["):
+            end = _decode_start(layout.translate(_SWAPPED_QUOTES))[1]
+        else:
+            end = layout.index(";", layout.index(";") + 1) + 1
+    except (ValueError, RecursionError):
+        return ";;", "$t"
+    return layout[:end], layout[end:]
+
+
+@functools.lru_cache(maxsize=1_024)
+def decode_labels(part: str) -> LabelLayout:
+    """The inverse of `encode_labels`, with the `service_name` that Loki adds."""
+    try:
+        if part.startswith("["):
+            sent_stream, sent_metadata = json.loads(part.translate(_SWAPPED_QUOTES))
+        else:
+            sent_stream, sent_metadata, _ = map(str.split, part.split(";"))
+        stream = {parsers.sanitised(name): value for name, value in _values(sent_stream)}
+        service = next(filter(stream.__contains__, LOKI_SERVICE_LABELS), None)
+        stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
+        return LabelLayout(stream, {_metadata_name(name, stream): value for name, value in _values(sent_metadata)})
+    except (ValueError, TypeError):  # an import may bring any note
+        return decode_labels(";;")
+
+
+def decode_line(part: str) -> LineLayout:
+    """The inverse of `encode_line`."""
+    return _short_line(part) if len(part) <= CACHED_CHARACTERS else _long_line(part)
 
 
 def sample_members(literals: Sequence[str]) -> list[JsonMember] | None:
@@ -216,45 +247,44 @@ def members_of_holes(members: Sequence[JsonMember]) -> list[JsonMember]:
     return [member for member in members if hole_number(member) is not None]
 
 
-def _decode_layout(note: str) -> PushLayout:
-    stream_labels, metadata_labels, encoded_line = _split_note(note)
-    stream = _labels(stream_labels, taken=())
-    service = next(filter(stream.__contains__, LOKI_SERVICE_LABELS), None)
-    stream.setdefault(SERVICE_NAME, stream[service] if service else DEFAULTS[SERVICE_NAME])
-    metadata = _labels(metadata_labels, taken=stream)
-
-    literals, holes = _split_line(encoded_line)
+def _decode_line(part: str) -> LineLayout:
+    try:
+        literals, holes = _split_line(part.translate(_SWAPPED_QUOTES))
+    except ValueError:  # an import may bring any note
+        literals, holes = ["", ""], [Hole.TEXT]
     members = sample_members(literals)
     of_holes: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
-    line: list[Part] = [literals[0]]
-    remainders = 0
-    for hole, member, literal in zip(holes, of_holes, literals[1:], strict=True):
+    sources, remainders = [], 0
+    for hole, member in zip(holes, of_holes, strict=True):
         if hole is Hole.REMAINDER or isinstance(hole, Clock):
-            source = HoleSource(hole, position=remainders)
+            sources.append(HoleSource(hole, position=remainders))
             remainders += has_remainder(hole)
         else:
             field = ".".join(member.path) + (EXTRACTED if hole is Hole.RENAMED else "") if member else ""
-            source = HoleSource(hole, field, is_escaped=bool(member and member.kind is JsonType.STRING))
-        line += source, literal
-    return PushLayout(stream, metadata, tuple(filter(None, line)), remainders, members)
+            sources.append(HoleSource(hole, field, is_escaped=bool(member and member.kind is JsonType.STRING)))
+    parts: list[Part] = [literals[0]]
+    for source, literal in zip(sources, literals[1:], strict=True):
+        parts += source, literal
+    return LineLayout(tuple(filter(None, parts)), sources, remainders, members, parsers.members_by_label(members or ()))
 
 
-def _split_note(note: str) -> tuple[Sequence[SentLabel], Sequence[SentLabel], str]:
-    """The inverse of `encode_labels`, and the rest of the note."""
-    if note.startswith("["):
-        (stream, metadata), end = json.JSONDecoder().raw_decode(note)
-        return stream, metadata, note[end:]
-    stream_names, metadata_names, line = note.split(";", 2)
-    return stream_names.split(), metadata_names.split(), line
+_short_line = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_decode_line)
+_long_line = functools.lru_cache(maxsize=256)(_decode_line)
 
 
-def _labels(sent: Sequence[SentLabel], taken: Container[str]) -> dict[str, Part]:
-    labels: dict[str, Part] = {}
+def _values(sent: Sequence[SentLabel]) -> Iterator[tuple[str, Part]]:
     for label in sent:
-        key, value = (label, HoleSource(Hole.FIELD, label)) if isinstance(label, str) else map(str, label)
-        name = parsers.sanitised(str(key))
-        labels[name + EXTRACTED if name in taken else name] = value
-    return labels
+        if isinstance(label, str):
+            yield label, HoleSource(Hole.FIELD, label)
+        else:
+            name, value = label
+            yield str(name), str(value)
+
+
+def _metadata_name(key: str, stream: Container[str]) -> str:
+    """The name that Loki gives to a key of structured metadata."""
+    name = parsers.sanitised(f"key_{key}" if key[:1].isdigit() else key)
+    return name + EXTRACTED if name in stream else name
 
 
 def _split_line(line: str) -> tuple[list[str], list[Hole | Clock]]:

@@ -8,7 +8,7 @@ import enum
 import functools
 import json
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from common.formats.wrappers import as_unicode
@@ -90,11 +90,13 @@ def members_by_path(line: str) -> dict[tuple[str, ...], JsonMember]:
     return {member.path: member for member in reversed(members)}
 
 
-def json_labels(members: Sequence[JsonMember]) -> Iterator[tuple[str, str]]:
-    """The name and the value of each label of `| json`. It skips arrays and null."""
+def members_by_label(members: Iterable[JsonMember]) -> dict[str, JsonMember]:
+    """The member from which `| json` makes each label: the first with its name. It skips arrays and null."""
+    found: dict[str, JsonMember] = {}
     for member in members:
         if member.kind in (JsonType.STRING, JsonType.SCALAR) and (name := name_of_path(member.path)):
-            yield name, value_of(member)
+            found.setdefault(name, member)
+    return found
 
 
 def value_of(member: JsonMember) -> str:

@@ -3,7 +3,6 @@
 Each function has a fast way for usual lines, and gives the others to the parser for one line.
 """
 
-import functools
 from collections.abc import Callable, Iterable
 
 import pyarrow as pa
@@ -12,7 +11,7 @@ import pyarrow.compute as pc
 from common.query.arrow import columns, strings
 from common.query.cost import STEP_WORK, TimeBudget
 from common.query.loki import extraction, notes, parsers
-from common.query.loki.notes import MARKER, Hole, HoleSource, Part, PushLayout
+from common.query.loki.notes import MARKER, Hole, HoleSource, LineLayout, Part
 from common.query.loki.parsers import JsonMember, JsonType, LinePattern
 from common.query.loki.stages import TextParser
 from nodes.query.pushed.records import PushedRecords, first_present, mapped
@@ -28,7 +27,7 @@ _NOT_IN_NAME = r'[^A-Za-z0-9\x00-\x20="\x{fffd}]'
 
 _UNKNOWN = HoleSource(Hole.FIELD, "\0unknown")  # in place of a part: only the line itself tells
 
-Finder = Callable[[list[JsonMember]], JsonMember | None]
+Finder = Callable[[LineLayout], JsonMember | None]
 
 
 class JsonLines:
@@ -41,43 +40,42 @@ class JsonLines:
     def __init__(self, records: PushedRecords, formatted: pa.Array | None) -> None:
         self._records = records
         self._formatted = formatted
-        self._parse = functools.cache(parsers.parse_json)
-        self._by_path = functools.cache(parsers.members_by_path)
 
     def value_named(self, name: str) -> pa.Array:
         """The value of a label that `| json` makes."""
-
-        def find(members: list[JsonMember]) -> JsonMember | None:
-            scalars = (member for member in members if member.kind in (JsonType.STRING, JsonType.SCALAR))
-            return next((member for member in scalars if parsers.name_of_path(member.path) == name), None)
-
-        return self._values(find, lambda line: find(self._parse(line).members))
+        return self._values(
+            lambda layout: layout.by_label.get(name),
+            lambda line: parsers.members_by_label(parsers.parse_json(line).members).get(name),
+        )
 
     def value_at(self, path: tuple[str, ...]) -> pa.Array:
         """The value that `| json name="path"` finds."""
 
-        def find(members: list[JsonMember]) -> JsonMember | None:
-            return next((member for member in members if member.path == path), None)
+        def find(layout: LineLayout) -> JsonMember | None:
+            return next((member for member in layout.members or () if member.path == path), None)
 
-        return self._values(find, lambda line: self._by_path(line).get(path))
+        return self._values(find, lambda line: parsers.members_by_path(line).get(path))
 
     def has_mistake(self) -> pa.Array:
         """Whether `| json` gives each line an error."""
-        return self._test_unknown(lambda line: bool(self._parse(line).error), of_plain_text=True)
+        return self._test_unknown(lambda line: bool(parsers.parse_json(line).error), of_plain_text=True)
 
     def has_invalid(self, paths: list[tuple[str, ...]]) -> pa.Array:
         """Whether each line has an invalid value at one of some paths."""
 
         def test(line: str) -> bool:
-            return any(member.kind is JsonType.INVALID for member in filter(None, map(self._by_path(line).get, paths)))
+            return any(
+                member.kind is JsonType.INVALID
+                for member in filter(None, map(parsers.members_by_path(line).get, paths))
+            )
 
         return self._test_unknown(test, of_plain_text=False)
 
     def first_characters(self) -> pa.Array:
         """That of each line; "" for an empty one."""
-        layouts = self._records.layouts
-        known = [str(layout.line[0])[:1] if self._is_known(layout) else None for layout in layouts]
-        firsts = self._records.by_layout(known, pa.string())
+        layouts = self._records.layouts.distinct
+        known = [str(layout.parts[0])[:1] if self._is_known(layout) else None for layout in layouts]
+        firsts = self._records.layouts.by_record(known, pa.string())
         lines = self._lines_of([first is None for first in known])
         return firsts if lines is None else pc.coalesce(firsts, pc.utf8_slice_codeunits(lines, 0, 1))
 
@@ -88,8 +86,10 @@ class JsonLines:
             member = in_line(line)
             return parsers.value_of(member) if member and member.kind is not JsonType.INVALID else None
 
-        parts = [self._part(layout, in_sample) for layout in self._records.layouts]
-        known = self._records.gathered([None if part is _UNKNOWN else part for part in parts], self._as_labels)
+        parts = [self._part(layout, in_sample) for layout in self._records.layouts.distinct]
+        known = self._records.gathered(
+            self._records.layouts, [None if part is _UNKNOWN else part for part in parts], self._as_labels
+        )
         lines = self._lines_of([part is _UNKNOWN for part in parts])
         if lines is None:
             return known
@@ -99,20 +99,20 @@ class JsonLines:
     def _test_unknown(self, test: Callable[[str], bool], *, of_plain_text: bool) -> pa.Array:
         """The results of a test for mistakes. A line whose layout tells its members has none."""
         no_mistakes = columns.constant(len(self._records), value=False)
-        lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts])
+        lines = self._lines_of([not self._is_known(layout) for layout in self._records.layouts.distinct])
         if lines is None:
             return no_mistakes
         of_objects = mapped(columns.only(lines, _may_be_object(lines)), test, pa.bool_(), self._records.budget)
         return pc.coalesce(of_objects, lines.is_valid() if of_plain_text else no_mistakes)
 
-    def _is_known(self, layout: PushLayout) -> bool:
+    def _is_known(self, layout: LineLayout) -> bool:
         return self._formatted is None and layout.members is not None
 
-    def _part(self, layout: PushLayout, find: Finder) -> Part | None:
+    def _part(self, layout: LineLayout, find: Finder) -> Part | None:
         """Where the lines of a layout have the value of a member; None if they lack it."""
         if not self._is_known(layout):
             return _UNKNOWN
-        if (member := find(layout.members or [])) is None:
+        if (member := find(layout)) is None:
             return None
         if MARKER not in member.source:
             return parsers.value_of(member)
@@ -134,7 +134,7 @@ class JsonLines:
             return self._records.lines if self._formatted is None else self._formatted
         if not any(is_wanted):
             return None
-        mask = self._records.by_layout(is_wanted, pa.bool_())
+        mask = self._records.layouts.by_record(is_wanted, pa.bool_())
         return spread(self._records.subset(mask).lines, mask)
 
 

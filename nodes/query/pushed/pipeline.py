@@ -64,11 +64,11 @@ def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR
         case Asked.STREAM_LABEL:
             return records.stream_label(reading.label)
         case Asked.STREAM:
-            names = {name for layout in records.layouts for name in layout.stream}
+            names = {name for layout in records.labels.distinct for name in layout.stream}
             if len(names) > MOST_LABELS:
                 return records.for_each(reading.of_entry)
             return combined({name: records.stream_label(name) for name in names}, len(records), labels_key)
-    return records.by_layout([compact(sorted(layout.stream)) for layout in records.layouts], pa.string())
+    return records.labels.by_record([compact(sorted(layout.stream)) for layout in records.labels.distinct], pa.string())
 
 
 def _passing(records: PushedRecords, stages: Stages) -> pa.Array:
@@ -161,7 +161,7 @@ class _Pipeline:
         """The labels that a record may have after some stages; None if only its line tells."""
         names: set[str] | None = {
             DETECTED_LEVEL,
-            *(name for layout in self._records.layouts for name in (*layout.stream, *layout.metadata)),
+            *(name for layout in self._records.labels.distinct for name in (*layout.stream, *layout.metadata)),
         }
         for stage in stages:
             match stage:

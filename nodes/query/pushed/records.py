@@ -6,7 +6,7 @@ values. All arrays here have an element for each selected record, and null for a
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import TypeVar
+from typing import Any, Generic, TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -16,13 +16,14 @@ from common.query.cost import TimeBudget
 from common.query.labels import DEFAULTS, DETECTED_LEVEL
 from common.query.loki import notes
 from common.query.loki.clocks import MOST_DIGITS, Clock
-from common.query.loki.notes import Hole, HoleSource, Part, PushedEntry, PushLayout
+from common.query.loki.notes import Hole, HoleSource, LabelLayout, LineLayout, Part, PushedEntry
 from common.query.text import LAYOUT, REMAINDER, fields_of
 from common.query.tree import Condition
 from nodes.query.pushed import clocks
 from nodes.storage.batch import Batch
 
 FEW_LAYOUTS, ROWS_PER_LAYOUT = 64, 8  # with more layouts than both allow, lines are restored faster one by one
+SLICE_ROWS = 4_096
 STEP_ROWS = 200  # that Python processes between two checks of the budget
 
 T = TypeVar("T")
@@ -30,6 +31,18 @@ StoredSearch = Callable[[Condition, pa.Array], pa.Array]
 
 _ESCAPES = (("\\", "\\\\"), ('"', '\\"'), ("\n", "\\n"), ("\r", "\\r"), ("\t", "\\t"))
 _OTHER_CONTROLS = r"[\x00-\x08\x0b\x0c\x0e-\x1f]"
+
+
+class Layouts(Generic[T]):
+    """The distinct halves of the layouts of some records, and the index of each record's."""
+
+    def __init__(self, distinct: list[T], codes: pa.Array) -> None:
+        self.distinct = distinct
+        self.codes = codes
+
+    def by_record(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
+        """For each record, the value that is given for its layout."""
+        return pa.array(values, kind).take(self.codes)
 
 
 class PushedRecords:
@@ -46,15 +59,10 @@ class PushedRecords:
         self._mask = mask
         self._fields: dict[str, pa.Array] = {}
         self._in_lines: dict[HoleSource, pa.Array] = {}
-        encoded = _compacted(self._field(LAYOUT))
-        self._codes = encoded.indices
-        self.layouts: list[PushLayout] = []
-        for some in _steps(encoded.dictionary.to_pylist()):
-            with budget:
-                self.layouts += map(notes.decode_layout, some)
+        self._notes = _compacted(self._field(LAYOUT))
 
     def __len__(self) -> int:
-        return len(self._codes)
+        return len(self._notes)
 
     def subset(self, is_kept: pa.Array) -> "PushedRecords":
         """Some of these records."""
@@ -64,57 +72,76 @@ class PushedRecords:
             else self
         )
 
-    def by_layout(self, values: Sequence[object], kind: pa.DataType) -> pa.Array:
-        """For each record, the value of its layout."""
-        return pa.array(values, kind).take(self._codes)
+    def slices(self) -> Iterator["PushedRecords"]:
+        """These records in consecutive groups, each of which has no more layouts than their cache can keep."""
+        if len(self._notes.dictionary) <= notes.CACHED_LAYOUTS:
+            yield self
+            return
+        rows = pa.arange(0, len(self))
+        for start in range(0, len(self), SLICE_ROWS):
+            yield self.subset(pc.and_(pc.greater_equal(rows, start), pc.less(rows, start + SLICE_ROWS)))
+
+    @cached_property
+    def labels(self) -> Layouts[LabelLayout]:
+        return self._layouts(0, notes.decode_labels)
+
+    @cached_property
+    def layouts(self) -> Layouts[LineLayout]:
+        """Those of the lines. They are many more than those of the labels, and slower to decode."""
+        return self._layouts(1, notes.decode_line)
 
     def stream_label(self, name: str) -> pa.Array:
-        return self.gathered([layout.stream.get(name) for layout in self.layouts])
+        return self.gathered(self.labels, [layout.stream.get(name) for layout in self.labels.distinct])
 
     def sent_label(self, name: str) -> pa.Array:
         """A label of the stream, or else of the structured metadata."""
-        values = self.gathered([layout.stream.get(name) or layout.metadata.get(name) for layout in self.layouts])
+        values = self.gathered(
+            self.labels, [layout.stream.get(name) or layout.metadata.get(name) for layout in self.labels.distinct]
+        )
         if name != DETECTED_LEVEL or not values.null_count:
             return values
         return first_present(values, columns.plain(self._levels).fill_null(DEFAULTS[DETECTED_LEVEL]))
 
     def gathered(
-        self, parts: Sequence[Part | None], convert: Callable[[HoleSource, pa.Array], pa.Array] | None = None
+        self,
+        layouts: Layouts[Any],
+        parts: Sequence[Part | None],
+        convert: Callable[[HoleSource, pa.Array], pa.Array] | None = None,
     ) -> pa.Array:
         """For each record, the stored value of the part that is given for its layout. `convert` changes a column."""
-        literals = pa.array([part if isinstance(part, str) else None for part in parts], pa.string())
-        values = pa.DictionaryArray.from_arrays(
-            self.by_layout(
-                [number if isinstance(part, str) else None for number, part in enumerate(parts)], pa.int32()
-            ),
-            literals.fill_null(""),
-        )
-        for source in dict.fromkeys(part for part in parts if isinstance(part, HoleSource)):
-            column = self._stored(source)
-            is_used = [part == source for part in parts]
-            if not all(is_used):
-                column = columns.only(column, self.by_layout(is_used, pa.bool_()))
-            values = first_present(values, convert(source, column) if convert else column)
+        numbers = {part: number for number, part in enumerate(dict.fromkeys(parts))}
+        choices = layouts.by_record([numbers[part] for part in parts], pa.int32())
+        literals = pa.array([part if isinstance(part, str) else None for part in numbers], pa.string())
+        of_literals = columns.only(choices, literals.is_valid().take(choices))
+        values = pa.DictionaryArray.from_arrays(of_literals, literals.fill_null(""))
+        for source, number in numbers.items():
+            if isinstance(source, HoleSource):
+                column = (
+                    self._stored(source)
+                    if len(numbers) == 1
+                    else columns.only(self._stored(source), pc.equal(choices, number))
+                )
+                values = first_present(values, convert(source, column) if convert else column)
         return values
 
     @property
     def has_plain_lines(self) -> bool:
         """True if each line is the stored text."""
-        return all(layout.line == (HoleSource(Hole.TEXT),) for layout in self.layouts)
+        return all(layout.parts == (HoleSource(Hole.TEXT),) for layout in self.layouts.distinct)
 
     @cached_property
     def lines(self) -> pa.Array:
         """The lines as they were pushed."""
         if self.has_plain_lines:
             return self._texts
-        if len(self.layouts) == 1:
-            return self._joined(self.layouts[0], None)
-        if len(self.layouts) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
+        if len(self.layouts.distinct) == 1:
+            return self._joined(self.layouts.distinct[0], None)
+        if len(self.layouts.distinct) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
             return self.for_each(lambda entry: entry.line)
-        order = pc.sort_indices(self._codes)
-        counts = pc.value_counts(self._codes.take(order)).field("counts").to_pylist()
+        order = pc.sort_indices(self.layouts.codes)
+        counts = pc.value_counts(self.layouts.codes.take(order)).field("counts").to_pylist()
         pieces, start = [], 0
-        for layout, count in zip(self.layouts, counts, strict=True):
+        for layout, count in zip(self.layouts.distinct, counts, strict=True):
             pieces.append(self._joined(layout, order.slice(start, count)))
             start += count
         return pa.concat_arrays(pieces).take(pc.inverse_permutation(order.cast(pa.int64())))
@@ -122,10 +149,10 @@ class PushedRecords:
     def texts_in_lines(self) -> pa.Array:
         """The stored texts, and null where a line lacks its text. A line may have it with the escapes of JSON."""
         holes = (Hole.TEXT, Hole.TEXT_AND_BREAK)
-        has_text = [any(source.hole in holes for source in layout.sources) for layout in self.layouts]
+        has_text = [any(source.hole in holes for source in layout.sources) for layout in self.layouts.distinct]
         if not any(has_text):
             return pa.nulls(len(self), pa.string())
-        return self._texts if all(has_text) else columns.only(self._texts, self.by_layout(has_text, pa.bool_()))
+        return self._texts if all(has_text) else columns.only(self._texts, self.layouts.by_record(has_text, pa.bool_()))
 
     def meeting(self, condition: Condition, wanted: pa.Array) -> pa.Array:
         """Those of the wanted records that may meet a condition on their stored values."""
@@ -136,9 +163,11 @@ class PushedRecords:
     def clocks_contain(self, word: str) -> pa.Array:
         """Whether a clock of each record spells a word in lower case."""
         results = columns.constant(len(self), value=False)
-        for source in {source for layout in self.layouts for source in layout.sources}:
+        for source in {source for layout in self.layouts.distinct for source in layout.sources}:
             if isinstance(source.hole, Clock) and source.hole.may_contain(word):
-                has_clock = self.by_layout([source in layout.line for layout in self.layouts], pa.bool_())
+                has_clock = self.layouts.by_record(
+                    [source in layout.sources for layout in self.layouts.distinct], pa.bool_()
+                )
                 if has_clock.true_count:
                     with self.budget:
                         values = self._stored(source)
@@ -150,20 +179,30 @@ class PushedRecords:
         contents = self._batch.contents(pc.indices_nonzero(self._mask).to_pylist())
         results: list[str | None] = []
         for step in _steps(list(zip(contents, self._levels.to_pylist(), strict=True))):
+            entries = [
+                notes.restore(record.id, record.msg, fields_of(record.fields), level or "") for record, level in step
+            ]
             with self.budget:
-                for record, level in step:
-                    entry = notes.restore(record.id, record.msg, fields_of(record.fields), level or "")
-                    results.append(compute(entry))
+                results += map(compute, entries)
         return pa.array(results, pa.string())
+
+    def _layouts(self, half: int, decode: Callable[[str], T]) -> Layouts[T]:
+        parts = [notes.halves(note)[half] for note in self._notes.dictionary.to_pylist()]
+        encoded = pa.array(parts, pa.string()).dictionary_encode()
+        distinct: list[T] = []
+        for some in _steps(encoded.dictionary.to_pylist()):
+            self.budget.check()  # but it is not charged: it limits what a query can make slow
+            distinct += map(decode, some)
+        return Layouts(distinct, encoded.indices.take(self._notes.indices))
 
     def _mask_of(self, is_kept: pa.Array) -> pa.Array:
         """The mask over the whole batch for some of these records."""
         return pc.replace_with_mask(self._mask, self._mask, is_kept) if self._mask.false_count else is_kept
 
-    def _joined(self, layout: PushLayout, rows: pa.Array | None) -> pa.Array:
+    def _joined(self, layout: LineLayout, rows: pa.Array | None) -> pa.Array:
         """The lines of some records that have one layout; None stands for all records."""
         pieces: list[pa.Array | str] = []
-        for part in layout.line:
+        for part in layout.parts:
             if isinstance(part, str):
                 pieces.append(part)
                 continue
@@ -198,12 +237,12 @@ class PushedRecords:
 
     def _remainder(self, position: int) -> pa.Array:
         remainders = columns.plain(self._field(REMAINDER))
-        has_several = [layout.remainders > 1 for layout in self.layouts]
+        has_several = [layout.remainders > 1 for layout in self.layouts.distinct]
         if not any(has_several):
             return remainders
         padded = pc.binary_join_element_wise(remainders, "\n" * position, "")
         value = pc.list_element(pc.split_pattern(padded, "\n", max_splits=position + 1), position)
-        return pc.if_else(self.by_layout(has_several, pa.bool_()), value, remainders)
+        return pc.if_else(self.layouts.by_record(has_several, pa.bool_()), value, remainders)
 
     def _field(self, name: str) -> pa.Array:
         if name not in self._fields:

@@ -65,7 +65,7 @@ def may_have_value(part: PartIndex, label: Label) -> bool:
     reading = decode_reading(label.reading)
     if reading.asked is not Asked.IN_CLOCK or not (found := part.cube([LAYOUT])):
         return True
-    layouts = map(notes.decode_layout, found[1].values[1 + found[0].index(LAYOUT)])
+    layouts = (notes.decode_line(notes.halves(note)[1]) for note in found[1].values[1 + found[0].index(LAYOUT)])
     holes = {source.hole for layout in layouts for source in layout.sources}
     return any(isinstance(hole, Clock) and hole.may_contain(reading.label) for hole in holes)
 
@@ -74,14 +74,15 @@ def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, s
     reading = decode_reading(label.reading)
     if reading.asked is Asked.NOTHING:
         return pa.nulls(len(batch), pa.string())
-    values = pipeline.read(PushedRecords(batch, mask, budget, search), reading)
+    pieces = [pipeline.read(records, reading) for records in PushedRecords(batch, mask, budget, search).slices()]
+    values = pa.concat_arrays(list(map(columns.plain, pieces))) if len(pieces) > 1 else pieces[0]
     if isinstance(values, pa.DictionaryArray) and values.type.index_type != pa.int32():
         values = pa.DictionaryArray.from_arrays(values.indices.cast(pa.int32()), values.dictionary, safe=False)
     return spread(values, mask)
 
 
 def _sent_fields(
-    part: PartIndex, name: str, labels_of: Callable[[notes.PushLayout], dict[str, notes.Part]]
+    part: PartIndex, name: str, labels_of: Callable[[notes.LabelLayout], dict[str, notes.Part]]
 ) -> list[Subject] | None:
     """The fields that have the value of a sent label, if no record has one of them for another reason."""
     if not (found := part.cube([LAYOUT])):
@@ -93,7 +94,7 @@ def _sent_fields(
     names = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
     used, senders = set[str](), Counter[str]()  # the fields that some record takes; how many records have sent each
     for code, count in records.items():
-        sent = labels_of(notes.decode_layout(cube.values[axis][code]))
+        sent = labels_of(notes.decode_labels(notes.halves(cube.values[axis][code])[0]))
         value = sent.get(name)
         if isinstance(value, HoleSource) and value.field in names:
             used.add(value.field)

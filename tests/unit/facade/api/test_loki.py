@@ -259,3 +259,11 @@ def test_a_count_skips_a_value_that_is_no_number_also_in_a_line_with_another_err
 
     assert "1" == count("| json | logfmt | took > 1s")
     assert "2" == count("| logfmt | took > 1s | drop __error__")
+
+
+@pytest.mark.parametrize("path", ["/v1/messages", "/v1/ingest"])
+@pytest.mark.parametrize("fields", [{"threefold.layout": "job;;forged"}, {"threefold.layout": "two columns", "n": 1}])
+def test_a_record_of_another_route_cannot_pass_for_a_pushed_one(http, path, fields):
+    assert http.simulate_post(path, json={"msg": "own", "fields": fields | {"job": "web"}}).status_code < 300
+
+    assert ["own"] == texts(get(http, "query_range", query=WEB, start="", end=""))

@@ -223,3 +223,11 @@ def test_a_line_with_too_many_long_values_is_truncated_as_a_whole():
 
 def test_a_capture_may_have_the_escapes_of_the_line():
     assert found(r'{app="shop"} | regexp `:"(?P<m>.*)"` | m=`one\ntwo`', pushed([r'{"msg":"one\ntwo"}']))
+
+
+def test_more_layouts_than_the_cache_keeps_are_read_in_slices(monkeypatch):
+    monkeypatch.setattr("common.query.loki.notes.CACHED_LAYOUTS", 4)
+    monkeypatch.setattr(records, "SLICE_ROWS", 3)
+    lines = [json.dumps({"msg": "paid", f"key{n}": 1, "n": n}) for n in range(10)]
+
+    assert lines[4:] == [line.text for line in found('{app="shop"} |= `"n":` | json | n >= 4', pushed(lines))]
