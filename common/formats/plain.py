@@ -16,6 +16,8 @@ from common.formats.values import unique
 from common.regex import lazy_regex
 
 LINE_CHARACTERS = 65_536  # a longer line is only text, which bounds the time that one line takes
+MOST_GROUPS = 8  # limit on the groups of pairs, such as the two of `a=1 (b=2 c=3)`; each takes a pass over the line
+INNER_BRACKETS = 8  # limit on those within a group, as in `[a=[1,2] b=3]`, for the same reason
 # The start of a statement, or of its conditions. What follows is data. Blanks are escaped for verbose patterns.
 SQL = lazy_regex(r"(?=[SWIUs])\b(?:SELECT|WHERE|INSERT\ INTO|UPDATE\ \S++\ SET|statement:)(?:\s|\Z)")
 
@@ -53,13 +55,24 @@ _PAIR = (  # its groups are the name, and the value as one of: an integer, a fra
 _PAIRS = lazy_regex(rf"{_PAIR}(?!\S)\s*+|.++", re.ASCII | re.DOTALL)  # anything else has no name
 _PAIRS_AND_FLAGS = lazy_regex(rf"(?:{_PAIR}|({_NAME}))(?:\s++|\Z)|.++", re.ASCII | re.DOTALL)
 _TRAILING = lazy_regex(rf'{_PAIR}(?![^\s,;])|(?:[^\s"]++|"{_QUOTED}"?)++', re.ASCII)
-_LAST_PAIR = rf'{_NAME}=(?!=)(?:(?:{_ENCLOSED})(?=[,;]?(?!\S))|(?!")\S*?(?=[,;]?(?!\S)))'
+_BLANK_FOLLOWS = r"(?=[,;]?(?!\S))"
+_PAIR_FOLLOWS = rf"(?=[,;]{_NAME}=(?!=))"  # as in order=7,user=eve
+# A value keeps its commas if it has pairs of its own, as in dn=cn=a,dc=b. So does a URL, in which a visitor may have
+# written them, unless it follows a comma itself, as in method=GET,path=/a,status=200.
+_BEFORE_COMMA = rf"""(?:(?<=[,;])|(?!{_NAME}=(?:/|\w++://))){_NAME}=(?![="'[{{])[^\s=?]*?={{0,2}}{_PAIR_FOLLOWS}"""
+_LAST_PAIR = (
+    rf"""(?={_NAME}=(?!=))(?:{_NAME}=[^\s,;"'[{{][^\s,;]*+(?!\S)"""  # the usual pair comes first, for speed
+    rf"|{_NAME}=(?:{_ENCLOSED})(?:{_BLANK_FOLLOWS}|{_PAIR_FOLLOWS})"
+    rf'|{_BEFORE_COMMA}|{_NAME}=(?!")\S*?{_BLANK_FOLLOWS})'
+)
 _LAST_PAIRS = lazy_regex(rf"({_LAST_PAIR})[,;]?\s*+", re.ASCII)
+_STRAY_QUOTE = r'(?<=\d)"|(?<=\w)"(?!\S)'  # opens nothing, as in 5" disk
+_OUTSIDE_QUOTES = lazy_regex(rf'(?>(?:[^"]++|{_STRAY_QUOTE}|"{_QUOTED}")*)', re.ASCII)
 # Each round takes the pairs before a word, and that word. What remains are the pairs that no word follows.
 _UP_TO_LAST_PAIRS = lazy_regex(
-    rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
+    rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|{_STRAY_QUOTE}|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
 )
-_ENDS_SENTENCE = lazy_regex(r"[A-Za-z0-9]\.\Z")  # as in `declined for user=eve.`
+_ENDS_SENTENCE = lazy_regex(r"[A-Za-z0-9)\]}]\.\Z")  # as in `declined for user=eve.`
 _OPENING = {")": "(", "]": "[", "}": "{"}
 STARTS_WITH_PAIR = lazy_regex(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = lazy_regex(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
@@ -123,24 +136,57 @@ def pairs_at_end(text: str) -> dict[str, Any]:
         return {}
     if line[-1].isalnum() and "=" not in line.rpartition(" ")[2]:  # a word follows, as in most sentences
         return {}
-    start = _start_of_pairs(line)
-    if opening := _OPENING.get(line[-1]):
-        last = _LAST_PAIRS.findall(line, start)[-1:]
-        is_of_value = last and opening in last[0]
-        if not is_of_value and (bracket := line.rfind(opening)) >= 0 and not line.count('"', 0, bracket) % 2:
-            line = f"{line[:bracket]} {opening} {line[bracket + 1 : -1]}"
-            start = _start_of_pairs(line)
-    if start == len(line) or SQL.search(line, 0, start):
+    if _ENDS_SENTENCE.search(line, len(line) - 2):
+        line = line[:-1]
+    groups: list[str] = []  # from the last to the first
+    before = line
+    while len(groups) < MOST_GROUPS:
+        before, pairs, may_follow_pairs = _last_group(before)
+        groups.append(pairs)
+        if not pairs or not may_follow_pairs:
+            break
+    if not groups[0] or SQL.search(before):
         return {}
-    rest = line[start:]
-    if _ENDS_SENTENCE.search(rest, max(len(rest) - 2, 0)):
-        rest = rest[:-1]
+    rest = " ".join(reversed(groups)).lstrip()
     if "," in rest or ";" in rest:
         rest = " ".join(_LAST_PAIRS.findall(rest))
     fields = _fields_of(_PAIRS.findall(rest))
     if "" in fields or "" in fields.values():
         return {name: value for name, value in fields.items() if name and value != ""}
     return fields
+
+
+def _last_group(line: str) -> tuple[str, str, bool]:
+    """Split off the pairs at the end of a line, or those in the brackets at its end.
+
+    Returns the text before them, the pairs, and whether that text may end with further pairs.
+    """
+    start = _start_of_pairs(line)
+    if (bracket := _opening_bracket(line, start)) < 0:
+        before = line[:start].rstrip(" \t,;")
+        return before, line[start:], before[-1:] in _OPENING
+    inside = line[bracket + 1 : -1]
+    start = _start_of_pairs(inside)
+    if inside[:start].strip():
+        return f"{line[:bracket]} {inside[:start]}", inside[start:], False
+    return line[:bracket].rstrip(" \t,;"), inside[start:], True
+
+
+def _opening_bracket(line: str, start_of_pairs: int) -> int:
+    """The index of the bracket that the end of a line closes; -1 if there is none, or if it is a part of a value."""
+    if not (opening := _OPENING.get(line[-1:])):
+        return -1
+    bracket = line.rfind(opening)
+    for _ in range(INNER_BRACKETS):
+        if bracket <= 0 or line.count(opening, bracket) >= line.count(line[-1], bracket):
+            break
+        if (outer := line.rfind(opening, 0, bracket)) >= 0:
+            bracket = outer
+    pairs = _LAST_PAIRS.findall(line, start_of_pairs)
+    if bracket < 0 or (pairs and bracket >= len(line) - len(pairs[-1])):
+        return -1
+    is_quoted = '"' in line and not _OUTSIDE_QUOTES.fullmatch(line, 0, bracket)
+    return -1 if is_quoted else bracket
 
 
 def _start_of_pairs(line: str) -> int:

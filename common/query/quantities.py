@@ -6,6 +6,7 @@ The patterns here are valid for both `re` and RE2.
 
 import re
 
+from common import durations
 from common.durations import (
     AMOUNT_AND_UNIT,
     BLANKS,
@@ -15,8 +16,8 @@ from common.durations import (
     UNSIGNED,
     ZERO,
     in_any_case,
-    seconds,
 )
+from common.formats.colours import without_colours
 
 __all__ = [
     "AMOUNT_AND_UNIT",
@@ -30,6 +31,7 @@ __all__ = [
     "SIZE_UNITS",
     "UNSIGNED",
     "ZERO",
+    "bare",
     "number",
     "seconds",
     "size",
@@ -49,15 +51,25 @@ SIZE = rf"[-+]?{DECIMAL} ?(?:{in_any_case(set(SIZE_UNITS) - {''})})"
 GROUPED = r"[-+]?[1-9][0-9]{0,2}(?:,[0-9]{3})+(?:[^0-9,][^,]*)?"
 
 
+def bare(text: str) -> str:
+    """A value without its colours, and without the blanks around it."""
+    return without_colours(text).strip(BLANKS)
+
+
 def number(text: str) -> float | None:
     """The number that a text spells, or None. Like the other results here, it is infinite if it is out of range."""
-    text = text.strip(BLANKS)
+    text = bare(text)
     return float(text) if re.fullmatch(NUMBER, text) else None
+
+
+def seconds(text: str) -> float | None:
+    """The seconds of a duration such as `250ms`, or None."""
+    return durations.seconds(bare(text))
 
 
 def size(text: str) -> float | None:
     """The bytes of a size such as `10MB` or `1.5 GiB`, or None. A number without a unit is in bytes."""
-    text = text.strip(BLANKS)
+    text = bare(text)
     if re.fullmatch(GROUPED, text):
         text = text.replace(",", "")
     if not re.fullmatch(SIZE, text):

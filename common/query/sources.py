@@ -60,6 +60,16 @@ FIELDS: dict[Subject, tuple[str, ...]] = {
 }
 
 _UNKNOWN = re.compile(r"\s*|-|unknown_service(?::.*)?")  # what syslog, OpenTelemetry and Loki send for no name
+_ID = re.compile(
+    r"^[\W\d_]*+$|^0x|\d{4}"  # a number, or a name with a long one
+    r"|(?<![a-z\d])(?=[a-z]*+\d)(?:[a-f\d]{6,}+|[a-z\d]{20,}+)(?![a-z\d])",  # a hash, a UUID, or a random word
+    re.IGNORECASE,
+)
+
+
+def may_be_label(job: object) -> bool:
+    """True for a name such as `shop/api`, false for the id of one job."""
+    return type(job) is str and not _ID.search(job)
 
 
 def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> dict[Subject, str]:
@@ -83,7 +93,8 @@ def name_in_text(subject: Subject, text: str) -> str | None:
 
 
 def name_in(field: str, value: str) -> str | None:
-    """The name in the value of one of FIELDS, without what its shipper adds; None if the value names nothing."""
+    """The name in the value of one of FIELDS, without colours and what its shipper adds; None if it names nothing."""
+    value = without_colours(value)
     if field in SUBJECTS or field in DENIALS:
         return value
     if field == "unit" and not value.endswith(".service"):  # it may be a unit of measurement

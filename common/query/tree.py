@@ -185,7 +185,7 @@ class Compare(ParsingTerm, frozen=True):
     def accepts(self, value: str) -> bool:
         """Compare as floats, unless they are too coarse."""
         convert = float if abs(float(self.number)) < EXACT_FLOATS else Decimal
-        value = value.strip(quantities.BLANKS)
+        value = quantities.bare(value)
         return bool(re.fullmatch(NUMBER, value) and RELATIONS[self.relation](convert(value), convert(self.number)))
 
 

@@ -46,7 +46,21 @@ def _for_any_encoding(read: Reader) -> Reader:
     return read_column
 
 
+def _skipping_colours(read: Reader) -> Reader:
+    """Extend a reader to values with colours. It cannot read those, so a column that it reads fully has none."""
+
+    @functools.wraps(read)
+    def read_column(values: pa.Array) -> pa.Array:
+        result = read(values)
+        if result.null_count > values.null_count and strings.has_colours(values):
+            return read(strings.without_colours(values))
+        return result
+
+    return read_column
+
+
 @_for_any_encoding
+@_skipping_colours
 def numbers(values: pa.Array) -> pa.Array:
     """The numbers that the values spell."""
     if not strings.content(values).to_pybytes().translate(None, b"0123456789."):  # saves the pattern
@@ -62,6 +76,7 @@ def lengths(values: pa.Array) -> pa.Array:
 
 
 @_for_any_encoding
+@_skipping_colours
 def seconds(values: pa.Array) -> pa.Array:
     """The seconds of durations."""
     durations = _matching(values, DURATION)
@@ -73,6 +88,7 @@ def seconds(values: pa.Array) -> pa.Array:
 
 
 @_for_any_encoding
+@_skipping_colours
 def sizes(values: pa.Array) -> pa.Array:
     """The bytes of sizes."""
     values = _ungrouped(values)

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import reduce
 from itertools import chain, islice
 from operator import getitem
@@ -52,6 +53,8 @@ def parse(
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)
     else:
+        if "json" not in media_type:  # a shipper says that it sends JSON
+            inference = replace(inference, may_be_shipped=False)
         file = LogFile(inference, counts, joins_containers=joins)
         for lines in _lines(body):
             yield from file.add(lines)

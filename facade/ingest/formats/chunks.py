@@ -121,7 +121,7 @@ class ChunkReader:
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
         self._chunks, self._limits, self._defaults = request.chunks, limits, defaults
-        self._inference = Inference(timestamps, has_batches=False)
+        self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
         # The hash keeps a reader of stored keys from using their series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
         self._keys = map(f"{series}{{:08x}}".format, itertools.count())

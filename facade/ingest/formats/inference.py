@@ -13,7 +13,7 @@ from common.formats.decoding import LINE_BYTES
 from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
 from common.query.levels import level_fields
-from common.query.sources import JOB
+from common.query.sources import JOB, may_be_label
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
     NO_FIELDS,
@@ -48,12 +48,14 @@ class Inference:
         timestamps: reads times without an offset or a year.
         msg_field, time_field: the members with the text and the time, if the user has named them; as in RecordShape.
         has_batches: a line may be a batch or a request. If not, each entry is one record, and none is an error.
+        may_be_shipped: a shipper may have written the objects, so that `job` may be its label.
     """
 
     timestamps: Timestamps = field(default_factory=Timestamps)
     msg_field: str = ""
     time_field: str = ""
     has_batches: bool = True
+    may_be_shipped: bool = True
 
     def of_entries(self, entries: Iterable[LogEntry]) -> Iterator[Inferred]:
         """The records of the entries of a log file; a line that only resembles JSON is text."""
@@ -97,6 +99,8 @@ class Inference:
             record = self.of_object(json_in(value) or {"msg": line_of(value)} if isinstance(value, str) else value)
             if isinstance(record, LogRecord):
                 record.shared = shared
+                if isinstance(value, str):  # a line, whose members no shipper has written
+                    record.has_job_of_line = True
                 if time and not record.time:
                     record.time = self.timestamps.leading(record.text) or time
             are_blank = are_blank and record is None
@@ -125,7 +129,7 @@ class Inference:
             record.time = time
             if time_names:
                 record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
-            record.has_job_of_line = JOB in value and not self._is_job_a_label(value, text_name, time_name)
+            record.has_job_of_line = JOB in value and not (self.may_be_shipped and may_be_label(value[JOB]))
             if written is not time and says_more(written):
                 record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
             elif time_names[1:]:
@@ -135,19 +139,6 @@ class Inference:
             elif text_name == "log":
                 record.reading = Reading.DOCKER
         return record
-
-    def _is_job_a_label(self, members: Mapping[str, object], text_name: str, time_name: str) -> bool:
-        """True if `job` is a shipper's label.
-
-        It is if the request names the text with `msg_field`, or if the object has no level, but a shipper's name for
-        the text or the time.
-        """
-        if not self.has_batches or type(members[JOB]) is not str:  # the collector sends only the lines of applications
-            return False
-        if self.msg_field and text_name == self.msg_field:
-            return True
-        is_shipped = text_name == "log" or Dated.by(time_name, members) is Dated.SHIPPED
-        return is_shipped and not level_fields(tuple(members))
 
     def text_name(self, members: Mapping[str, object]) -> str:
         """The name of the member that holds the text; "" if there is none."""

@@ -49,6 +49,8 @@ class LogFile:
         self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True, may_be_table: bool = True
     ) -> None:
         self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
+        text_column = inference.msg_field and "message"  # a table renames the columns of the text and the time
+        self._row_inference = replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines()
@@ -141,10 +143,7 @@ class LogFile:
             yield from self._inference.of_value(value)
 
     def _of_rows(self, rows: Iterable[dict[str, object]]) -> Iterator[Inferred]:
-        inference = self._inference
-        if inference.msg_field or inference.time_field:  # the table has renamed these columns
-            inference = replace(inference, msg_field=inference.msg_field and "message", time_field="")
-        return map(inference.of_object, rows)
+        return map(self._row_inference.of_object, rows)
 
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
         """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""

@@ -1,8 +1,11 @@
 """Tests of common.formats.plain."""
 
+import itertools
+import time
+
 import pytest
 
-from common.formats.plain import access_line, logfmt_line
+from common.formats.plain import LINE_CHARACTERS, access_line, logfmt_line, pairs_at_end
 
 TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9
 START = f'::1 - - {TIME} "GET /a?b=c HTTP/1.1" 200 5'
@@ -77,3 +80,36 @@ def test_envoy_and_istio_give_the_status_of_every_request(details, end, status, 
     fields, _ = access_line(f'{start}7 9000 22 - "::1,::2" "a "b"" "r1" "shop" "-"{end}')
 
     assert [status, 9000, "/a", "::1", 'a "b"'] == [*map(fields.get, ("status", "bytes", "path", "client", "agent"))]
+
+
+@pytest.mark.parametrize("start", ["declined", '5" disk failed', 'said "a=1 (b" to 5" disk', "got x=1 (y=2) twice:"])
+def test_pairs_at_the_end_are_found_however_they_are_divided(start):
+    values = {"7": 7, '"a, b=c"': "a, b=c", "1,2,3": "1,2,3", "eve": "eve", "YQ==": "YQ==", "[1,2]": "[1,2]"}
+    forms = ("{} {} {}", "{},{},{}", "{}; {};{}", "{} ({}, {})", "{} [{}] ({})", "({},{}) {}", "{{{} {} {}}}")
+    for form, (written, value), end in itertools.product(forms, values.items(), ("", ".")):
+        line = f"{start} {form.format('a=1', f'b={written}', 'c=x')}{end}"
+        assert {"a": 1, "b": value, "c": "x"} == pairs_at_end(line), line
+
+
+@pytest.mark.parametrize(
+    ("line", "fields"),
+    [
+        ("bound dn=cn=a,dc=b", {"dn": "cn=a,dc=b"}),
+        ("got path=/a,admin=true url=http://b/c;d=1", {"path": "/a,admin=true", "url": "http://b/c;d=1"}),
+        ("got method=GET,path=/a,status=200", {"method": "GET", "path": "/a", "status": 200}),
+        ("called a=1 f(b=2)", {"b": 2}),
+        ("called a=1 (with b=2)", {"b": 2}),
+        ("called a=f(b=2)", {"a": "f(b=2)"}),
+        ("waiting for a=b...", {"a": "b..."}),
+        *((line, {}) for line in ("a=1 (again)", 'said "never closed a=1', 'said "a (b=1)', "x WHERE a=1 (b=2)")),
+    ],
+)
+def test_what_only_resembles_a_further_pair_is_none(line, fields):
+    assert fields == pairs_at_end(line)
+
+
+@pytest.mark.parametrize("piece", ["a=1,", "a=[,", "(a=1) ", ",a", '5" ', "a=',"])
+def test_the_pairs_of_a_long_line_take_linear_time(piece):
+    start = time.process_time()
+    pairs_at_end(f"x b={piece * (LINE_CHARACTERS // len(piece) - 9)} (c=1)")
+    assert time.process_time() - start < 2

@@ -25,6 +25,13 @@ def ingest(http, *lines, **fields):
     assert 200 == http.simulate_post("/v1/ingest", body="\n".join(lines), params=params).status_code
 
 
+def seal(system):
+    for node in system.nodes.values():
+        node.journal.engine.sizes = SegmentLimits(indexed_rows=0)
+        node.journal.maintenance.sealing = True
+        asyncio.run(node.journal.engine.sealer.seal_all())
+
+
 def names(get, by="@service"):
     return dict(get("table", q=f"| stats count() by {by}")["rows"])
 
@@ -75,14 +82,43 @@ def test_a_job_names_a_service_only_as_a_label(system, http, get, store):
     expected = {None: 4, "worker": 4, "shipped": 1, "stored earlier": 1}
 
     assert expected == names(get)
-    for node in system.nodes.values():
-        node.journal.engine.sizes = SegmentLimits(indexed_rows=0)
-        node.journal.maintenance.sealing = True
-        asyncio.run(node.journal.engine.sealer.seal_all())
+    seal(system)
     assert expected == names(get)
     assert 2 == len(get("messages", q="job=4711")["messages"])
     labels = http.simulate_get("/loki/api/v1/label/service_name/values?start=2025-11-01T00:00:00Z").json["data"]
     assert {"unknown_service", "worker", "shipped", "stored earlier"} == set(labels)
+
+
+def test_the_job_of_a_posted_object_names_a_service_unless_it_is_an_id(http, get):
+    labels = ["billing", "shop/api", "node-exporter", "k8s-web-2", "facade"]
+    jobs = [*labels, 7, "42", "a4711", "mail-20251124", "9f3c2ab", "f81d4fae-7dec-11d0-a765-00a0c91e6bf6"]
+    records = [{"log": "done", "date": 1_764_057_600, "level": "info", "job": job} for job in jobs]
+    http.simulate_post("/v1/ingest", json=records)
+    http.simulate_post("/v1/ingest", body="\n".join(map(json.dumps, records)), content_type="application/x-ndjson")
+
+    assert {None: 12, **dict.fromkeys(labels, 2)} == names(get)
+
+
+def test_the_job_of_a_table_or_of_a_line_in_a_batch_names_no_service(http, get):
+    ingest(http, "timestamp,message,job", "2025-11-24T08:00:00Z,done,mail")
+    http.simulate_post("/v1/ingest", json={"lines": ['{"msg":"done","job":"mail"}']})
+
+    assert {None: 2} == names(get)
+
+
+def test_coloured_values_are_computed_and_name_the_same_service(system, get, store):
+    values = {"took": "70", "wait": "2s", "size": "1kB", "service": "shop", "host": "web"}
+    store([values, {name: f"{RED}{value}{RESET}" for name, value in values.items()}])
+
+    def check():
+        q = "| math took * 2 as twice | stats sum(twice), sum(seconds(wait)), sum(bytes(size)) by @service, @host"
+        assert [["shop", "web", 280, 4, 2_000]] == get("table", q=q)["rows"]
+        assert {"shop": 2} == names(get)
+        assert [140] == [step["stats"]["sum"] for step in get("counts", q="@host=web", of="took", step="all")["counts"]]
+
+    check()
+    seal(system)
+    check()
 
 
 @pytest.mark.parametrize(
@@ -142,3 +178,13 @@ def test_rules_and_live_streams_match_across_colours(q):
 
     assert [True] == rules.matches(search)[1].to_pylist()
     assert Matcher(search).matches(message)
+
+
+def test_logql_reads_no_number_in_a_pushed_value_with_colours(http):
+    values = [[f"176405760{second}000000000", f"took={took}"] for second, took in enumerate(("70", f"{RED}70{RESET}"))]
+    http.simulate_post("/loki/api/v1/push", json={"streams": [{"stream": {"job": "a"}, "values": values}]})
+    query = '{job="a"} | logfmt | took > 50 | __error__=""'
+    params = {"query": query, "start": "2025-11-25T07:00:00Z", "end": "2025-11-25T09:00:00Z"}
+
+    streams = http.simulate_get("/loki/api/v1/query_range", params=params).json["data"]["result"]
+    assert ["took=70"] == [line for stream in streams for _, line in stream["values"]]
