@@ -1,7 +1,7 @@
 """What syslog, Docker Compose, Heroku and container runtimes put before a line, and the fields that it gives."""
 
 import re
-from collections.abc import Container
+from dataclasses import dataclass, field
 from functools import lru_cache
 
 from common.formats.plain import LINE_CHARACTERS
@@ -41,6 +41,7 @@ WITHOUT_COLON = lazy_regex(
 MAY_NAME_HOST = r"(?i)^(?:<\d+>|(?:[a-z]{3} +\d+ |\d+-\d+-\d+t)[\d:.z+-]+ (?:[^ ]+ )?[^ ]+(?:[\w. ]*\[\d+\]|:))"
 MAY_NAME_SERVICE = rf"{MAY_NAME_HOST}|^[\w.-]+ +\| "
 _FIELDS = ("host", "program", "process", "container", "time", "stream", "syslog.msgid")
+_WITHOUT_PID = ("kernel", "sudo", "su")  # programs that never give their process id
 _SEVERITIES = 8  # the priority of syslog is its facility times this, plus its severity
 _FACILITIES = (
     *("kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp"),
@@ -60,7 +61,9 @@ _SENTENCE = lazy_regex(
     r"|size|count|time|duration|result|code|name|id|path|file|dir|target|version|value|space|average|[\d.]+)",
     re.IGNORECASE,
 )
-# Without a colon, a first word counts as a host only if nothing else is named so. A file or a logger has dots, too.
+# A machine's role and number. Other names may as well start a sentence, as in `sha256 mismatch` or `localhost refused`.
+_NUMBERED_MACHINE = lazy_regex(r"(?:[a-z]+-){0,2}(?:web|www|app|db|srv|server|host|vm|mail|ip)-?\d[a-z\d.-]*")
+# The names that count as hosts in what syslog has written or sent. A file or a logger has dots, too.
 _USUAL_HOST = lazy_regex(
     r"(?!(?:worker|thread|pool|process|job|task|step|req|request|order|user|item|batch|run|port|eth|http|ipv|[sv])"
     r"[-_]?\d)[a-z][a-z-]*\d[a-z\d-]*"
@@ -75,13 +78,32 @@ _PROSE = lazy_regex(
     re.IGNORECASE,
 )
 _REPLICA = lazy_regex(r"[a-z][\w.-]*[-_]\d{1,3}")
+KNOWN_HOSTS = 1_000  # limit on the names that are learnt from one source
 
 
-def split_prefix(line: str, hosts: Container[str] = ()) -> tuple[str, dict[str, str]]:
-    """A line without its prefix, and the fields of that. A level, as in `ERROR | x`, is part of no prefix.
+@dataclass(slots=True)
+class Hosts:
+    """What is known about the machines in the prefixes of one source of lines.
 
-    `hosts` are names that are known to be those of machines.
+    Attributes:
+        names: those that are certainly machines.
+        is_syslog: whether a syslog daemon has written the source; None if nothing tells, as for an upload.
     """
+
+    names: set[str] = field(default_factory=set)
+    is_syslog: bool | None = None
+
+    def learn(self, host: str, line: str) -> None:
+        """Remember the host of a line, unless it may be an ordinary word."""
+        if host not in self.names and len(self.names) < KNOWN_HOSTS and certain_host(line):
+            self.names.add(host)
+
+
+NO_HOSTS = Hosts()  # is never changed
+
+
+def split_prefix(line: str, hosts: Hosts = NO_HOSTS) -> tuple[str, dict[str, str]]:
+    """A line without its prefix, and the fields of that. A level, as in `ERROR | x`, is part of no prefix."""
     if line[:1] == "{":
         return line, {}
     if bare := _without_colon(line, hosts):
@@ -111,7 +133,17 @@ def names_in(line: str) -> tuple[str | None, str | None]:
     return container or app or tag or program or title, hostname or host
 
 
-def is_unmistakable(line: str, hosts: Container[str] = ()) -> bool:
+def certain_host(line: str) -> str | None:
+    """The host in a prefix that no sentence resembles, such as `TIME host program[7]:`."""
+    if not (match := PREFIX.match(line, 0, LINE_CHARACTERS)) or not (host := names_in(line)[1]):
+        return None
+    if match["hostname"]:
+        return host
+    has_sign = match["pid"] or match["title"] or match["program"] in _WITHOUT_PID
+    return host if (has_sign or (match["priority"] and not host.istitle())) and not _is_prose(f"{host} -") else None
+
+
+def is_unmistakable(line: str, hosts: Hosts = NO_HOSTS) -> bool:
     """False if the prefix of a line may be ordinary text, as in `TIME backup failed: no space` or `name | size`.
 
     Syslog needs its priority, or two of three signs: a time as daemons write it, a process id, and names that do not
@@ -122,24 +154,26 @@ def is_unmistakable(line: str, hosts: Container[str] = ()) -> bool:
     return bool((match := PREFIX.match(line, 0, LINE_CHARACTERS)) and _is_unmistakable(match))
 
 
-def names_host(match: re.Match[str], hosts: Container[str]) -> bool:
+def names_host(match: re.Match[str], hosts: Hosts) -> bool:
     """True if there is evidence that the two words in a match of WITHOUT_COLON are a host and a program."""
     priority, stamp, host, program = match.group("bare_priority", "bare_stamp", "bare_host", "bare_program")
     has_cookie = "@cee:" in match[0]
-    if has_cookie or host in hosts:
+    if has_cookie or host in hosts.names:
         is_host = host not in ("stdout", "stderr")
     elif priority:  # RFC 3164 has the host here, but some devices leave it out
         is_word = host.istitle() or _NOT_A_HOST.fullmatch(host) or _is_prose(f"{host} -")
         is_host = bool(_USUAL_HOST.fullmatch(host)) or not is_word
+    elif hosts.is_syslog is False or not _OF_DAEMON.fullmatch(stamp):
+        return False
     else:
-        is_host = bool(_USUAL_HOST.fullmatch(host) and _OF_DAEMON.fullmatch(stamp))
+        is_host = bool(_NUMBERED_MACHINE.fullmatch(host) or (hosts.is_syslog and _USUAL_HOST.fullmatch(host)))
     if not is_host or _is_false(priority, host, program, None, has_pid=False):
         return False
     has_title = (usual := PREFIX.match(match.string, 0, LINE_CHARACTERS)) and usual["title"]
     return has_cookie or not (has_title or _is_prose(f"- {program}"))
 
 
-def _without_colon(line: str, hosts: Container[str]) -> re.Match[str] | None:
+def _without_colon(line: str, hosts: Hosts) -> re.Match[str] | None:
     match = WITHOUT_COLON.match(line, 0, LINE_CHARACTERS)
     return match if match and names_host(match, hosts) else None
 
@@ -181,7 +215,7 @@ def _is_unmistakable(match: re.Match[str]) -> bool:
     if not program or _NOT_A_HOST.fullmatch(host):
         return False
     is_of_daemon = bool(_OF_DAEMON.fullmatch(match["stamp"]))
-    has_pid = bool(match["pid"] or match["title"]) or program in ("kernel", "sudo", "su")  # these never give theirs
+    has_pid = bool(match["pid"] or match["title"]) or program in _WITHOUT_PID
     return (is_of_daemon and has_pid) or bool(
         (is_of_daemon or has_pid) and host and not _SENTENCE.fullmatch(f"{host} {program}")
     )

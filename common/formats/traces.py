@@ -14,12 +14,14 @@ from typing import NamedTuple
 
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL
+from common.formats.prefixes import split_prefix
 from common.formats.timestamps import Timestamps, starts_with_timestamp
 from common.regex import lazy_regex
 
 HELD_LINES = 50  # limit on the lines that are held back in a log without times
 FLAT_LINES = 200  # so many undated lines in a row without indentation are a log of their own, not one entry
 ENTRY_BYTES = 60_000  # a longer entry is split between lines, so that no message is truncated
+DOTNET_INDENT = " " * 6  # of the text that .NET's console logger prints below the level and the category
 
 LevelOf = Callable[[str, Mapping[str, object]], str]  # takes a text and its fields
 
@@ -54,7 +56,7 @@ _UNCAUGHT = lazy_regex('Exception in thread "')
 _FRAME = lazy_regex(r"\s+at (?:\S+\(|.*(?:\)|:\d+)\s*$)|at [\w$./<>]+\(|\s*\.\.\. \d+ (?:more|common frames)")
 _CAUSE = lazy_regex(r"\s*(?:Caused by|Suppressed|Wrapped by): ")
 _INDENTED = lazy_regex(r"\s")
-_DOTNET = lazy_regex(r"(?:trce|dbug|info|warn|fail|crit): \S+\[-?\d++\](?: |$)")
+_DOTNET = lazy_regex(r"(?:trce|dbug|info|warn|fail|crit): (?:\S+\[-?\d++\](?: |$)|\S.*\S\[-?\d++\]$)")
 _SEVERE = lazy_regex(r"(?:WARN|WARNING|ERROR|SEVERE|CRITICAL|FATAL)\b")
 _OWN_ENTRY = lazy_regex(r"\[?\d+[-/.:]\d|.{0,40}\b(?:DEBUG|INFO)\b")
 
@@ -105,6 +107,7 @@ class EntryJoiner:
             traces and crashes are joined.
         time_of_record: the time of a line of JSON or logfmt, in nanoseconds since 1970, if it has one.
         level_of: derives levels, which tell the crash of an unknown runtime from the rest of an entry.
+        entry_bytes: a longer entry is split between lines.
 
     Attributes:
         time_ns: the time of the latest dated line, which undated ones get.
@@ -116,7 +119,9 @@ class EntryJoiner:
         timestamps: Timestamps | None,
         time_of_record: Callable[[str], int | None] = lambda _: None,
         level_of: LevelOf = lambda *_: "",
+        entry_bytes: int = ENTRY_BYTES,
     ) -> None:
+        self._entry_bytes = entry_bytes
         self._timestamps = timestamps
         self._time_of_record = time_of_record
         self._level_of = level_of
@@ -144,7 +149,7 @@ class EntryJoiner:
     def add(self, line: str) -> list[LogEntry]:
         """Take a line without its line end, and return the entries that it completes."""
         size = (len(line) if line.isascii() else len(line.encode(errors="replace"))) + 1
-        if self._bytes and self._bytes + size > ENTRY_BYTES:
+        if self._bytes and self._bytes + size > self._entry_bytes:
             after, entries = self._after, self.flush()
             self._after = after
             return entries + self.add(line)
@@ -153,21 +158,11 @@ class EntryJoiner:
                 self._held.append(line)
                 self._bytes += size
             return []
-        start = line[:_START_CHARACTERS] if line.isascii() and ESCAPE not in line else _start(line)
-        takes_indented = self.is_joining or self._after is _After.DOTNET
-        if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
-            return self._add_undated(line, start, size)  # a time in an indented line is a value
-        time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
-        if time_ns is None:
-            if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
-                self._record, entries, self.is_joining = line, self.flush(), False
-                return [*entries, LogEntry(line)]
-            if not ((":" in start or start[:1] in "[0123456789") and shows_time(start)):
-                return self._add_undated(line, start, size)
-        entries = self.flush()
-        self._lines, self._bytes, self._after = [line], size, _After.LOGGED
-        self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
-        return entries
+        if DOTNET_INDENT in line and self._lines and not self._held and _continues_dotnet(self._lines[0], line):
+            self._lines.append(line)
+            self._bytes += size
+            return []
+        return self._add_text(line, size)
 
     def flush(self) -> list[LogEntry]:
         """The entries that are waiting for further lines, because the input has ended or paused."""
@@ -187,6 +182,23 @@ class EntryJoiner:
     def forget_time(self) -> None:
         """Give undated lines no time until the next dated line."""
         self.time_ns, self._record = None, ""
+
+    def _add_text(self, line: str, size: int) -> list[LogEntry]:
+        start = line[:_START_CHARACTERS] if line.isascii() and ESCAPE not in line else _start(line)
+        takes_indented = self.is_joining or self._after is _After.DOTNET
+        if takes_indented and start.startswith(("  ", "\t")) and self._lines and not self._lines[0][0].isspace():
+            return self._add_undated(line, start, size)  # a time in an indented line is a value
+        time_ns = self._timestamps.leading(start) if self._timestamps and start[:1] != "{" else None
+        if time_ns is None:
+            if ('"' in start or "=" in start or "[" in start) and _RECORD.match(start):
+                self._record, entries, self.is_joining = line, self.flush(), False
+                return [*entries, LogEntry(line)]
+            if not ((":" in start or start[:1] in "[0123456789") and shows_time(start)):
+                return self._add_undated(line, start, size)
+        entries = self.flush()
+        self._lines, self._bytes, self._after = [line], size, _After.LOGGED
+        self.time_ns, self._record, self.is_joining = time_ns, "", self._timestamps is not None
+        return entries
 
     def _add_undated(self, line: str, start: str, size: int) -> list[LogEntry]:
         if self._record and self._timestamps:
@@ -232,6 +244,23 @@ def shows_time(line: str) -> bool:
     """True if a line starts with something like a timestamp. It must then not inherit a neighbour's time."""
     start = _start(line)
     return bool(_UNREAD_TIME.match(start)) or (not start[:1].isspace() and starts_with_timestamp(start))
+
+
+def from_logged_line(text: str) -> str:
+    """An entry from the line on that the program has logged. .NET prints a category, and perhaps scopes, above that."""
+    first, newline, rest = text.partition("\n")
+    if not newline or not first.endswith("]") or not _DOTNET.search(_start(first)):
+        return text
+    lines = (split_prefix(line)[0].strip() for line in rest.split("\n", 2)[:2])
+    return next((line for line in lines if not line.startswith("=> ")), text)
+
+
+def _continues_dotnet(first: str, line: str) -> bool:
+    """True if an entry of .NET and an indented line have the same prefix, as of Compose or syslog, but for its time."""
+    if not first.endswith("]") or line[0].isspace():
+        return False
+    (header, origin), (text, other) = split_prefix(_start(first)), split_prefix(_start(line))
+    return bool(_DOTNET.match(header)) and text.startswith("  ") and origin | {"time": ""} == other | {"time": ""}
 
 
 def _split(first: list[str], undated: list[str], level_of: LevelOf) -> list[list[str]]:

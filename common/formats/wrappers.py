@@ -7,7 +7,7 @@ on whole columns, so the end of this module spells the usual wrappers as RE2 exp
 import enum
 import json
 import re
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import logfmt_line
-from common.formats.prefixes import PREFIX, WITHOUT_COLON, split_prefix
+from common.formats.prefixes import NO_HOSTS, PREFIX, WITHOUT_COLON, Hosts, split_prefix
 from common.formats.values import AS_WINDOWS_1252
 from common.regex import lazy_regex
 
@@ -75,11 +75,11 @@ CRI, JSON, LOGFMT, PLAIN = Syntax
 
 
 def layers(
-    line: str, decode_json: Callable[[str], object], hosts: Container[str] = (), *, skips_colours: bool = False
+    line: str, decode_json: Callable[[str], object], hosts: Hosts = NO_HOSTS, *, skips_colours: bool = False
 ) -> list[Layer]:
     """The layers of a line from the outside in.
 
-    `decode_json` returns a dict if a text is a JSON object. For `hosts`, see `split_prefix`. Even if it
+    `decode_json` returns a dict if a text is a JSON object. Even if it
     `skips_colours`, the message of a line of JSON keeps them, because it may be stored in place of that line.
     """
     result = []

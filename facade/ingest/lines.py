@@ -18,8 +18,9 @@ from typing import Any
 from common.config import Limits
 from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line, pairs_at_end
-from common.formats.prefixes import PREFIX, WITHOUT_COLON, is_unmistakable, names_host
+from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
+from common.formats.traces import from_logged_line
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
     DATA_NAMES,
@@ -50,7 +51,6 @@ from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 ANY_TIME = range(1, 2**63)
 SAME_TIME_NS = 1_000_000  # a member that is closer to the time of its record says nothing more, and is not stored
 HEADER_CHARACTERS = 40  # of a line hold the priority and the time of syslog
-KNOWN_HOSTS = 1_000  # limit on the names that a reader remembers
 FEW_LEVELS = 4  # of objects within objects
 SERILOG_TIME = "@t"  # of its compact format, which leaves out the level Information
 
@@ -89,7 +89,7 @@ class LineReader:
     ) -> None:
         self._timestamps = timestamps or Timestamps()
         self._storable_ns, self._most_fields = storable_ns, most_fields
-        self.hosts: set[str] = set()
+        self.hosts = Hosts()
         self._pairs = PairReader(most_fields, defaults)
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
         self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
@@ -160,6 +160,7 @@ class LineReader:
                 name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
             }
         if "=" in prose or JOB in record.fields:
+            prose = from_logged_line(prose) if "\n" in prose else prose
             self._pairs.read(record, prose, has_job_of_line=record.has_job_of_line or JOB not in given)
         return record
 
@@ -228,8 +229,8 @@ class LineReader:
             self._take_syslog_time(record)  # that of an outer layer
             self._syslog_line = line
         if prefix and (not is_before_text or is_unmistakable(line, self.hosts)):
-            if is_before_text and "host" in prefix and len(self.hosts) < KNOWN_HOSTS:
-                self.hosts.add(prefix["host"])
+            if is_before_text and "host" in prefix:
+                self.hosts.learn(prefix["host"], line)
             self._add(record, prefix)
 
     def _take_syslog_time(self, record: LogRecord) -> None:
@@ -309,18 +310,18 @@ def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]
             prefix[name], prefix[f"prefix.{name}"] = value, prefix[name]
 
 
-def _has_layers(match: re.Match[str] | None, hosts: Container[str]) -> bool:
+def _has_layers(match: re.Match[str] | None, hosts: Hosts) -> bool:
     """True for a match of _MAY_HAVE_FIELDS, unless it is only a time before two ordinary words."""
     return match is not None and (not match["bare_host"] or names_host(match, hosts))
 
 
-def _is_plain(run: RecordRun, hosts: Container[str]) -> bool:
+def _is_plain(run: RecordRun, hosts: Hosts) -> bool:
     """True if reading would change no record."""
     matches = filter(None, map(_MAY_HAVE_FIELDS.match, run.texts))
     if not all(run.times) or any(_has_layers(match, hosts) for match in matches):
         return False
     joined = "".join(run.texts)
-    if ESCAPE in joined or ("=" in joined and any(map(pairs_at_end, run.texts))):
+    if ESCAPE in joined or ("=" in joined and any(map(pairs_at_end, map(from_logged_line, run.texts)))):
         return False
     return SERILOG_TIME not in run.time_fields and not any(map(_may_have_level, run.fields))
 

@@ -5,7 +5,7 @@ All parts have the time of the record and its small fields, so a search by level
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any
+from typing import Annotated, Any
 
 import msgspec
 
@@ -17,14 +17,31 @@ from common.protocol.search import NAME_CHARACTERS
 from common.query.levels import level_of
 from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.jsontext import json_in
+from facade.ingest.maker import ns_of
 from facade.ingest.members import Leaf, leaves_of
-from facade.ingest.records import LogRecord
-from facade.ingest.turns import checkpoint
+from facade.ingest.records import Dated, LogRecord, Reading
+from facade.ingest.turns import checkpoint, slices
 
-PART = "threefold.part"  # such as 2/3
+PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
 SMALL_BYTES = 1_024  # fields up to this size are kept in their order, and larger ones from the smallest on
 SPARE_FIELDS, SPARE_BYTES = 3, 256  # for PART, a level, and a time that cannot be stored
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
+
+
+class CutRecord(msgspec.Struct, frozen=True):
+    """What the rest of a record takes over from its start, which has filled an earlier request."""
+
+    parts: Annotated[int, msgspec.Meta(ge=1, le=2**31, description="Number of its parts so far")]
+    time_ns: Annotated[int, msgspec.Meta(ge=0, description="Its time; 0 for that of its arrival")]
+    fields: Annotated[str, msgspec.Meta(description="Its small fields, as JSON")]
+    is_in_line: Annotated[bool, msgspec.Meta(description="The cut is within a line")]
+
+    def continue_with(self, record: LogRecord) -> None:
+        """Make a record, whose line has not been read, the rest of this one."""
+        fields = json_in(self.fields)
+        record.fields = {**(fields if isinstance(fields, dict) else {}), **record.fields}
+        record.time, record.nearby_time = self.time_ns or None, None
+        record.reading, record.dated = Reading.VERBATIM, Dated.LOGGED
 
 
 class Divider:
@@ -41,15 +58,19 @@ class Divider:
         self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
         self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
 
-    def divided(self, records: list[LogRecord]) -> Iterable[LogRecord]:
+    def divided(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
         """The same records, with the parts of each that does not fit in its place."""
-        if self._encoder.are_ordinary([record.text for record in records], [record.fields for record in records]):
-            return records
-        return (part for record in records for part in self._parts(record))
+        for some in slices(records):
+            if self._encoder.are_ordinary([record.text for record in some], [record.fields for record in some]):
+                yield from some
+            else:
+                yield from (part for record in some for part in self.parts(record))
 
-    def _parts(self, record: LogRecord) -> Iterator[LogRecord]:
+    def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:
+        """The parts of a record. An earlier request has stored `before` of them, and more follow if it `is_cut`."""
         checkpoint()
-        if self._encoder.are_ordinary([record.text], [record.fields]):
+        is_whole = not before and not is_cut
+        if is_whole and self._encoder.are_ordinary([record.text], [record.fields]):
             yield record
             return
         leaves, most_bytes = list(_paced(leaves_of(record.fields))), self._limits.message_bytes
@@ -58,17 +79,30 @@ class Divider:
         if has_room and not self._are_stored_whole(fields, leaves):
             fields, others = self._chosen(leaves, self._free_bytes)
             texts += _pieces(_as_text(others, record.text), most_bytes)
-        if len(texts) == 1:
+        if is_whole and len(texts) == 1:
             yield msgspec.structs.replace(record, fields=fields)
             return
-        repeated, _ = self._chosen(leaves, min(self._free_bytes, most_bytes // 8))
-        if (level := level_of(record.text, fields)) and not level_of("", repeated):  # only the text's start names it
-            repeated.setdefault("level", level)
+        repeated = self._repeated(record.text, fields, leaves)
+        total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
             checkpoint()
             # The first part keeps the key, and no other record's key depends on how many parts there are.
             key, own = (record.key, fields) if number == 1 else (f"{record.key}.{number}", repeated)
-            yield msgspec.structs.replace(record, text=text, fields={**own, PART: f"{number}/{len(texts)}"}, key=key)
+            yield msgspec.structs.replace(
+                record, text=text, fields={**own, PART: f"{before + number}/{total}"}, key=key
+            )
+
+    def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool) -> CutRecord:
+        """What the rest of a record needs, after so many parts."""
+        fields = json_of(self._repeated(record.text, record.fields, list(_paced(leaves_of(record.fields)))))
+        return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line)
+
+    def _repeated(self, text: str, fields: Mapping[str, Any], leaves: list[Leaf]) -> dict[str, Any]:
+        """The fields of each part but the first."""
+        repeated, _ = self._chosen(leaves, min(self._free_bytes, self._limits.message_bytes // 8))
+        if (level := level_of(text, fields)) and not level_of("", repeated):  # only the text's start names it
+            repeated.setdefault("level", level)
+        return repeated
 
     def _are_stored_whole(self, fields: Mapping[str, Any], leaves: list[Leaf]) -> bool:
         """True if no name and no value would be truncated, even beside PART. Excess fields may go into REST."""

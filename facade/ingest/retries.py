@@ -11,6 +11,9 @@ from contextlib import suppress
 from typing import Any
 
 from common.config import Limits
+from common.formats.colours import ESCAPE
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.prefixes import WITHOUT_COLON
 from common.formats.timestamps import CLOCK_NAMES
 from common.formats.wrappers import TEXT_NAMES, TIME_NAMES, unwrapped
 from common.protocol.content import MESSAGE_BYTES, Message, text_bytes
@@ -87,6 +90,8 @@ def same_document(retry: Message, stored: Message | None, limits: Limits) -> Mes
         record = LineReader().read(LogRecord(retry.msg, kept, time_field=time_field, reading=reading))
         if _undated(encoder.encode_one(record.text, record.fields)[1]) == _undated(retry.fields):
             return retry._replace(msg=stored.msg, fields=stored.fields)
+    if _lacks_prefix(retry, stored, encoder) or _lacks_prefix(stored, retry, encoder):
+        return retry._replace(msg=stored.msg, fields=stored.fields)
     if _is_crowded_version(retry.fields, _without_notes(stored.fields)) or _is_misread(retry, stored, encoder):
         return retry._replace(msg=stored.msg, fields=stored.fields)
     return same_record(retry, stored)
@@ -170,6 +175,22 @@ def _one_value_each(text: str, is_displaced: Callable[[str], bool] = lambda _nam
     return line_of(json.loads(text, object_pairs_hook=without_repeats))
 
 
+def _lacks_prefix(message: Message, other: Message, encoder: FieldEncoder) -> bool:
+    """True if a message would be like the other, had an earlier line of its request named the host in its prefix."""
+    if not (bare := WITHOUT_COLON.search(other.msg, 0, LINE_CHARACTERS)):
+        return False
+
+    def of_line(*hosts: str) -> set[tuple[str, str]]:
+        reader = LineReader()
+        reader.hosts.names.update(hosts)
+        return _undated(encoder.encode_one(other.msg, reader.read(LogRecord(other.msg, {})).fields)[1])
+
+    fields, other_fields = _undated(message.fields), _undated(other.fields)
+    with_host, without_host = of_line(bare["bare_host"]), of_line()
+    is_read_otherwise = with_host != without_host and fields - other_fields <= without_host
+    return is_read_otherwise and other_fields - fields <= with_host
+
+
 def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
     """True if two messages differ only in fields that their text gives, which 0.3.0 may have read wrongly."""
     text, given, kept = retry.msg, _undated(retry.fields), _undated(stored.fields)
@@ -177,7 +198,9 @@ def _is_misread(retry: Message, stored: Message, encoder: FieldEncoder) -> bool:
     names = {name for name, _ in of_line} | ({"method", "path", "status", "bytes"} if '] "' in text else set())
     agreed = {name for name, _ in given & kept}
     return given - kept <= of_line and all(
-        name not in agreed and (name in names or f" {name}=" in text) for name, _ in kept - given
+        (name not in agreed and (name in names or f" {name}=" in text))
+        or (ESCAPE in value and value in text)  # 0.4.0 kept the colours of a pair
+        for name, value in kept - given
     )
 
 

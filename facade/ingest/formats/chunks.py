@@ -23,10 +23,10 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from common.config import Limits
 from common.errors import RequestError, TooLargeError
 from common.formats.decoding import text_lines
-from common.formats.prefixes import names_in
+from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
-from common.formats.traces import ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
-from facade.ingest.arrivals import with_storable_times
+from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
+from facade.ingest.arrivals import Arrivals
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
@@ -34,7 +34,7 @@ from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import StorableTimes
-from facade.ingest.parts import Divider, word_end
+from facade.ingest.parts import CutRecord, Divider, word_end
 from facade.ingest.records import Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint, slices
 
@@ -46,6 +46,10 @@ KEY_TIME = 12  # characters at the start of a key, which make keys ascend
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
+_SYSLOG_NAME = re.compile(
+    r"(?:syslog|/remote\b|/messages\b)[^/]*$|/var/log/(?:r?syslog|remote|hosts)[^/]*/"
+    r"|/var/log/(?:auth|cron|daemon|debug|kern|local\d|mail|maillog|secure|user)\b[^/]*$"
+)
 _DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash of any runtime joined
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
 # A piece of a container's long line, or an indented line.
@@ -79,11 +83,12 @@ class FileChunk(Struct, frozen=True):
             Meta(
                 ge=0,
                 description="Number of its first bytes or entries that were not seen arriving; by default all. "
-                "Only these are rejected if they are older than retention.",
+                "Only these keep an old time, and are rejected if they are older than retention.",
             ),
         ]
         | UnsetType
     ) = UNSET
+    cut: CutRecord | UnsetType = UNSET  # from the result of the file's previous chunk
 
 
 class CollectRequest(Struct, frozen=True):
@@ -101,6 +106,8 @@ class ChunkResult(Struct):
     refused: Annotated[str, Meta(description="Why the whole file is no log")] | UnsetType = UNSET
     rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
+    ends_backlog: Annotated[bool, Meta(description="It has a recent record, so no backlog follows")] | UnsetType = UNSET
+    cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
 
 
 class ChunkReader:
@@ -134,13 +141,11 @@ class ChunkReader:
         for chunk in self._chunks:
             checkpoint()
             self.results.append(result := ChunkResult())
-            divider = Divider(self._limits, chunk.fields, self._defaults)
-            for records in slices(self._of_chunk(chunk, result, storable)):
-                for parts in slices(divider.divided(records)):
-                    run = RecordRun.of(parts)
-                    run.is_read = True
-                    count += len(parts)
-                    yield run
+            for parts in slices(self._of_chunk(chunk, result, storable)):
+                run = RecordRun.of(parts)
+                run.is_read = True
+                count += len(parts)
+                yield run
             self._ends.append(count)
 
     def reject(self, index: int, reason: str) -> None:
@@ -151,14 +156,17 @@ class ChunkReader:
     def _of_chunk(self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes) -> Iterator[LogRecord]:
         reader = LineReader(self._inference.timestamps, storable, self._limits.fields, self._defaults)
         if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
-            reader.hosts |= {own_host, own_host.partition(".")[0]}
+            reader.hosts.names |= {own_host, own_host.partition(".")[0]}
+        divider = Divider(self._limits, chunk.fields, self._defaults)
 
-        def records(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
-            read = self._read(items, reader, chunk.fields)
-            return with_storable_times(read, storable, backlog) if storable.days else read
+        def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
+            arrivals = Arrivals(storable, backlog)
+            yield from arrivals.dated(self._read(items, reader, chunk.fields))
+            if chunk.backlog and arrivals.has_recent:
+                result.ends_backlog = True
 
         if chunk.entries:
-            yield from records(*self._of_entries(chunk, result))
+            yield from divider.divided(dated(*self._of_entries(chunk, result)))
         if chunk.data:
             try:
                 file = _GrowingFile(chunk, self._inference)
@@ -166,9 +174,11 @@ class ChunkReader:
                 result.refused = str(error)
                 return
             result.taken = file.complete_bytes()
-            reader.hosts |= file.hosts()
-            backlog = file.backlog_records(result.taken) if storable.days else 0
-            yield from records(file.records(chunk.data[: result.taken]), backlog)
+            file.show_hosts(reader.hosts)
+            records = dated(
+                file.continued(file.records(chunk.data[: result.taken])), file.backlog_records(result.taken)
+            )
+            yield from file.divided(records, divider, result)
 
     def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
         """An item for each entry that is complete, and how many of them are backlog."""
@@ -177,7 +187,7 @@ class ChunkReader:
             checkpoint()
             texts.append("\n".join(_decoded(entry.rstrip(b"\0\r\n"))))
             values.append(value if isinstance(value := json_in(texts[-1]), dict) else None)
-        joined = join_entries(values, is_open=chunk.end == "open")
+        joined = join_entries(values, is_open=chunk.end == "open", entry_bytes=BODY_BYTES)
         result.left = joined.left or UNSET
         items: list[Item] = []
         for index, value in joined.values.items():
@@ -222,15 +232,23 @@ class _GrowingFile:
         found = Table.find(self._lines(head) if chunk.is_first else self._head, inference.timestamps, ("", ""))
         self._is_table = bool(found and (found[0] == 0 or _TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:])))
         self._table_head = self._head if self._is_table else []
+        self._earlier = chunk.cut if chunk.cut and (chunk.cut.is_in_line or chunk.data[:1].isspace()) else None
+        # `complete_bytes` may end within an entry that fills the chunk, or even within a line.
+        self._is_cut = self._is_cut_in_line = False
 
-    def hosts(self) -> set[str]:
-        """The machines that the first lines of the file name in their prefixes."""
-        return {host for line in self._head[:FLAT_LINES] if (host := names_in(line)[1])}
+    def show_hosts(self, hosts: Hosts) -> None:
+        """Add what the name and the first lines of the file tell about its prefixes."""
+        lines = self._head[:FLAT_LINES] or self._lines(self._chunk.data[:1_024])[:1]
+        named = list(map(certain_host, lines))
+        hosts.names.update(filter(None, named))
+        hosts.is_syslog = any(named[:1]) or bool(_SYSLOG_NAME.search(self._chunk.fields.get(PATH, "")[-255:]))
 
     def backlog_records(self, taken: int) -> float:
         """How many of the records in the first `taken` bytes were not seen arriving."""
         if self._chunk.backlog is UNSET or self._chunk.backlog >= taken:
             return math.inf
+        if not self._chunk.backlog:
+            return 0
         items = self.records(self._chunk.data[: self._chunk.backlog])
         return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
 
@@ -248,12 +266,40 @@ class _GrowingFile:
             cut = self._last_entry(offsets, 0, 0)
         if cut or end == "open":
             return cut
+        self._is_cut_in_line = not count
+        last_lines = offsets[-3:]  # the unfinished one, and the two before it
+        self._is_cut = not count or any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines)
         return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else word_end(data))
 
     def records(self, data: bytes) -> Iterator[Item]:
         file = self._new_file(data)
         yield from self._add(file, data)
         yield from file.end()
+
+    def continued(self, items: Iterator[Item]) -> Iterator[Item]:
+        """The same items, of which the first may be the rest of a record of the previous chunk."""
+        for first in itertools.islice(items, 1):
+            if self._earlier and isinstance(first, LogRecord):
+                self._earlier.continue_with(first)
+            yield first
+        yield from items
+
+    def divided(self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult) -> Iterator[LogRecord]:
+        """The parts of the records, numbered across chunks. `result` is told if the last record is cut."""
+        before = self._earlier.parts if self._earlier else 0
+        if not self._is_cut:
+            for first in itertools.islice(records, 1):
+                yield from divider.parts(first, before)
+            yield from divider.divided(records)
+            return
+        all_records = list(records)  # usually one
+        for record in all_records:
+            is_last = record is all_records[-1]
+            parts = list(divider.parts(record, before, is_cut=is_last))
+            if is_last:
+                result.cut = divider.cut_record(record, before + len(parts), is_in_line=self._is_cut_in_line)
+            before = 0
+            yield from parts
 
     def _line_offsets(self) -> list[int]:
         """Zero, and the offset after each line end."""
@@ -273,9 +319,11 @@ class _GrowingFile:
             return 0 if _CONTINUED.search(data) else near
         for index in range(len(offsets) - 1)[-LAST_LINES : -2 * LAST_LINES : -1]:
             line = "".join(self._lines(data[offsets[index] : offsets[index + 1]]))
-            if line.startswith('{"') or self._is_dated(line):
+            if line.startswith('{"') or (DOTNET_INDENT not in line and self._is_dated(line)):
                 return index
-        return near
+        around = data[max(0, offsets[near] - ENTRY_BYTES) : offsets[near] + ENTRY_BYTES]
+        may_be_in_trace = any(indent in around for indent in (b"\n ", b"\n\t", b"\n#", DOTNET_INDENT.encode()))
+        return 0 if may_be_in_trace else near
 
     def _is_dated(self, line: str) -> bool:
         return bool(line[:1].strip() and LineReader(self._inference.timestamps).read(LogRecord(line, {})).time)
@@ -305,7 +353,7 @@ class _GrowingFile:
 
     def _new_file(self, data: bytes) -> LogFile:
         """A parser for these bytes, in the state that the head of the file leaves."""
-        file = LogFile(self._inference, LineCounts(), may_be_table=self._is_table)
+        file = LogFile(self._inference, LineCounts(), may_be_table=self._is_table, entry_bytes=BODY_BYTES)
         if self._table_head:
             _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
         elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):

@@ -47,9 +47,10 @@ def joined(values: Iterable[object]) -> Iterator[object]:
 class ContainerLines:
     """Takes JSON values one at a time, and yields those that are complete. Only lines of containers are changed."""
 
-    def __init__(self) -> None:
+    def __init__(self, entry_bytes: int = ENTRY_BYTES) -> None:
+        self._entry_bytes = entry_bytes
         self._pieces: dict[str, tuple[Line, list[str], int]] = {}  # by stream: the first piece, all texts, their length
-        self._joiner = EntryJoiner(None)
+        self._joiner = EntryJoiner(None, entry_bytes=entry_bytes)
         self._waiting: deque[Line] = deque()  # the lines in the joiner, except blank ones
         self._stream: Line | None = None  # of these lines
         self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
@@ -69,7 +70,7 @@ class ContainerLines:
         key = repr(_stream(value))
         first, texts, length = self._pieces.get(key) or (value, [], 0)
         size = len(text.encode(errors="replace"))
-        if texts and length + size > (JSON_BYTES if texts[0].startswith("{") else ENTRY_BYTES):
+        if texts and length + size > (JSON_BYTES if texts[0].startswith("{") else self._entry_bytes):
             yield from self._finish(key)
             first, texts, length = value, [], 0
         texts.append(text)

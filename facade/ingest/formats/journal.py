@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from common.formats.traces import EntryJoiner
+from common.formats.traces import ENTRY_BYTES, EntryJoiner
 from facade.ingest.formats.containers import TRACE_GAP_NS
 from facade.ingest.turns import checkpoint
 
@@ -32,7 +32,7 @@ class _Line(Struct):
     is_unfinished: bool
 
 
-def join_entries(values: Sequence[Any], *, is_open: bool) -> JoinedEntries:
+def join_entries(values: Sequence[Any], *, is_open: bool, entry_bytes: int = ENTRY_BYTES) -> JoinedEntries:
     """Join the printed lines among JSON values, and keep all others. More may follow if the input `is_open`."""
     complete: dict[int, Any] = {}
     bursts: dict[str, list[list[_Line]]] = {}  # by stream; a pause starts the next burst
@@ -47,7 +47,7 @@ def join_entries(values: Sequence[Any], *, is_open: bool) -> JoinedEntries:
     for stream in bursts.values():
         for burst in stream:
             may_continue = is_open and burst is stream[-1] and abs(now_ns - burst[-1].time_ns) <= TRACE_GAP_NS
-            for text, indexes, is_last in _entries(burst):
+            for text, indexes, is_last in _entries(burst, entry_bytes):
                 if is_last and may_continue:
                     left += indexes
                     continue
@@ -88,9 +88,9 @@ def _add(bursts: list[list[_Line]], line: _Line) -> None:
         bursts[-1].append(line)
 
 
-def _entries(burst: list[_Line]) -> Iterator[tuple[str, list[int], bool]]:
+def _entries(burst: list[_Line], entry_bytes: int) -> Iterator[tuple[str, list[int], bool]]:
     """The text and the indexes of each entry, and whether a further line could change it."""
-    joiner, start = EntryJoiner(None), 0
+    joiner, start = EntryJoiner(None, entry_bytes=entry_bytes), 0
     for line in (*burst, None):
         checkpoint()
         for entry in joiner.add("".join(line.pieces)) if line else joiner.flush():

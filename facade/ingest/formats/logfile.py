@@ -6,7 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from common import times
-from common.formats.traces import EntryJoiner, LogEntry, shows_time
+from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
 from facade.ingest.formats.containers import ContainerLines, cri_line
 from facade.ingest.formats.delimited import Table
@@ -40,20 +40,27 @@ class LogFile:
         counts: is added to.
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
         may_be_table: one of the first lines may be a header.
+        entry_bytes: a longer entry is split between lines.
 
     Attributes:
         latest_time: the time of the last dated record.
     """
 
     def __init__(
-        self, inference: Inference, counts: LineCounts, *, joins_containers: bool = True, may_be_table: bool = True
+        self,
+        inference: Inference,
+        counts: LineCounts,
+        *,
+        joins_containers: bool = True,
+        may_be_table: bool = True,
+        entry_bytes: int = ENTRY_BYTES,
     ) -> None:
         self._inference, self._counts, self._joins_containers = inference, counts, joins_containers
         text_column = inference.msg_field and "message"  # a table renames the columns of the text and the time
         self._row_inference = replace(inference, msg_field=text_column, time_field="", may_be_shipped=False)
-        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of)
+        self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes)
         self._reader = LineReader(inference.timestamps)
-        self._containers = ContainerLines()
+        self._containers = ContainerLines(entry_bytes)
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = self._is_in_container = False

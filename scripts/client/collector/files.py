@@ -67,6 +67,10 @@ class Files(Source):
             stream, data = self._tracker.streams[stream_id], base64.b64decode(chunk["data"])
             self._offered[stream] = [stream.offset + len(data), chunk["end"]]
             stream.advance(data[: result["taken"]])
+            if result["taken"]:
+                self._tracker.set_cut(stream, result.get("cut"))
+            if result.get("ends_backlog"):
+                self._tracker.end_backlog(stream)
             if "refused" in result:
                 stream.is_refused = True
                 self._reports.unreadable(stream.path, result["refused"])
@@ -102,7 +106,7 @@ class Files(Source):
             data = data[: len(data) // 2]
         if "container_id" in stream.fields:  # it may have been renamed
             stream.fields |= fields_of(stream.label)
-        return data, {
+        chunk: Chunk = {
             "data": encoded(data),
             "head": encoded(b"".join(head.splitlines(keepends=True)[:HEAD_LINES])),
             "is_first": stream.offset == stream.start,
@@ -110,6 +114,9 @@ class Files(Source):
             "fields": stream.fields,
             "backlog": self._tracker.backlog_bytes(stream),
         }
+        if cut := self._tracker.cuts.get(stream.id):
+            chunk["cut"] = cut
+        return data, chunk
 
     def _end(self, file: OpenFile, stream: Stream) -> str:
         """What the end of a file means: see `FileChunk.end` in the server."""

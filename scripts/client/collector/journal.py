@@ -85,7 +85,8 @@ class Journal(QueuedSource):
         sent = batch.chunks[0]["entries"]
         self._left = [sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :]
         self._stored |= batch.position
-        if batch.chunks[0].get("backlog", len(sent)) < len(sent):  # from here on, an old time is that of a wrong clock
+        has_new_entries = batch.chunks[0].get("backlog", len(sent)) < len(sent)
+        if has_new_entries or results[0].get("ends_backlog"):  # from here on, an old time is that of a wrong clock
             for folder in self._backlogs.keys() & batch.position.keys():
                 del self._backlogs[folder]
                 self._state.set("journal backlogs", self._backlogs)

@@ -60,6 +60,7 @@ class Tracker:
         self.streams = {saved["id"]: Stream(**saved) for saved in state.load_all("stream ")}
         # Where each backlog ends, by the id of its stream. It is no part of a Stream, so 0.4.0 can read the state.
         self._backlogs: dict[str, int] = state.load("backlogs", {})
+        self.cuts: dict[str, object] = state.load("cuts", {})  # by the id of a stream, for the same reason
         self.homes: dict[OpenFile, Stream] = {}
         self._home_of: dict[Stream, OpenFile] = {}
         self._relatives = copies.Relatives(self.streams.values())
@@ -133,11 +134,24 @@ class Tracker:
     def save(self, stream: Stream) -> None:
         self._state.set(f"stream {stream.id}", vars(stream))
         if not self.backlog_bytes(stream):
-            self._forget_backlog(stream)
+            self.end_backlog(stream)
 
     def backlog_bytes(self, stream: Stream) -> int:
         """How many of the next bytes of a stream were written before the collector first watched for them."""
         return max(0, self._backlogs.get(stream.id, 0) - stream.offset)
+
+    def end_backlog(self, stream: Stream) -> None:
+        """From now on, nothing in a stream is history."""
+        if self._backlogs.pop(stream.id, None) is not None:
+            self._state.set("backlogs", self._backlogs)
+
+    def set_cut(self, stream: Stream, cut: object) -> None:
+        """Save what a server needs for the rest of the record at the offset of a stream; None between two records."""
+        if cut:
+            self.cuts[stream.id] = cut
+        elif self.cuts.pop(stream.id, None) is None:
+            return
+        self._state.set("cuts", self.cuts)
 
     def close(self) -> None:
         while self._files:
@@ -309,10 +323,6 @@ class Tracker:
             return file.version[1] < first_used_ns or first_used_ns == self._first_listing_ns
         return file.created_ns < first_used_ns
 
-    def _forget_backlog(self, stream: Stream) -> None:
-        if self._backlogs.pop(stream.id, None) is not None:
-            self._state.set("backlogs", self._backlogs)
-
     def _settle(self, file: OpenFile, stream: Stream | None) -> None:
         """Give a file a homeless stream, or else a new one."""
         if stream:
@@ -379,7 +389,8 @@ class Tracker:
         for stream in sorted(gone, key=lambda stream: (not stream.is_finished, stream.gone_at))[:-GONE_STREAMS]:
             self._remove_homeless(self.streams.pop(stream.id))
             self._relatives.remove(stream)
-            self._forget_backlog(stream)
+            self.end_backlog(stream)
+            self.set_cut(stream, None)
             self._state.set(f"stream {stream.id}", None)
 
 

@@ -15,7 +15,8 @@ from .reports import Reports
 from .source import HOST, SERVICE, Batch, QueuedSource, entries_chunk
 
 QUEUE_BYTES = 16_777_216
-MESSAGE_BYTES = 65_536  # a longer message is split between words
+MESSAGE_BYTES = 262_144  # a longer message is split between words; each connection may buffer so much
+READ_BYTES = 65_536  # no datagram is longer
 CONNECTIONS = 256  # one more closes the connection that has been silent for longest
 KERNEL_BYTES = 4_194_304  # for bursts of datagrams; net.core.rmem_max may allow less
 READS = 200  # of one socket, before the others get a turn
@@ -160,14 +161,14 @@ class Syslog(QueuedSource):
 
     def _receive_datagrams(self, listener: socket.socket) -> None:
         for _ in range(READS):
-            message, address = listener.recvfrom(MESSAGE_BYTES)
+            message, address = listener.recvfrom(READ_BYTES)
             self._put(message, sys.intern(address[0]))
             if not self._has_room():
                 return
 
     def _receive(self, connection: socket.socket) -> None:
         try:
-            data = connection.recv(MESSAGE_BYTES)
+            data = connection.recv(READ_BYTES)
         except (ConnectionError, TimeoutError):
             data = b""
         if not data:

@@ -96,7 +96,7 @@ def test_ordinary_text_is_no_prefix(line):
 @pytest.mark.parametrize(
     ("start", "host"),
     [
-        *((f"{RSYSLOG} {host}", host) for host in ("web-1", "db01", "mail.example.org", "localhost")),
+        *((f"{RSYSLOG} {host}", host) for host in ("web-1", "db01")),
         (f"{BSD} web1", "web1"),
         (f"<13>{BSD} box", "box"),
         (f"<13>{ISO} 192.0.2.1", "192.0.2.1"),
@@ -117,11 +117,24 @@ def test_any_name_is_a_host_after_another_line_has_shown_that():
     assert ({}, SHOP) == (fields[0], fields[2])
 
 
+def test_a_doubtful_host_does_not_spread():
+    reader = LineReader()
+    reader.read(LogRecord(f"{RSYSLOG} Payment gateway: connected", {}))
+
+    assert {} == reader.read(LogRecord(f"{RSYSLOG} Payment refund issued", {})).fields
+
+
 @pytest.mark.parametrize(
     "text",
     [
         *("payment gateway timeout", "INFO server up", "worker-1 picks job", "web1 is up", "db01 restarted twice"),
         *("shop.orders payment accepted", "app.py config read", "10.0.0.7 alice logs in", "S3 bucket missing"),
+        *(
+            "sha256 mismatch for upload",
+            "oauth2 token refreshed",
+            "localhost connection refused",
+            "example.com lookup x",
+        ),
     ],
 )
 def test_two_words_after_a_time_are_no_host_and_program(text):

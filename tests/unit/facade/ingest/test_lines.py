@@ -129,7 +129,7 @@ def _by_otlp_map(http, lines):
 
 
 def _by_collector(http, lines):
-    chunk = {"data": base64.b64encode("\n".join(lines).encode()).decode(), "backlog": 0}
+    chunk = {"data": base64.b64encode("\n".join(lines).encode()).decode()}
     http.simulate_post("/v1/collect", json={"key": "0" * 32, "chunks": [chunk]})
 
 

@@ -1,10 +1,14 @@
 """Tests of facade.ingest.retries: retries of a record that is stored in another form."""
 
+import json
+
 import pytest
 
 from common import ids
+from common.config import Limits
 from common.protocol.content import Message, canonical
 from facade.ingest.fields import CUT, DROPPED
+from facade.ingest.retries import same_document
 from tests.support.facade import MemorySystem
 
 RECORDS = "/v1/messages?msg_field=msg&key_field=key"
@@ -47,3 +51,20 @@ def test_a_retry_is_replayed_when_the_first_message_is_gone(system, http, path, 
     posted = http.simulate_post(path, json={"msg": "paid", **more}, headers={"Idempotency-Key": "k"})
 
     assert "true" == posted.headers["idempotent-replayed"]
+
+
+def test_a_retry_may_lack_the_neighbour_that_named_its_host():
+    line = "2025-11-04T08:00:01.000123+01:00 pluto billing invoice sent"
+    alone, beside = Message("a", line, '{"n":1}'), Message("b", line, '{"n":1,"host":"pluto","program":"billing"}')
+
+    assert same_document(alone, beside, Limits())
+    assert same_document(beside, alone, Limits())
+    assert not same_document(alone._replace(fields='{"n":2}'), beside, Limits())
+
+
+def test_a_retry_has_no_colours_in_a_pair_that_0_4_0_has_stored():
+    red = "\x1b[31meve\x1b[0m"
+    stored = Message("a", f"msg=hi user={red}", json.dumps({"user": "ada", "user_extracted": red}))
+
+    assert same_document(stored._replace(fields='{"user":"ada","user_extracted":"eve"}'), stored, Limits())
+    assert not same_document(stored._replace(fields='{"user":"bob","user_extracted":"eve"}'), stored, Limits())

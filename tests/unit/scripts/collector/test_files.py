@@ -4,8 +4,9 @@ import gzip
 import json
 import os
 import random
+import textwrap
 import time
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -22,7 +23,7 @@ JAVA = "java.lang.IllegalStateException: no\nsecond line" + "\n\tat a.B.c(B.java
 DATED = [f"{TIME} INFO up", f"{TIME} ERROR failed\n{PYTHON}", f"{TIME} INFO query\nSELECT 1\n\nFROM t", f"{TIME} end"]
 UNDATED = ["up", PYTHON, "INFO next", JAVA, "INFO end"]
 DOTNET = [
-    "info: Shop.Cart[14]\n      up",
+    "info: Shop Cart[14]\n      up",
     "fail: Shop.Cart[13]\n      no\n      System.Exception: no\n         at A.B()",
 ]
 OLD_ROW = "2019-03-01 10:00:00 | order 7"
@@ -42,6 +43,13 @@ SAMPLES = {
         ["a", "b\nc, d\ne", "f", "g"],
     ),
     "dotnet": ("\n".join([*DOTNET, ""]), DOTNET),
+    **{
+        f"dotnet {name}": ("\n".join([*entries, ""]), entries)
+        for name, prefix in (("compose", "api-1  | "), ("syslog", "Nov 24 08:00:00 box api[7]: "))
+        for entries in [
+            [textwrap.indent(entry, prefix) for entry in (DOTNET[0], DOTNET[1] + "\n         at C.D()" * 17)]
+        ]
+    },
     "docker": (
         docker("a\n", LONG) + docker("b\n", "c\n", stream="stderr") + docker(LONG, *f"z\n{PYTHON}\n".splitlines(True)),
         ["a", "b", "c", f"{LONG}{LONG}z", PYTHON],
@@ -245,6 +253,70 @@ def test_the_history_in_a_backlog_ends_with_its_last_old_line_before_a_recent_on
 
     assert sorted(kept) == machine.texts()
     assert "rejected 3" in machine.losses()[0]
+
+
+def test_no_history_follows_a_recent_line_in_later_chunks_or_runs(machine):
+    machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000), retention_days=30))
+    machine.write(f"{datetime.now(UTC).isoformat()} INFO up\n" + f"{OLD_ROW}\n" * 200)
+    for _ in range(12):
+        machine.start()
+        machine.run(1)
+    machine.run()
+
+    assert (201, []) == (len(machine.texts()), machine.losses())
+
+
+def test_without_retention_only_history_and_the_lines_of_an_outage_keep_an_old_time(machine):
+    """A limit on the size would remove the others first."""
+    last_week = f"{datetime.now(UTC) - timedelta(days=7):%Y-%m-%dT%H:%M:%S}"
+    machine.write(f"{OLD_ROW} history\nERROR history\n{OLD_ROW}\n")
+    machine.start()
+    machine.run()
+    machine.write(f"{OLD_ROW} new\nERROR new\n{last_week}Z INFO delayed\n")
+    machine.run()
+
+    assert ["2019", "2019"] == [message["time"][:4] for message in machine.messages("history")]
+    assert [last_week] == [message["time"][:19] for message in machine.messages("delayed")]
+    assert [True, True] == [message["time"] > last_week for message in machine.messages("new")]
+
+
+@pytest.mark.parametrize(("name", "hosts"), [("shop.log", [None, None]), ("remote.log", ["web-1", "mail.example.org"])])
+def test_the_name_of_a_file_tells_whether_two_words_are_host_and_program(machine, name, hosts):
+    machine.write(
+        "".join(f"Nov 24 08:00:00 {host} billing invoice sent\n" for host in ("web-1", "mail.example.org")), name
+    )
+    machine.start()
+    machine.run()
+
+    assert hosts == [message["fields"].get("host") for message in machine.messages()]
+
+
+@pytest.mark.parametrize("prefix", ["", "api-1  | ", "Nov 24 08:00:00 box api[7]: "])
+def test_the_text_of_a_dotnet_entry_gives_its_pairs(machine, prefix):
+    machine.write(textwrap.indent("fail: Shop.Api[0]\n      declined buyer=eve\n      more\n", prefix))
+    machine.start()
+    machine.run()
+
+    assert 1 == len(machine.texts("level=error buyer=eve more"))
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [" word" * 120_000, f"\n\tat {'a' * 990}(A.java:1)" * 90, f"\n\tat {'a' * 990}(A.java:1)" * 600],
+    ids=["line", "trace", "trace over a request"],
+)
+def test_all_parts_of_a_long_entry_have_its_level_and_a_number(machine, rest):
+    machine.write(f"{TIME} WARN failed{rest}\n{TIME} INFO next\n")
+    for _ in range(3):
+        machine.start()
+        machine.run(1)
+    machine.run()
+
+    parts = machine.messages("level=warn")
+    numbers = [part["fields"]["threefold.part"] for part in parts]
+    assert f"{TIME} WARN failed{rest}".split() == " ".join(part["msg"] for part in parts).split()
+    assert list(range(1, len(parts) + 1)) == [int(number.partition("/")[0]) for number in numbers]
+    assert f"{len(parts)}/{len(parts)}" == numbers[-1]
 
 
 @pytest.mark.parametrize("compress", [bytes, gzip.compress])

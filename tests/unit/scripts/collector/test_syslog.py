@@ -33,7 +33,7 @@ def test_framings_may_be_mixed(step):
     [
         [b'<11>failed\nTraceback:\n  File "a"\n<stdin>\n\nValueError\0', b"<11>a\n\tat b\n", b"<14>c\n"],
         [b"5 <b> is a tag\n", b"plain\n"],
-        [b"<1>" + b"word " * 13_106, b"word word\n"],
+        [b"<1>" + b"word " * ((MESSAGE_BYTES - 3) // 5), b"word word\n"],
     ],
     ids=["traces", "no priorities", "words"],
 )
@@ -41,16 +41,16 @@ def test_traces_and_words_stay_whole(messages):
     assert messages == framed(b"".join(messages), 100_000)
 
 
-@pytest.mark.parametrize("length", [b"", b"200004 "])
+@pytest.mark.parametrize("length", [b"", b"600004 "])
 def test_a_long_message_is_split(length):
-    message = b"<1>" + b"x" * 200_000 + b"\n"
+    message = b"<1>" + b"x" * 600_000 + b"\n"
     *pieces, last = framed(length + message + b"<1>next", 50_000)
 
     assert (message, MESSAGE_BYTES, b"<1>next") == (b"".join(pieces), max(map(len, pieces)), last)
 
 
 def test_a_long_word_is_split_between_characters():
-    message = "<1>" + "€" * 50_000
+    message = "<1>" + "€" * 100_000
     assert message == "".join(piece.decode() for piece in framed(message.encode(), 50_000))
 
 
