@@ -101,7 +101,7 @@ class FieldEncoder:
         with suppress(ValueError):
             return text, self._ordinary([text], [members])[0]
         limits, whole = self._limits, as_unicode(text)
-        text = _truncated(whole, limits.message_bytes)
+        text = truncated(whole, limits.message_bytes)
         flat = _fitted(members, limits.fields, limits.fields_bytes, self._with_shared, is_text_cut=text != whole)
         return text, fields_json(flat) if flat else ""
 
@@ -214,7 +214,7 @@ def _fitted(
     if len(fields) < min(len(given), most - 2):
         cut += _add_rest(fields, given, most_bytes - NOTES_BYTES)
     if cut:
-        fields[CUT] = _truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
+        fields[CUT] = truncated(",".join(dict.fromkeys(cut)), NOTES_BYTES // 3, _json_bytes)
     if dropped:
         fields[DROPPED] = dropped
     return fields if _json_bytes(fields) <= most_bytes else {}
@@ -225,7 +225,7 @@ def _add_rest(fields: Flat, given: Flat, most_bytes: int) -> list[str]:
     whole = json_of({name: value for name, value in given.items() if name not in fields or name == REST})
     if (room := most_bytes - _json_bytes({**fields, REST: 0})) < SHORTEST_BYTES:
         return []
-    fields[REST] = _truncated(whole, room, _json_bytes)
+    fields[REST] = truncated(whole, room, _json_bytes)
     return [] if fields[REST] == whole else [REST]
 
 
@@ -278,13 +278,13 @@ def _shorten(fields: Flat, most_bytes: int) -> list[str]:
         share = max(room // (len(names) - index), SHORTEST_BYTES)
         if sizes[shortest] > share:
             for name in names[index:]:
-                fields[name] = _truncated(fields[name], share, _json_bytes)
+                fields[name] = truncated(fields[name], share, _json_bytes)
             return names[index:]
         room -= sizes[shortest]
     return []
 
 
-def _truncated(text: str, most: int, size: Callable[[str], int] = lambda text: len(text.encode())) -> str:
+def truncated(text: str, most: int, size: Callable[[str], int] = lambda text: len(text.encode())) -> str:
     """A text within a size. Its middle is removed, because a stack trace has its cause at either end."""
     gap, kept = GAP if most >= SHORTEST_BYTES else "", min(len(text), most + 1)
     result = text[:kept]

@@ -10,6 +10,7 @@ canonical JSON has `,"name":` only at the start of a member.
 import functools
 import re
 from collections.abc import Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 from msgspec.json import encode
@@ -22,9 +23,9 @@ from common.query.labels import DETECTED_LEVEL
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
-from common.query.loki.parsers import JsonMember, JsonType, label_value
+from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
-from facade.ingest.fields import FieldEncoder, exceeds
+from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.records import Push, line_of
 from facade.ingest.turns import checkpoint
 
@@ -33,8 +34,8 @@ MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
 # Limits for a record that is too large for its usual notes.
-LABELS_BYTES, LINE_PART_BYTES = 16_384, 4_096
-LABEL_CHARACTERS = 2_048  # Loki's limit on the value of a label
+LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 bytes
+MOST_GAPS = 100  # a value may have had such marks before it was truncated
 SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
 _NOWHERE = "\0"  # encoded fields never contain it
@@ -139,6 +140,7 @@ class _Skeleton:
     Attributes:
         literals: the texts around the values.
         kinds: the type of each value.
+        names: of the field for each.
         keys: `,"name":` for each, as the encoded fields have it.
         latest: the filling of the previous line.
     """
@@ -146,7 +148,8 @@ class _Skeleton:
     def __init__(self, literals: list[str], of_holes: list[JsonMember]) -> None:
         self.literals = literals
         self.kinds = [member.kind for member in of_holes]
-        self.keys = [_key(".".join(member.path)) for member in of_holes]
+        self.names = [".".join(member.path) for member in of_holes]
+        self.keys = list(map(_key, self.names))
         self.latest: _Filling | None = None
         self._fillings: dict[tuple[Hole | Clock, ...], _Filling] = {}
 
@@ -280,51 +283,60 @@ def _within_limit(push: Push, line: str, text: str, fields: str) -> tuple[str, s
     A line that fits a text becomes the text, and so stays exact. A longer one is restored from its truncated values if
     all of them are stored, and is else truncated as a whole.
     """
-    labels_part = _short_labels(push, _with_commas(fields))
+    labels_part = _labels_with_values(push)
     decoded = fields_of("{" + _with_commas(fields)[1:-1] + "}")
     room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
-    encoder = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room))
-    whole, shorter = encoder.encode_one(line, decoded)
-    if whole != line:
-        _, fields = encoder.encode_one(text, decoded)
-        if line_part := _of_truncated_values(line, text, _with_commas(fields)):
-            return text, _joined(_with_commas(fields), labels_part + line_part[0], line_part[1])
-    return whole, _joined(_with_commas(shorter), labels_part + "$t", None)
+    whole, shorter = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(line, decoded)
+    encoded = _with_commas(shorter)
+    if whole != line and (line_part := _of_truncated_values(line, text, shorter)):
+        return text, _joined(encoded, labels_part + line_part[0], line_part[1])
+    return whole, _joined(encoded, labels_part + "$t", None)
 
 
-def _short_labels(push: Push, encoded: str) -> str:
-    """The first half of a layout within LABELS_BYTES. It has the values, because a field may yet be dropped."""
-    stream = _as_texts(push.labels)
-    metadata = _metadata_of(push)
-
-    def sent(name: str, value: str) -> SentLabel:
-        is_own_field = _key(name) in encoded and not (name in stream and name in metadata)
-        return name if len(value) > LABEL_CHARACTERS and is_own_field else (name, value[:LABEL_CHARACTERS])
-
-    sent_stream, sent_metadata = ([sent(*label) for label in labels.items()] for labels in (stream, metadata))
-    while text_bytes(canonical(part := notes.encode_labels(sent_stream, sent_metadata))) > LABELS_BYTES:
-        longer = sent_metadata or sent_stream
-        del longer[len(longer) // 2 :]
+def _labels_with_values(push: Push) -> str:
+    """The first half of a layout within LABELS_BYTES. It needs no field, because each may yet be truncated."""
+    stream, metadata = list(_as_texts(push.labels).items()), list(_metadata_of(push).items())
+    metadata_bytes = LABELS_BYTES
+    while text_bytes(canonical(part := notes.encode_labels(stream, metadata))) > LABELS_BYTES:
+        if metadata and metadata_bytes > SHORTEST_BYTES:
+            metadata_bytes = max(metadata_bytes * 3 // 4, SHORTEST_BYTES)
+            metadata = [(name, truncated(value, metadata_bytes)) for name, value in metadata]
+        else:  # far beyond what Loki accepts
+            largest_last = metadata or stream
+            largest_last.sort(key=lambda label: len(label[0]) + len(label[1]))
+            del largest_last[len(largest_last) * 3 // 4 :]
+        checkpoint()
     return part
 
 
-def _of_truncated_values(line: str, text: str, encoded: str) -> tuple[str, str | None] | None:
+def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:
     """Like `_line_part`, but a long value may be the truncated one that is stored; None if that is not enough."""
     skeleton, values = _split(line)
     if not skeleton:
         return None
+    encoded, decoded = _with_commas(fields), fields_of(fields)
     holes = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
     for index, value in enumerate(values):
         if holes[index] is not Hole.REMAINDER or len(value) <= SHORT_CHARACTERS:
             continue
         if skeleton.kinds[index] is not JsonType.STRING:
             return None
-        start = label_value(value)[:SHORT_CHARACTERS]
-        if text.startswith(start):
-            holes[index] = Hole.TEXT
-        elif skeleton.keys[index] + canonical(start)[:-1] in encoded:
+        if _is_truncation(str(decoded.get(skeleton.names[index], "")), value):
             holes[index] = Hole.FIELD
+        elif _is_truncation(text, value):
+            holes[index] = Hole.TEXT
+        elif _is_truncation(f"{text}\n", value):
+            holes[index] = Hole.TEXT_AND_BREAK
     filling = _Filling(skeleton, holes)
     remainder = filling.remainder(values)
-    fits = holes.count(Hole.TEXT) <= 1 and text_bytes(_joined(",", filling.line_part, remainder)) <= LINE_PART_BYTES
+    fits = text_bytes(_joined(",", filling.line_part, remainder)) <= LINE_PART_BYTES
     return (filling.line_part, remainder) if fits else None
+
+
+def _is_truncation(stored: str, written: str) -> bool:
+    """True if a stored text is the content of a JSON string as a line has it, with GAP in place of its middle."""
+    escaped = notes.escaped(stored)
+    if _RARE_ESCAPE.search(escaped):
+        return False
+    gaps = (gap.span() for gap in islice(re.finditer(re.escape(GAP), escaped), MOST_GAPS))
+    return any(written.startswith(escaped[:start]) and written.endswith(escaped[end:]) for start, end in gaps)

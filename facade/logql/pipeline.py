@@ -56,11 +56,16 @@ class LogPipeline:
             line = StoredLine(stored.msg, message, self._stream_labels, self.translation.stream_labels)
             stages = self.translation.remaining
         deadline_s = time.thread_time() + LINE_S
+
+        def check_time() -> None:
+            if time.thread_time() > deadline_s:
+                raise CostlyQueryError(f"the pipeline took more than {LINE_S} s for one line")
+
+        line.check_time = check_time
         for stage in stages:
             if not line.apply(stage):
                 return None
-            if time.thread_time() > deadline_s:
-                raise CostlyQueryError(f"the pipeline took more than {LINE_S} s for one line")
+            check_time()
         return line
 
 

@@ -13,7 +13,10 @@ from common.query import quantities
 from common.query.loki.stages import COMPARISONS, NumberFilter
 
 _DECIMAL = r"(?:[0-9]++\.?+[0-9]*+|\.[0-9]++)"
-_FLOAT = re.compile(rf"[-+]?(?:{_DECIMAL}(?:[eE][-+]?[0-9]++)?|(?i:inf(?:inity)?))|(?i:nan)")
+_DIGITS = "[0-9]++(?:_[0-9]++)*+"
+_FLOAT = re.compile(
+    rf"[-+]?(?:(?:{_DIGITS}\.?+(?:{_DIGITS})?|\.{_DIGITS})(?:[eE][-+]?{_DIGITS})?|(?i:inf(?:inity)?))|(?i:nan)"
+)
 _HEXADECIMAL = re.compile(r"[-+]?0[xX](?:[0-9a-fA-F]++\.?+[0-9a-fA-F]*+|\.[0-9a-fA-F]++)[pP][-+]?[0-9]{1,3}")
 _AMOUNT_AND_UNIT = re.compile(rf"({_DECIMAL})([^.0-9]*+)")
 _NANOSECONDS = {"ns": 1, "us": 10**3, "\u00b5s": 10**3, "\u03bcs": 10**3, "ms": 10**6, "s": 10**9}

@@ -1,7 +1,7 @@
 """The meaning of LogQL's stages, for one line. `nodes.query.pushed` computes the usual ones for whole columns."""
 
 import functools
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from common.errors import RequestError
 from common.formats.colours import without_colours
@@ -39,6 +39,7 @@ class LabelledLine:
 
     Attributes:
         labels: all of them. As in Loki, a parser or a template may make an empty one.
+        check_time: is called before each test of a label, and may raise. One stage can have many.
         stream: the names of its stream's labels, even if a stage has removed them.
         parsed: the names of the labels that a stage has made. All others are structured metadata.
     """
@@ -47,6 +48,7 @@ class LabelledLine:
         self.text = text
         self.stream = set(stream)
         self.parsed: set[str] = set()
+        self.check_time: Callable[[], None] = lambda: None
         self.labels = {**stream, **metadata}
         self._made: set[str] = set()  # like `parsed`, with the labels that were removed later
         self._room = GROWTH * (len(text) + sum(map(len, self.labels.values()))) + EXTRA_CHARACTERS
@@ -98,6 +100,7 @@ class LabelledLine:
         return is_found != line_filter.is_negated
 
     def _passes(self, label_filter: LabelFilter) -> bool:
+        self.check_time()
         match label_filter:
             case FilterGroup("or", operands):
                 return any(map(self._passes, operands))
@@ -226,10 +229,12 @@ class LabelledLine:
 
     def _chosen(self, choices: tuple[str | LabelMatcher, ...]) -> set[str]:
         """The labels that `drop` or `keep` names, by themselves or with a value that they have."""
-        chosen = (
-            choice for choice in choices if isinstance(choice, str) or filters.matches(choice, self.value(choice.label))
-        )
-        return set(names_in(tuple(chosen)))
+        chosen = set()
+        for choice, label in zip(choices, names_in(choices), strict=True):
+            self.check_time()
+            if isinstance(choice, str) or filters.matches(choice, self.value(label)):
+                chosen.add(label)
+        return chosen
 
     def _all_names(self) -> set[str]:
         return set(self.labels)

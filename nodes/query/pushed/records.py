@@ -182,8 +182,9 @@ class PushedRecords:
             entries = [
                 notes.restore(record.id, record.msg, fields_of(record.fields), level or "") for record, level in step
             ]
-            with self.budget:
-                results += map(compute, entries)
+            for entry in entries:
+                with self.budget:
+                    results.append(compute(entry))
         return pa.array(results, pa.string())
 
     def _layouts(self, half: int, decode: Callable[[str], T]) -> Layouts[T]:

@@ -101,10 +101,11 @@ def test_any_line_comes_back_byte_for_byte(limits):
 
 
 def test_a_line_beyond_the_limits_keeps_its_labels_and_its_members():
-    [message] = pushed([json.dumps({"msg": "boom", "n": 1, "trace": "é" * FIELDS_BYTES + "the cause"})])
+    [message] = pushed([json.dumps({"msg": "boom", "n": 1, "trace": "x\n" * FIELDS_BYTES + "the cause"})])
 
     entry = restored(message)
 
+    assert "boom" == message.msg
     assert "shop" == entry.stream["app"]
     assert ["msg", "n", "trace"] == list(json.loads(entry.line))
     assert entry.line.endswith('the cause"}')
@@ -231,3 +232,26 @@ def test_more_layouts_than_the_cache_keeps_are_read_in_slices(monkeypatch):
     lines = [json.dumps({"msg": "paid", f"key{n}": 1, "n": n}) for n in range(10)]
 
     assert lines[4:] == [line.text for line in found('{app="shop"} |= `"n":` | json | n >= 4', pushed(lines))]
+
+
+@pytest.mark.parametrize("end", ["", "\n", "é"])
+@pytest.mark.parametrize("name", ["stack", "log"])
+def test_a_line_that_is_too_long_only_loses_a_marked_middle(name, end):
+    start = "Request failed: " + "detail " * 40
+    line = json.dumps({"msg": start + "\n", name: start + "at x\n" * 20_000 + end})
+
+    [entry] = map(restored, pushed([line], metadata={"stack": start}))
+
+    before, after = entry.line.split("[...]")
+    assert line.startswith(before)
+    assert line.endswith(after)
+
+
+def test_a_large_record_keeps_all_its_labels_and_the_names_of_its_metadata():
+    labels = {f"label{n}": str(n) * 2_040 for n in range(9)} | {"app": "web"}
+    metadata = {f"key{n}": "v" * 495 for n in range(128)}
+
+    [entry] = map(restored, pushed(["x"], labels, metadata))
+
+    assert labels.items() <= entry.stream.items()
+    assert metadata.keys() <= entry.metadata.keys()
