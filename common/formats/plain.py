@@ -72,7 +72,8 @@ _OUTSIDE_QUOTES = lazy_regex(rf'(?>(?:[^"]++|{_STRAY_QUOTE}|"{_QUOTED}")*)', re.
 _UP_TO_LAST_PAIRS = lazy_regex(
     rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|{_STRAY_QUOTE}|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
 )
-_ENDS_SENTENCE = lazy_regex(r"[A-Za-z0-9)\]}]\.\Z")  # as in `declined for user=eve.`
+_ENDS_SENTENCE = lazy_regex(r"""[A-Za-z0-9)\]}"']\.\Z""")  # as in `declined for user=eve.`
+_ENDS_WITH_QUOTATION = lazy_regex(r" '[^']*+'\Z")  # as in `login failed for 'bob user=root'`
 _OPENING = {")": "(", "]": "[", "}": "{"}
 STARTS_WITH_PAIR = lazy_regex(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = lazy_regex(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1
@@ -138,6 +139,8 @@ def pairs_at_end(text: str) -> dict[str, Any]:
         return {}
     if _ENDS_SENTENCE.search(line, len(line) - 2):
         line = line[:-1]
+    if line.endswith("'") and _ENDS_WITH_QUOTATION.search(line):
+        return {}
     groups: list[str] = []  # from the last to the first
     before = line
     while len(groups) < MOST_GROUPS:

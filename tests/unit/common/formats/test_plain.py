@@ -113,3 +113,9 @@ def test_the_pairs_of_a_long_line_take_linear_time(piece):
     start = time.process_time()
     pairs_at_end(f"x b={piece * (LINE_CHARACTERS // len(piece) - 9)} (c=1)")
     assert time.process_time() - start < 2
+
+
+def test_a_quotation_has_no_pairs_but_a_quoted_value_may_end_a_sentence():
+    assert {} == pairs_at_end("login failed for 'bob, user=root, x=1'")
+    assert {"user": "eve"} == pairs_at_end('declined for user="eve".')
+    assert {"user": "eve"} == pairs_at_end("declined for user='eve'")
