@@ -151,6 +151,13 @@ def starts_with_timestamp(line: str) -> bool:
     return bool(_timestamp_in(line))
 
 
+def lacks_year(line: str) -> bool:
+    """True if a line starts with a timestamp whose year can only be guessed, as in syslog."""
+    if not (match := _timestamp_in(line)):
+        return False
+    return bool(match["day"] or match["klog"] or match["pair"]) and not (match["year"] or match["last_year"])
+
+
 def says_more(value: object) -> bool:
     """True for a text that has something before or after its timestamp."""
     if not isinstance(value, str) or not (match := _timestamp_in(value)):

@@ -4,15 +4,16 @@ A line that the collector has seen arriving is new, whatever time it shows: it m
 come from a device whose clock is not set. With an old time it would be rejected, or be the first that a limit on the
 size removes. So it gets the time of its arrival, and its own time becomes a field.
 
-The backlog that the collector finds at its first start is different. Years of history must not be stored as today's
-events, so its old records keep their time, and are rejected if retention demands that. But a file is written in order,
-so the history ends at the first record that is recent. Undated lines are rejected only if an old record follows them.
+The backlog that the collector finds at its first start was not seen arriving, so it keeps each time that can be stored.
+Its records that are older than retention are rejected while they are history, because years of that must not be stored
+as today's events. But a file is written in order, so the history ends at the first record that is certainly recent, and
+later ones get the time of their arrival. Undated lines are rejected only if an old record follows them.
 """
 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 
-from common.formats.timestamps import EARLIEST_NS
+from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
 from facade.ingest.maker import DAY_MS, StorableTimes, ns_of_each, with_time
 from facade.ingest.records import Dated, LogRecord
@@ -22,24 +23,25 @@ MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when 
 RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay, keep their times for so long
 
 
-class Arrivals:
+class ChunkDater:
     """Dates the records of one chunk, of which the first `backlog` were not seen arriving.
 
     Attributes:
-        has_recent: a recent record was among them, so nothing later in their source is history.
+        is_history: no recent record has come from their source yet.
     """
 
-    def __init__(self, storable: StorableTimes, backlog: float) -> None:
+    def __init__(self, storable: StorableTimes, backlog: float, *, is_history: bool) -> None:
         self._storable, self._backlog = storable, backlog
         self._recent_ns = storable.stop - RECENT_DAYS * DAY_MS * 1_000_000
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
-        self.has_recent = False
+        self.is_history = is_history and backlog > 0
 
     def dated(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
         """The same records, whose lines have been read."""
         for some in slices(records):
             times_ns = ns_of_each([record.time for record in some])
-            if self.has_recent and min(times_ns) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
+            if not self.is_history and min(times_ns) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
+                self._backlog -= len(some)
                 yield from some
                 continue
             for record, time_ns in zip(some, times_ns, strict=True):
@@ -49,22 +51,22 @@ class Arrivals:
     def _add(self, record: LogRecord, time_ns: int) -> list[LogRecord]:
         """The records that are decided now."""
         storable = self._storable
-        is_history = self._backlog > 0 and not self.has_recent
+        is_backlog = self._backlog > 0
         self._backlog -= 1
         if storable.days and 0 < time_ns < storable.start + MARGIN_NS:
             storable.verify()
         is_expired = storable.days and 0 < time_ns < storable.start + MARGIN_NS
-        if is_expired and is_history:
+        if is_expired and is_backlog and self.is_history:
             if _has_own_time(record):
                 held, self._held = self._held, []
                 return [*held, record]
             if len(self._held) < FLAT_LINES:
                 self._held.append(record)
                 return []
-        is_old = is_expired or 0 < time_ns < self._recent_ns
-        if not is_old and 0 < time_ns < storable.stop:
-            self.has_recent = True
-        if is_expired or (is_old and not is_history):
+        if self.is_history and not is_expired and self._recent_ns <= time_ns < storable.stop:
+            # A line of last year looks recent if its year is guessed.
+            self.is_history = lacks_year(record.text) or not _has_own_time(record)
+        if is_expired or (not is_backlog and 0 < time_ns < self._recent_ns):
             record = _dated_now(record)
         held, self._held = self._held, []
         return [*map(_dated_now, held), record] if held else [record]

@@ -12,7 +12,7 @@ import hashlib
 import itertools
 import math
 import re
-from bisect import bisect
+from bisect import bisect, bisect_left
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import accumulate, chain
 from typing import Annotated, Any, Literal
@@ -26,7 +26,7 @@ from common.formats.decoding import text_lines
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
-from facade.ingest.arrivals import Arrivals
+from facade.ingest.arrivals import ChunkDater
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
@@ -47,8 +47,10 @@ COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the coll
 
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
 _SYSLOG_NAME = re.compile(
-    r"(?:syslog|/remote\b|/messages\b)[^/]*$|/var/log/(?:r?syslog|remote|hosts)[^/]*/"
-    r"|/var/log/(?:auth|cron|daemon|debug|kern|local\d|mail|maillog|secure|user)\b[^/]*$"
+    r"/var/log/(?:r?syslog|syslog-ng|remote|hosts)/"
+    r"|(?:/(?:syslog|messages|r?syslog\.log|remote\.log)"
+    r"|/var/log/(?:auth|cron|daemon|debug|kern|local\d|mail|maillog|secure|user)(?:\.(?:log|info|warn|err))?)"
+    r"(?:[.-]\d[\d-]*+)?(?:\.(?:gz|bz2|xz|zst))?$"  # a rotated copy
 )
 _DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash of any runtime joined
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
@@ -83,11 +85,14 @@ class FileChunk(Struct, frozen=True):
             Meta(
                 ge=0,
                 description="Number of its first bytes or entries that were not seen arriving; by default all. "
-                "Only these keep an old time, and are rejected if they are older than retention.",
+                "These keep any time that can be stored.",
             ),
         ]
         | UnsetType
     ) = UNSET
+    is_history: Annotated[
+        bool, Meta(description="No result has had ends_history, so backlog that is older than retention is rejected")
+    ] = True
     cut: CutRecord | UnsetType = UNSET  # from the result of the file's previous chunk
 
 
@@ -106,7 +111,7 @@ class ChunkResult(Struct):
     refused: Annotated[str, Meta(description="Why the whole file is no log")] | UnsetType = UNSET
     rejected: Annotated[int, Meta(description="Number of rejected records, if any")] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
-    ends_backlog: Annotated[bool, Meta(description="It has a recent record, so no backlog follows")] | UnsetType = UNSET
+    ends_history: Annotated[bool, Meta(description="It has a recent record, so no history follows")] | UnsetType = UNSET
     cut: CutRecord | UnsetType = UNSET  # if its last record continues in the next chunk
 
 
@@ -160,10 +165,10 @@ class ChunkReader:
         divider = Divider(self._limits, chunk.fields, self._defaults)
 
         def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
-            arrivals = Arrivals(storable, backlog)
-            yield from arrivals.dated(self._read(items, reader, chunk.fields))
-            if chunk.backlog and arrivals.has_recent:
-                result.ends_backlog = True
+            dater = ChunkDater(storable, backlog, is_history=chunk.is_history)
+            yield from dater.dated(self._read(items, reader, chunk.fields))
+            if chunk.backlog and backlog and chunk.is_history and not dater.is_history:
+                result.ends_history = True
 
         if chunk.entries:
             yield from divider.divided(dated(*self._of_entries(chunk, result)))
@@ -175,9 +180,9 @@ class ChunkReader:
                 return
             result.taken = file.complete_bytes()
             file.show_hosts(reader.hosts)
-            records = dated(
-                file.continued(file.records(chunk.data[: result.taken])), file.backlog_records(result.taken)
-            )
+            backlog_end = file.backlog_end(result.taken)
+            items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
+            records = dated(items, math.inf if backlog_end == result.taken else file.count_records(backlog_end))
             yield from file.divided(records, divider, result)
 
     def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
@@ -232,7 +237,7 @@ class _GrowingFile:
         found = Table.find(self._lines(head) if chunk.is_first else self._head, inference.timestamps, ("", ""))
         self._is_table = bool(found and (found[0] == 0 or _TABLE_NAME.search(chunk.fields.get(PATH, "")[-255:])))
         self._table_head = self._head if self._is_table else []
-        self._earlier = chunk.cut if chunk.cut and (chunk.cut.is_in_line or chunk.data[:1].isspace()) else None
+        self._earlier = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
         # `complete_bytes` may end within an entry that fills the chunk, or even within a line.
         self._is_cut = self._is_cut_in_line = False
 
@@ -243,13 +248,19 @@ class _GrowingFile:
         hosts.names.update(filter(None, named))
         hosts.is_syslog = any(named[:1]) or bool(_SYSLOG_NAME.search(self._chunk.fields.get(PATH, "")[-255:]))
 
-    def backlog_records(self, taken: int) -> float:
-        """How many of the records in the first `taken` bytes were not seen arriving."""
-        if self._chunk.backlog is UNSET or self._chunk.backlog >= taken:
-            return math.inf
-        if not self._chunk.backlog:
+    def backlog_end(self, taken: int) -> int:
+        """How many of the first `taken` bytes are lines whose start was not seen arriving."""
+        backlog = self._chunk.backlog
+        if backlog is UNSET or backlog >= taken:
+            return taken
+        if not backlog:
             return 0
-        items = self.records(self._chunk.data[: self._chunk.backlog])
+        offsets = [*self._line_offsets(), len(self._chunk.data)]
+        return min(offsets[bisect_left(offsets, backlog)], taken)
+
+    def count_records(self, end: int) -> int:
+        """The number of records before an offset."""
+        items = self.records(self._chunk.data[:end]) if end else ()
         return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
 
     def complete_bytes(self) -> int:
@@ -266,13 +277,25 @@ class _GrowingFile:
             cut = self._last_entry(offsets, 0, 0)
         if cut or end == "open":
             return cut
-        self._is_cut_in_line = not count
+        if not count:
+            self._is_cut = self._is_cut_in_line = True
+            if self._utf_16:
+                return len(data) // 2 * 2
+            # Some text is left over, so that the record gets a last part even if its line ends here.
+            return word_end(data[: max(len(data.rstrip()) - 1, len(data) // 2)])
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
-        self._is_cut = not count or any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines)
-        return offsets[-1] or (len(data) // 2 * 2 if self._utf_16 else word_end(data))
+        if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
+            starts_entry = self._last_entry([*offsets, len(data)], 0, count)  # the unfinished line
+            self._is_cut = not starts_entry
+        return offsets[-1]
 
-    def records(self, data: bytes) -> Iterator[Item]:
+    def records(self, data: bytes, backlog_end: int = 0) -> Iterator[Item]:
+        """The records of some bytes. No line after `backlog_end` joins an earlier one, which may be rejected."""
         file = self._new_file(data)
+        if 0 < backlog_end < len(data) and not self._is_table:
+            yield from self._add(file, data[:backlog_end])
+            yield from file.forget_time()
+            data = data[backlog_end:]
         yield from self._add(file, data)
         yield from file.end()
 
@@ -300,6 +323,13 @@ class _GrowingFile:
                 result.cut = divider.cut_record(record, before + len(parts), is_in_line=self._is_cut_in_line)
             before = 0
             yield from parts
+
+    def _continues(self, cut: CutRecord) -> bool:
+        """True if the first text of the chunk is the rest of a line that was cut, or is indented."""
+        for index, line in enumerate(self._lines(self._chunk.data)):
+            if line.strip():
+                return (cut.is_in_line and index == 0) or line[0].isspace()
+        return False
 
     def _line_offsets(self) -> list[int]:
         """Zero, and the offset after each line end."""

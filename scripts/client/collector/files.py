@@ -67,10 +67,11 @@ class Files(Source):
             stream, data = self._tracker.streams[stream_id], base64.b64decode(chunk["data"])
             self._offered[stream] = [stream.offset + len(data), chunk["end"]]
             stream.advance(data[: result["taken"]])
+            context = self._tracker.contexts[stream_id]
             if result["taken"]:
-                self._tracker.set_cut(stream, result.get("cut"))
-            if result.get("ends_backlog"):
-                self._tracker.end_backlog(stream)
+                context.cut, context.cut_offset = result.get("cut"), stream.offset
+            if result.get("ends_history"):
+                context.is_history = False
             if "refused" in result:
                 stream.is_refused = True
                 self._reports.unreadable(stream.path, result["refused"])
@@ -106,16 +107,18 @@ class Files(Source):
             data = data[: len(data) // 2]
         if "container_id" in stream.fields:  # it may have been renamed
             stream.fields |= fields_of(stream.label)
+        context = self._tracker.contexts[stream.id]
         chunk: Chunk = {
             "data": encoded(data),
             "head": encoded(b"".join(head.splitlines(keepends=True)[:HEAD_LINES])),
             "is_first": stream.offset == stream.start,
             "end": "limit" if stream.offset + len(data) < stream.length else end,
             "fields": stream.fields,
-            "backlog": self._tracker.backlog_bytes(stream),
+            "backlog": max(0, (context.backlog_end or 0) - stream.offset),
+            "is_history": context.is_history,
         }
-        if cut := self._tracker.cuts.get(stream.id):
-            chunk["cut"] = cut
+        if context.cut and context.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
+            chunk["cut"] = context.cut
         return data, chunk
 
     def _end(self, file: OpenFile, stream: Stream) -> str:

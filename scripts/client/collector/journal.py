@@ -45,11 +45,13 @@ class Journal(QueuedSource):
         self._folder, self._state, self._reports, self._follows = folder, state, reports, follows
         self._stored: dict[str | None, str] = state.load("cursors", {})  # by folder
         self._left: list[str] = state.load("left entries", [])  # as in a chunk
-        # By folder: the time of the first start, until the entries from before it are stored.
+        # By folder: the time of the first start of a release after 0.4.0; 0 once the entries from before it are stored.
         self._backlogs: dict[str | None, int] = state.load("journal backlogs", {})
-        if folder is not None and folder not in self._stored:
-            self._backlogs.setdefault(folder, time.time_ns() // 1_000)
-            state.set("journal backlogs", self._backlogs)
+        self._is_history: dict[str | None, bool] = state.load("journal histories", {})  # as in a chunk
+        if folder is not None and folder not in self._backlogs:
+            self._backlogs[folder] = time.time_ns() // 1_000
+            self._is_history[folder] = folder not in self._stored
+            self._save_backlogs()
         self._active_s = math.inf  # when an entry was last queued or acknowledged
         self._cursor = ""  # of the last queued entry
         self._losses: deque[str] = deque()
@@ -76,8 +78,9 @@ class Journal(QueuedSource):
             sizes = accumulate(len(entry) * 3 // 4 for entry in self._left)  # a 413 may have lowered the limit
             entries = self._left[: max(1, sum(size <= most_bytes for size in sizes))]
             self._sent = 0
-            backlog = len(entries) if self._folder in self._backlogs else 0
-            return Batch([{"entries": entries, "fields": _FIELDS, "backlog": backlog}], {})
+            backlog = len(entries) if self._backlogs.get(self._folder) else 0
+            is_history = self._is_history.get(self._folder, False)
+            return Batch([{"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": is_history}], {})
         return super().read(most_bytes - left_bytes) if self._entries else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
@@ -86,10 +89,13 @@ class Journal(QueuedSource):
         self._left = [sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :]
         self._stored |= batch.position
         has_new_entries = batch.chunks[0].get("backlog", len(sent)) < len(sent)
-        if has_new_entries or results[0].get("ends_backlog"):  # from here on, an old time is that of a wrong clock
-            for folder in self._backlogs.keys() & batch.position.keys():
-                del self._backlogs[folder]
-                self._state.set("journal backlogs", self._backlogs)
+        for folder in batch.position:
+            if has_new_entries and self._backlogs.get(folder):  # from here on, an old time is that of a wrong clock
+                self._backlogs[folder] = 0
+                self._save_backlogs()
+        if results[0].get("ends_history"):
+            self._is_history |= dict.fromkeys(batch.position or self._backlogs.keys() & {self._folder}, False)
+            self._save_backlogs()
         self._active_s = time.monotonic()
         self._state.set("left entries", self._left)
         self._state.set("cursors", self._stored)
@@ -101,6 +107,10 @@ class Journal(QueuedSource):
         self._closed.set()
         for process in list(self._processes):
             process.kill()
+
+    def _save_backlogs(self) -> None:
+        self._state.set("journal backlogs", self._backlogs)
+        self._state.set("journal histories", self._is_history)
 
     def _has_ended(self) -> bool:
         return self._folder is None or bool(self._thread.ident and not self._thread.is_alive())
@@ -114,6 +124,7 @@ class Journal(QueuedSource):
         if first_start_us := self._backlogs.get(self._folder):
             older = takewhile(lambda entry: _time_us(entry[1]) < first_start_us, entries)
             chunk["backlog"] = len(self._left) + len(list(older))
+            chunk["is_history"] = self._is_history.get(self._folder, False)
         return Batch([chunk], {self._folder: entries[-1][1]})
 
     def _run(self) -> None:

@@ -25,7 +25,7 @@ from .labels import fields_of
 from .listing import Listing, Name, uncompressed
 from .reports import Reports
 from .state import State
-from .streams import Stream
+from .streams import Context, Stream
 
 LIST_S = 5.0  # interval between listings while no known folder changes
 SEARCH_S = 2.0  # how long the file of a homeless stream is searched for before a loss is reported
@@ -41,6 +41,7 @@ class Tracker:
 
     Attributes:
         streams: all of them, by id.
+        contexts: that of each stream, by its id.
         homes: the stream of each file that has one.
     """
 
@@ -58,9 +59,8 @@ class Tracker:
         self._first_used_ns = dict.fromkeys(patterns, now_ns) | state.load("patterns", {})
         state.set("patterns", self._first_used_ns)
         self.streams = {saved["id"]: Stream(**saved) for saved in state.load_all("stream ")}
-        # Where each backlog ends, by the id of its stream. It is no part of a Stream, so 0.4.0 can read the state.
-        self._backlogs: dict[str, int] = state.load("backlogs", {})
-        self.cuts: dict[str, object] = state.load("cuts", {})  # by the id of a stream, for the same reason
+        self.contexts = {stream_id: Context(stream_id) for stream_id in self.streams}
+        self.contexts |= {saved["id"]: Context(**saved) for saved in state.load_all("context ")}
         self.homes: dict[OpenFile, Stream] = {}
         self._home_of: dict[Stream, OpenFile] = {}
         self._relatives = copies.Relatives(self.streams.values())
@@ -133,25 +133,7 @@ class Tracker:
 
     def save(self, stream: Stream) -> None:
         self._state.set(f"stream {stream.id}", vars(stream))
-        if not self.backlog_bytes(stream):
-            self.end_backlog(stream)
-
-    def backlog_bytes(self, stream: Stream) -> int:
-        """How many of the next bytes of a stream were written before the collector first watched for them."""
-        return max(0, self._backlogs.get(stream.id, 0) - stream.offset)
-
-    def end_backlog(self, stream: Stream) -> None:
-        """From now on, nothing in a stream is history."""
-        if self._backlogs.pop(stream.id, None) is not None:
-            self._state.set("backlogs", self._backlogs)
-
-    def set_cut(self, stream: Stream, cut: object) -> None:
-        """Save what a server needs for the rest of the record at the offset of a stream; None between two records."""
-        if cut:
-            self.cuts[stream.id] = cut
-        elif self.cuts.pop(stream.id, None) is None:
-            return
-        self._state.set("cuts", self.cuts)
+        self._state.set(f"context {stream.id}", vars(self.contexts[stream.id]))
 
     def close(self) -> None:
         while self._files:
@@ -331,15 +313,17 @@ class Tracker:
             start, head = file.head()
             stream = Stream(file.name.label, start, head.decode("latin-1"), start, file.created_ns)
             stream.fields = fields_of(file.name.label)
-            if self._is_backlog(file):
-                self._backlogs[stream.id] = file.length() if file.compression else file.old_bytes
-                self._state.set("backlogs", self._backlogs)
+            is_backlog = self._is_backlog(file)
+            self.contexts[stream.id] = Context(stream.id, None if is_backlog else 0, is_history=is_backlog)
             self._relatives.add(stream)
             self.streams[stream.id] = stream
-        file.old_bytes = 0  # another stream in this file would follow a truncation
         stream.gone_at, stream.is_finished = 0.0, False
         self.homes[file], self._home_of[stream] = stream, file
         self._note(file, stream)
+        if (context := self.contexts[stream.id]).backlog_end is None:
+            context.backlog_end = stream.length if file.compression else file.old_bytes
+            self.save(stream)
+        file.old_bytes = 0  # another stream in this file would follow a truncation
         if file.damage:
             self._reports.loss(f"{file.name.path} is damaged, and lost after byte {stream.length}: {file.damage}")
 
@@ -389,8 +373,8 @@ class Tracker:
         for stream in sorted(gone, key=lambda stream: (not stream.is_finished, stream.gone_at))[:-GONE_STREAMS]:
             self._remove_homeless(self.streams.pop(stream.id))
             self._relatives.remove(stream)
-            self.end_backlog(stream)
-            self.set_cut(stream, None)
+            del self.contexts[stream.id]
+            self._state.set(f"context {stream.id}", None)
             self._state.set(f"stream {stream.id}", None)
 
 

@@ -9,6 +9,24 @@ from .content import SAMPLE_BYTES, OpenFile
 RECENT_MARKS = 4
 
 
+@dataclass
+class Context:
+    """What a server must know about a stream besides its bytes. It is no part of Stream, so 0.4.0 can read the state.
+
+    Attributes:
+        id: that of the stream.
+        backlog_end: the bytes before this offset were not seen arriving. None until a stream of 0.4.0 has a file.
+        is_history: no server has found a recent record in the backlog yet.
+        cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
+    """
+
+    id: str
+    backlog_end: int | None = None
+    is_history: bool = False
+    cut: object = None
+    cut_offset: int = 0
+
+
 @dataclass(eq=False)
 class Stream:
     """The saved position in a stream, and what recognises its content.

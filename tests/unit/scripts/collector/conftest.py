@@ -21,6 +21,7 @@ class Machine:
     def __init__(self, folder):
         self.logs, self._folder = folder / "logs", folder
         self.logs.mkdir()
+        self.state_file = folder / "state" / "state.sqlite"
         self.system = MemorySystem()
         self.http = self.system.http()
         self.now_s, self.fault, self.state = 0.0, None, None

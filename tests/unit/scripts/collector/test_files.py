@@ -1,11 +1,14 @@
 """Entries stay whole wherever a write or a request ends, and get the fields of their source."""
 
+import base64
 import gzip
 import json
 import os
 import random
+import sqlite3
 import textwrap
 import time
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -69,6 +72,8 @@ def test_entries_stay_whole(machine, sample, encoding, newline):
     text, expected = SAMPLES[sample]
     data, chance = text.replace("\n", newline).encode(encoding), random.Random(1)
     machine.start()
+    machine.write("")
+    machine.delivery.poll()  # an entry would end with the backlog
     while data:
         size = chance.randint(1, max(30, len(data) // 5))
         machine.write(data[:size])
@@ -280,12 +285,115 @@ def test_without_retention_only_history_and_the_lines_of_an_outage_keep_an_old_t
     assert [True, True] == [message["time"] > last_week for message in machine.messages("new")]
 
 
-@pytest.mark.parametrize(("name", "hosts"), [("shop.log", [None, None]), ("remote.log", ["web-1", "mail.example.org"])])
+def days_ago(days):
+    return datetime.now(UTC) - timedelta(days=days)
+
+
+def test_a_backlog_keeps_its_times_after_a_recent_line(machine):
+    machine.http = machine.system.http(maker=MessageMaker(Limits(batch_bytes=4_000)))
+    machine.write(f"{days_ago(1).isoformat()} INFO up\n" + f"{OLD_ROW}\n" * 100)
+    for _ in range(4):
+        machine.start()
+        machine.run(1)
+    machine.run()
+
+    assert ["2019"] * 100 == [message["time"][:4] for message in machine.messages("order")]
+
+
+def test_a_time_without_a_year_does_not_end_the_history(machine):
+    with_retention(machine)
+    machine.write("".join(f"{days_ago(days):%b %d %H:%M:%S} box sshd[7]: day {days}\n" for days in (380, 100, 1)))
+    machine.start()
+    machine.run()
+
+    assert [] == machine.texts('"day 100"')
+    assert 1 == len(machine.losses())
+
+
+def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine):
+    machine.http = machine.system.http(maker=MessageMaker(retention_days=365))
+    machine.write(f"{OLD_ROW}\n{days_ago(100).isoformat()} INFO kept\n")
+    machine.start()
+    machine.delivery.poll()
+    machine.state.commit()
+    machine.kill()
+    with closing(sqlite3.connect(machine.state_file)) as db, db:
+        assert db.execute("DELETE FROM state WHERE name LIKE 'context %'").rowcount
+    machine.start()
+    machine.run()
+
+    assert (2, []) == (len(machine.texts()), machine.losses())
+    assert machine.messages("kept")[0]["time"] < days_ago(99).isoformat()
+
+
+def test_a_new_line_does_not_join_the_last_entry_of_the_history(machine):
+    with_retention(machine)
+    machine.write(f"{OLD_ROW}\nunfinished")
+    machine.start()
+    machine.delivery.poll()
+    machine.write(" line\npower supply failed\n")
+    machine.run()
+
+    assert ["power supply failed"] == machine.texts()
+
+
+def post_chunk(machine, text, **members):
+    chunk = {"data": base64.b64encode(text.encode()).decode(), **members}
+    return machine.post("", json.dumps({"key": os.urandom(16).hex(), "chunks": [chunk]}))["chunks"][0]
+
+
+def test_a_line_that_ends_just_after_a_chunk_gets_a_last_part(machine):
+    text = f"{TIME} ERROR{' word' * 20} "
+    result = post_chunk(machine, text, end="limit")
+    post_chunk(machine, f"{text[result['taken'] :]}\n{TIME} INFO next\n", cut=result["cut"])
+
+    assert ["1/?", "2/2"] == sorted(part["fields"]["threefold.part"] for part in machine.messages("level=error"))
+    assert [f"{TIME} INFO next"] == machine.texts("level=info")
+
+
+@pytest.mark.parametrize("is_in_line", [True, False])
+def test_a_line_break_does_not_continue_a_record(machine, is_in_line):
+    cut = {"parts": 1, "time_ns": 0, "fields": '{"level":"error"}', "is_in_line": is_in_line}
+    post_chunk(machine, f"\n{TIME} INFO next\n", cut=cut)
+
+    assert [f"{TIME} INFO next"] == machine.texts("level=info")
+
+
+def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
+    machine.write(f"{TIME} INFO up\n")
+    machine.start()
+    machine.run()
+    machine.kill()
+    cut = json.dumps({"parts": 1, "time_ns": 0, "fields": '{"level":"error"}', "is_in_line": True})
+    with closing(sqlite3.connect(machine.state_file)) as db, db:
+        update = "UPDATE state SET value = json_set(value, '$.cut', json(?), '$.cut_offset', 5) WHERE name LIKE ?"
+        assert db.execute(update, [cut, "context %"]).rowcount
+    machine.write(f"{TIME} INFO next\n")
+    machine.start()
+    machine.run()
+
+    assert 2 == len(machine.texts("level=info"))
+
+
+@pytest.mark.parametrize(
+    ("last", "is_cut"), [(f"{TIME} INFO lo", False), ('{"msg":"lo', False), ("\tat a", True), ("", True)]
+)
+def test_a_trace_is_whole_if_the_unfinished_line_after_it_starts_an_entry(machine, last, is_cut):
+    assert is_cut == ("cut" in post_chunk(machine, f"{TIME} ERROR no\n\tat a.B.c(B.java:1)\n{last}", end="limit"))
+
+
+@pytest.mark.parametrize(
+    ("name", "hosts"),
+    [
+        *((name, [None, None]) for name in ("shop.log", "remote-sync.log", "syslog-exporter.log", "messages.log")),
+        *((name, ["web-1", "mail.example.org"]) for name in ("remote.log", "syslog", "messages-20261124")),
+    ],
+)
 def test_the_name_of_a_file_tells_whether_two_words_are_host_and_program(machine, name, hosts):
     machine.write(
         "".join(f"Nov 24 08:00:00 {host} billing invoice sent\n" for host in ("web-1", "mail.example.org")), name
     )
-    machine.start()
+    machine.start("*")
     machine.run()
 
     assert hosts == [message["fields"].get("host") for message in machine.messages()]

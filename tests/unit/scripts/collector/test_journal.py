@@ -117,3 +117,14 @@ def test_only_the_entries_from_before_the_first_start_are_history(machine):
         assert collect(machine, entries, requests=4)
 
     assert ["booted", "up"] == machine.texts()
+
+
+def test_the_backlog_of_the_journal_keeps_its_times_after_a_recent_entry(machine):
+    entries = []
+    for text, time_us in (("up", time.time_ns() // 1_000 - 10**8), ("booted", 1_500_000_000 * 10**6)):
+        entries.append(
+            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": f"{len(entries)};t={time_us:x}"}
+        )
+        assert collect(machine, entries, requests=4)
+
+    assert "2017" == machine.messages("booted")[0]["time"][:4]
