@@ -38,6 +38,8 @@ LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 
 MOST_GAPS = 100  # a value may have had such marks before it was truncated
 SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
+Pairs = list[tuple[str, str]]
+
 _NOWHERE = "\0"  # encoded fields never contain it
 
 _CONTENT = r'(?:[^"\\\n]++|\\.)*+'
@@ -65,7 +67,7 @@ def with_notes(
         line_part, remainder = _line_part(line, message_id, text, encoded)
         noted = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
         if len(noted) > FIELDS_BYTES // 4 and exceeds([noted], FIELDS_BYTES):
-            new_texts[len(new_fields)], noted = _within_limit(push, line, text, fields)
+            new_texts[len(new_fields)], noted = _within_limit(stream.part_with_values(push), line, text, fields)
         new_fields.append(noted)
     return new_texts, new_fields
 
@@ -84,6 +86,8 @@ class _Stream:
     def __init__(self, labels: Mapping[str, Any]) -> None:
         self.labels = labels
         self._texts = _as_texts(labels)
+        if len(canonical(self._texts)) > LABELS_BYTES // 8:  # cut once, instead of for each line
+            self._texts = dict(_fitting(self._texts, {})[0])
         self._usual_members = f",{canonical(self._texts)[1:-1]}," if self._texts else ","
         self._usual_part = notes.encode_labels(list(self._texts), [])
 
@@ -93,6 +97,10 @@ class _Stream:
             return self._usual_part
         stream = tuple(self._texts) if has_usual_labels else _sent_labels(self._texts, encoded)
         return notes.encode_labels(stream, _sent_labels(_metadata_of(push), encoded))
+
+    def part_with_values(self, push: Push) -> str:
+        """Like `labels_part`, but within LABELS_BYTES. It needs no field, because each may yet be truncated."""
+        return notes.encode_labels(*_fitting(self._texts, _metadata_of(push)))
 
 
 class _Filling:
@@ -255,6 +263,8 @@ def _metadata_of(push: Push) -> dict[str, str]:
 
 
 def _sent_labels(labels: Mapping[str, str], encoded: str) -> tuple[SentLabel, ...]:
+    if len(labels) > MOST_FIELDS:  # most are not among the fields, and each search would read all of those
+        return tuple(labels.items())
     return tuple(
         name if f"{_key(name)}{canonical(value)}," in encoded else (name, value) for name, value in labels.items()
     )
@@ -277,13 +287,12 @@ def _joined(encoded: str, layout: str, remainder: str | None) -> str:
     return f'{{{encoded[1:]}"{LAYOUT}":{encode(layout).decode()}{end}'
 
 
-def _within_limit(push: Push, line: str, text: str, fields: str) -> tuple[str, str]:
+def _within_limit(labels_part: str, line: str, text: str, fields: str) -> tuple[str, str]:
     """The text and the fields of a record that has no room for its notes. Its fields are truncated to make some.
 
     A line that fits a text becomes the text, and so stays exact. A longer one is restored from its truncated values if
     all of them are stored, and is else truncated as a whole.
     """
-    labels_part = _labels_with_values(push)
     decoded = fields_of("{" + _with_commas(fields)[1:-1] + "}")
     room = FIELDS_BYTES - text_bytes(_joined(",", labels_part, None)) - LINE_PART_BYTES
     whole, shorter = FieldEncoder(Limits(fields=MOST_FIELDS, fields_bytes=room)).encode_one(line, decoded)
@@ -293,11 +302,11 @@ def _within_limit(push: Push, line: str, text: str, fields: str) -> tuple[str, s
     return whole, _joined(encoded, labels_part + "$t", None)
 
 
-def _labels_with_values(push: Push) -> str:
-    """The first half of a layout within LABELS_BYTES. It needs no field, because each may yet be truncated."""
-    stream, metadata = list(_as_texts(push.labels).items()), list(_metadata_of(push).items())
+def _fitting(all_labels: Mapping[str, str], all_metadata: Mapping[str, str]) -> tuple[Pairs, Pairs]:
+    """As much of the labels and the metadata as fits LABELS_BYTES. The metadata is cut first."""
+    stream, metadata = list(all_labels.items()), list(all_metadata.items())
     metadata_bytes = LABELS_BYTES
-    while text_bytes(canonical(part := notes.encode_labels(stream, metadata))) > LABELS_BYTES:
+    while text_bytes(canonical(notes.encode_labels(stream, metadata))) > LABELS_BYTES:
         if metadata and metadata_bytes > SHORTEST_BYTES:
             metadata_bytes = max(metadata_bytes * 3 // 4, SHORTEST_BYTES)
             metadata = [(name, truncated(value, metadata_bytes)) for name, value in metadata]
@@ -306,7 +315,7 @@ def _labels_with_values(push: Push) -> str:
             largest_last.sort(key=lambda label: len(label[0]) + len(label[1]))
             del largest_last[len(largest_last) * 3 // 4 :]
         checkpoint()
-    return part
+    return stream, metadata
 
 
 def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:

@@ -81,7 +81,7 @@ def matches_pushed(matcher: LabelMatcher, value: str) -> bool:
 
 
 def has_empty_expression(matcher: LabelMatcher) -> bool:
-    return matcher.operator.endswith("~") and not matcher.value
+    return matcher.operator.endswith("~") and matcher.value in ("", "(?i)")
 
 
 def holds(condition: Condition, values_of: Callable[[Subject], Iterable[str]]) -> bool:
