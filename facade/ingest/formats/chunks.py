@@ -84,6 +84,7 @@ class FileChunk(Struct, frozen=True):
             int,
             Meta(
                 ge=0,
+                le=2**53,
                 description="Number of its first bytes or entries that were not seen arriving; by default all. "
                 "These keep any time that can be stored.",
             ),
