@@ -174,7 +174,9 @@ def requests(path, operation):
     queries = ["", *(f"?{name}={value}" for name in operation.query for value in _PARAMETERS[name])]
     if operation.id == "getTable":
         queries = [f"{query or '?'}&q={quote(_TABLES[-1])}" for query in queries]
-    if path.startswith("/loki/"):
+    if operation.id == "lokiPush":  # its `time` is not the instant of a query
+        queries = [*(query for query in queries if not query.startswith("?time=")), "?time=sender"]
+    elif path.startswith("/loki/"):
         defaults = {name: value for name, value in _LOKI_DEFAULTS.items() if name in operation.query}
         queries = [
             f"?{urlencode(defaults | parse_qs(query[1:], keep_blank_values=True), doseq=True)}" for query in queries

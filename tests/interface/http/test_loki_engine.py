@@ -12,11 +12,11 @@ from tests.tools.compare_loki.logcli import PROGRAM, Logcli
 from tests.tools.compare_loki.streams import random_streams
 from tests.tools.compare_loki.verdicts import DIFFERENT, EQUAL, judge
 
-# logcli is older than the Loki whose answers we give, 3.7.6. With this seed, the two agree on every case. After a
-# change of the streams or the generator, `python -m tests.tools.compare_loki` tells whether a difference is ours.
+# logcli is older than the Loki whose answers we give, 3.7.6. After a change of the streams or the generator,
+# `python -m tests.tools.compare_loki` tells whether a difference is ours.
 SEED = 0
 QUERIES = 45  # Each starts logcli, which takes 0.15 s of CPU time.
-# Whole streams. The versions differ where a line repeats a key, has an empty key, or has a key of its metadata.
+# Whole streams. The versions also differ where a line has an empty key.
 WHOLE = (
     '{service_name=~".+"}',
     '{service_name=~"broken|db"} | json',
@@ -30,6 +30,7 @@ def test_an_answer_is_lokis_or_a_refusal(module_host, tmp_path):
     streams = random_streams(SEED)
     cases = [whole_case(query) for query in WHOLE] + random_cases(streams, SEED, QUERIES)
     cases = [for_logcli(case) for case in cases]
+    streams = [alike_in_both_versions(stream) for stream in streams]
     threefold = Server(f"http://{module_host.settings.facade.address}")
     threefold.push(streams)
     logcli = Logcli(ROOT / "build" / PROGRAM, tmp_path, with_levels(streams, threefold))
@@ -42,6 +43,15 @@ def test_an_answer_is_lokis_or_a_refusal(module_host, tmp_path):
     differences = [f"{verdict.case}\n{verdict.detail}" for verdict in verdicts if verdict.outcome == DIFFERENT]
     assert not differences, "\n\n".join(differences)
     assert sum(verdict.outcome == EQUAL for verdict in verdicts) >= 0.7 * len(verdicts)
+
+
+def alike_in_both_versions(stream):
+    """The stream without lines that repeat a key, a label or metadata, which 3.5 and 3.7 parse differently."""
+
+    def differs(line):
+        return "twice" in line.text or any(f'"{name}"' in line.text for name in (*line.metadata, *stream.labels))
+
+    return stream._replace(lines=[line for line in stream.lines if not differs(line)])
 
 
 def for_logcli(case):

@@ -78,6 +78,7 @@ def test_every_route_answers_get_head_and_options(call):
     for route in (*routes, "/", "/cluster", "/api"):
         path = route.format(message_id=stored["id"], label="job", search_name="saved")
         path += "?query=vector(1)" if "/query" in route else ""
+        path += '?query={job="a"}' if "/volume" in route or "/detected_field" in route else ""
         get, head = call("GET", path), call("HEAD", path)
         assert (200, 200, True) == (get.status, head.status, bool(get.data)), path
         assert get.headers["Content-Type"] == head.headers["Content-Type"]

@@ -255,3 +255,17 @@ def test_a_large_record_keeps_all_its_labels_and_the_names_of_its_metadata():
 
     assert labels.items() <= entry.stream.items()
     assert metadata.keys() <= entry.metadata.keys()
+
+
+@pytest.mark.parametrize("expression", ["", "(?i)"])
+def test_the_expression_of_an_empty_variable_matches_every_value(expression):
+    assert 1 == len(found(f'{{app="shop"}} | json | level=~"{expression}"', pushed([ORDER])))
+
+
+def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
+    labels = {f"k{number}": "v" for number in range(20_000)}
+    first, second = map(restored, pushed(["a", "b"], labels))
+
+    assert ("a", "b") == (first.line, second.line)
+    assert first.stream == second.stream
+    assert 1_000 < len(first.stream) < len(labels)

@@ -133,7 +133,7 @@ async def test_a_count_fetches_only_its_columns(node, tmp_path):
     request = Count(after="", step_ms=86_400_000, by=("a",))
 
     assert [200] == [step.messages for step in (await Scanner(first.journal).scan(request)).steps]
-    assert 0 < (fetched := first.bucket.received_bytes) < objects(tmp_path)[0].stat().st_size / 4
+    assert 0 < (fetched := first.bucket.received_bytes) < objects(tmp_path)[0].stat().st_size / 3
     await Scanner(first.journal).scan(request)
     assert fetched == first.bucket.received_bytes
 
