@@ -130,7 +130,7 @@ def logfmt_line(line: str) -> dict[str, Any] | None:
 def pairs_at_end(text: str) -> dict[str, Any]:
     """The fields of the `name=value` with which the first line of a text ends. Empty values are left out.
 
-    The pairs may have commas between them, and brackets around them. Those of an SQL statement are data.
+    The pairs may have commas between them, and brackets around them. Pairs in an SQL statement are ignored.
     """
     line = without_colours(text.partition("\n")[0]).rstrip()
     if "=" not in line or len(line) > LINE_CHARACTERS:

@@ -75,8 +75,8 @@ class PreparedBatch:
             return False
         earlier = [message_id for index, message_id in enumerate(of_items) if index not in self.skipped]
         for index, fields in enumerate(self.columns.fields):
-            # A layout's clock is restored from the id. If the first attempt used another time, such as that of its
-            # arrival, its id would give a wrong line.
+            # A layout's clock is restored from the id. If the first attempt used another time, such as its
+            # arrival time, its id would give a wrong line.
             has_clock = CLOCK_MARK in fields and LAYOUT in fields
             if has_clock and earlier[index] and ids.time_ns(earlier[index]) != ids.time_ns(self.columns.ids[index]):
                 earlier[index] = ""

@@ -293,7 +293,7 @@ class LineReader:
 
 
 def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
-    """True if a time is that of Loki's shipper with fewer digits, such as whole seconds."""
+    """True if a time equals the pushed time but has fewer digits, such as whole seconds."""
     if not record.push:
         return False
     time_ns = ns_of(time)

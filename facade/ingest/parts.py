@@ -32,7 +32,7 @@ class CutRecord(msgspec.Struct, frozen=True):
     """What the rest of a record takes over from its start, which has filled an earlier request."""
 
     parts: Annotated[int, msgspec.Meta(ge=1, le=2**31, description="Number of its parts so far")]
-    time_ns: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1, description="Its time; 0 for that of its arrival")]
+    time_ns: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1, description="Its time; 0 means its arrival time")]
     fields: Annotated[str, msgspec.Meta(description="Its small fields, as JSON")]
     is_in_line: Annotated[bool, msgspec.Meta(description="The cut is within a line")]
 

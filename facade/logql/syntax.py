@@ -1,4 +1,4 @@
-"""The syntax tree of metric queries; `common.query.loki.stages` has that of log queries.
+"""The syntax tree of metric queries; log queries are in `common.query.loki.stages`.
 
 Both have only the supported constructs. `facade.logql.parser` refuses the others.
 """

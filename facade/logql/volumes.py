@@ -40,7 +40,7 @@ class Periods(NamedTuple):
     step_ms: int = 0
 
     def time_ms(self, step_start_ms: int) -> int:
-        """As in Loki, the last period has the time of its end, and each other one that of its last millisecond."""
+        """As in Loki, the last period is stamped with its end, and every other with its last millisecond."""
         if self.step_ms and step_start_ms + self.step_ms < self.end_ms:
             return step_start_ms + self.step_ms - 1
         return self.end_ms

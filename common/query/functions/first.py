@@ -9,7 +9,7 @@ from common.query.schema import ColumnType
 
 
 class Ends(Accumulator):
-    """The first and the last of its numbers. Those of a merged state count as later."""
+    """The first and the last of its numbers. The numbers of a merged state count as later."""
 
     first = last = math.nan
 

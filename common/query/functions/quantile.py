@@ -11,7 +11,7 @@ from common.query.schema import ColumnType
 class Quantile(ListAggregate):
     """The number at a share of the way from the first rank to the last. Between two ranks, it is a weighted mean.
 
-    Its parameter is the share, from 0 to 1; by default that of the median.
+    Its parameter is the share, from 0 to 1; the default, 0.5, is the median.
     """
 
     name = "quantile"

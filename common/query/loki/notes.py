@@ -106,9 +106,9 @@ class LineLayout(NamedTuple):
 
     Attributes:
         parts: of the line.
-        sources: those of its holes, in their order.
+        sources: where the value of each hole is stored, in order.
         remainders: the number of values in the remainder.
-        members: if the line is a JSON object with holes, those of its sample. A hole's number follows a MARKER.
+        members: if the line is a JSON object with holes, the members of its sample. A hole's number follows a MARKER.
         by_label: the member from which `| json` makes each label.
     """
 
@@ -190,7 +190,7 @@ def encode_line(literals: Sequence[str], holes: Sequence[Hole | Clock]) -> str:
 
 
 def halves(layout: str) -> tuple[str, str]:
-    """The results of `encode_labels` and `encode_line` in a layout. Without those, it is that of a plain line."""
+    """The results of `encode_labels` and `encode_line` in a layout. Any other text counts as a plain line."""
     try:
         if layout.startswith("["):
             end = _decode_start(layout.translate(_SWAPPED_QUOTES))[1]

@@ -1,7 +1,7 @@
 """What LogQL's parsers `json`, `logfmt` and `pattern` find in one line.
 
-They are not those of ingestion (`common.formats`), because they must give Loki's results: they keep what precedes a
-mistake in JSON, take pairs from the middle of a sentence, and never convert a value.
+Ingestion has other parsers (`common.formats`). These differ because they must give Loki's results: they keep what
+precedes a mistake in JSON, take pairs from the middle of a sentence, and never convert a value.
 """
 
 import enum

@@ -43,7 +43,7 @@ class Asked(enum.StrEnum):
     LABEL = "label"
     # A label for `unwrap`, by `conversions.respelled`.
     NUMBER, DURATION, SIZE = "number", "duration", "size"
-    ALL_LABELS = "all labels"  # without those of an error
+    ALL_LABELS = "all labels"  # except the error labels
     LABELS_WITH_VALUE = "labels with value"  # also without the empty ones
     STREAM_LABEL = "stream label"  # as a selector sees it
     STREAM = "stream"

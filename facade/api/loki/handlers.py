@@ -45,7 +45,7 @@ from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.syntax import Scalar, UnsupportedError
 
-# Clients choose features by the version, so it is that of the Loki with which this API was compared.
+# Clients choose features by the version, so we report the Loki release that this API was compared with.
 LOKI_VERSION = "3.7.6"
 
 

@@ -70,7 +70,7 @@ class LokiField(Struct, frozen=True, rename="camel"):
 class LokiFields(Struct, frozen=True):
     """The fields in a sample of lines."""
 
-    fields: Annotated[list[LokiField], Meta(description="Those of newer lines come first")]
+    fields: Annotated[list[LokiField], Meta(description="Fields of newer lines come first")]
     limit: _Limit
 
 

@@ -26,7 +26,7 @@ def spelled(clock: Clock, times_ms: pa.Array, message_ids: pa.Array | None, rest
 
 
 def _microseconds(message_ids: pa.Array) -> pa.Array:
-    """Those within the millisecond, from the same nanoseconds as `common.ids.time_ns`."""
+    """The microseconds within the millisecond, from the same nanoseconds as `common.ids.time_ns`."""
     digits = pc.binary_join_element_wise("0x", pc.utf8_slice_codeunits(message_ids, 14, 18), "")
     fractions = pc.min_element_wise(
         pc.max_element_wise(pc.subtract(digits.cast(pa.int64()), 0x7000), 0), _FRACTIONS - 1

@@ -72,7 +72,7 @@ class JsonLines:
         return self._test_unknown(test, of_plain_text=False)
 
     def first_characters(self) -> pa.Array:
-        """That of each line; "" for an empty one."""
+        """The first character of each line; "" for an empty one."""
         layouts = self._records.layouts.distinct
         known = [str(layout.parts[0])[:1] if self._is_known(layout) else None for layout in layouts]
         firsts = self._records.layouts.by_record(known, pa.string())

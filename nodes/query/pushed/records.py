@@ -87,7 +87,7 @@ class PushedRecords:
 
     @cached_property
     def layouts(self) -> Layouts[LineLayout]:
-        """Those of the lines. They are many more than those of the labels, and slower to decode."""
+        """The line layouts. They far outnumber the label layouts, and are slower to decode."""
         return self._layouts(1, notes.decode_line)
 
     def stream_label(self, name: str) -> pa.Array:
@@ -155,7 +155,7 @@ class PushedRecords:
         return self._texts if all(has_text) else columns.only(self._texts, self.layouts.by_record(has_text, pa.bool_()))
 
     def meeting(self, condition: Condition, wanted: pa.Array) -> pa.Array:
-        """Those of the wanted records that may meet a condition on their stored values."""
+        """The wanted records that may meet a condition on their stored values."""
         if not self._search or not wanted.true_count:
             return wanted
         return pc.and_(wanted, self._search(condition, self._mask_of(wanted)).filter(self._mask))

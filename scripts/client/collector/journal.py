@@ -90,7 +90,7 @@ class Journal(QueuedSource):
         self._stored |= batch.position
         has_new_entries = batch.chunks[0].get("backlog", len(sent)) < len(sent)
         for folder in batch.position:
-            if has_new_entries and self._backlogs.get(folder):  # from here on, an old time is that of a wrong clock
+            if has_new_entries and self._backlogs.get(folder):  # from here on, an old time means a wrong clock
                 self._backlogs[folder] = 0
                 self._save_backlogs()
         if results[0].get("ends_history"):

@@ -41,7 +41,7 @@ class Tracker:
 
     Attributes:
         streams: all of them, by id.
-        contexts: that of each stream, by its id.
+        contexts: the context of each stream, by id.
         homes: the stream of each file that has one.
     """
 

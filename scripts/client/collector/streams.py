@@ -14,7 +14,7 @@ class Context:
     """What a server must know about a stream besides its bytes. It is no part of Stream, so 0.4.0 can read the state.
 
     Attributes:
-        id: that of the stream.
+        id: the stream's id.
         backlog_end: the bytes before this offset were not seen arriving. None until a stream of 0.4.0 has a file.
         is_history: no server has found a recent record in the backlog yet.
         cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
