@@ -19,7 +19,7 @@ from common import ids
 from common.config import Limits
 from common.formats.wrappers import as_unicode
 from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
-from common.query.labels import DETECTED_LEVEL
+from common.query.labels import DETECTED_LEVEL, SERVICE_NAME
 from common.query.loki import clocks, notes
 from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
@@ -311,11 +311,18 @@ def _fitting(all_labels: Mapping[str, str], all_metadata: Mapping[str, str]) -> 
             metadata_bytes = max(metadata_bytes * 3 // 4, SHORTEST_BYTES)
             metadata = [(name, truncated(value, metadata_bytes)) for name, value in metadata]
         else:  # far beyond what Loki accepts
-            largest_last = metadata or stream
-            largest_last.sort(key=lambda label: len(label[0]) + len(label[1]))
-            del largest_last[len(largest_last) * 3 // 4 :]
+            labels = metadata or stream
+            labels.sort(key=_keep_order)
+            del labels[len(labels) * 3 // 4 :]
         checkpoint()
     return stream, metadata
+
+
+def _keep_order(label: tuple[str, str]) -> tuple[bool, int]:
+    """Sorts the labels that can name the service first, and the others by size."""
+    name, value = label
+    names_service = name in (SERVICE_NAME, *notes.LOKI_SERVICE_LABELS) and len(value) <= SHORT_CHARACTERS
+    return not names_service, len(name) + len(value)
 
 
 def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | None] | None:

@@ -269,3 +269,9 @@ def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
     assert ("a", "b") == (first.line, second.line)
     assert first.stream == second.stream
     assert 1_000 < len(first.stream) < len(labels)
+
+
+def test_an_oversized_stream_keeps_its_service():
+    labels = {"app": "checkout-service"} | {f"l{number}": f"v{number}" for number in range(3_000)}
+
+    assert 1 == len(found('{app="checkout-service", service_name="checkout-service"}', pushed(["hello"], labels)))
