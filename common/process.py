@@ -23,6 +23,7 @@ from common.config import CONFIG_FILE, Config
 from common.errors import ConfigError, FatalError
 from common.rpc import sockets
 from common.security.keyring import PUBLIC, SECRET, Keyring
+from common.security.tokens import Tokens
 from common.telemetry import logs, tracing
 
 log = structlog.get_logger()
@@ -204,6 +205,23 @@ def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
             "copy both from the same source, or recreate them with `threefold keys make --replace`"
         )
     return ring
+
+
+def tokens_of(settings: Config, folder: Path) -> Tokens | None:
+    """The tokens that a facade accepts; None if it checks none. `folder` is that of config.toml.
+
+    Raises:
+        ConfigError: as Tokens, or the settings ask for a token that only `threefold serve` would provide.
+    """
+    security = settings.security
+    if security.tokens:
+        return Tokens(folder / security.tokens)
+    if security.require_token or security.admin_token or security.admin_token_file:
+        raise ConfigError(
+            "[security] require_token and admin_token work only with `threefold serve`: for this server, run "
+            '`threefold tokens add admin --scope admin`, and set [security] tokens = "tokens.toml"'
+        )
+    return None
 
 
 def stop_on_signal() -> asyncio.Event:

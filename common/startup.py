@@ -3,6 +3,7 @@
 import gc
 import importlib
 import os
+import signal
 import sys
 
 
@@ -11,6 +12,12 @@ def speed_up_imports() -> None:
     tune_gc()
     if not os.isatty(2) and "rich" not in sys.modules:
         _import_structlog_without_rich()
+
+
+def stop_early_as_init() -> None:
+    """In process 1, make SIGTERM end the program until it has its own handler. The kernel would drop the signal."""
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
 
 
 def tune_gc() -> None:

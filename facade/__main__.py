@@ -41,7 +41,7 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
     settings = replace(settings, limits=replace(settings.limits, connections=connections))
     host, configured = hostport.split(settings.facade.address)
     own = hostport.join(host, port or configured)
-    tokens = Tokens(path.parent / settings.security.tokens) if settings.security.tokens else None
+    tokens = process.tokens_of(settings, path.parent)
     keys = process.keyring_of(settings, path.parent, settings.serve.host or own)
     hosts = RosterFile.of(settings, path.parent)
     warnings = hostport.facade_warnings(own, authenticates=settings.authenticates_clients)

@@ -15,7 +15,6 @@ from common.cluster.roster import RosterFile
 from common.config import data_folder
 from common.errors import FatalError
 from common.files import version_of
-from common.security.tokens import Tokens
 from common.telemetry import logs, tracing
 from facade import problem
 from facade.api.routes import error_response
@@ -136,7 +135,7 @@ class _Facade:
         state = (self._path, settings, keys and keys.secret)
         if self._state and (state == self._state or not settings.serve.host):
             return False
-        tokens = Tokens(folder / settings.security.tokens) if settings.security.tokens else None
+        tokens = process.tokens_of(settings, folder)
         hosts = RosterFile(folder) if settings.serve.host else None
         stop, warnings = scheduler.event(), list[str]()
 

@@ -7,6 +7,7 @@ Those that talk to a server are in `scripts.commands`. The others are imported o
 # ruff: noqa: E402
 from common import startup
 
+startup.stop_early_as_init()
 startup.speed_up_imports()
 
 import contextlib

@@ -35,11 +35,12 @@ from common.config import config_option, data_folder, expanded
 from common.config.schema import Serve
 from common.errors import FatalError, StoreError
 from common.rpc.client import SingleTransport
-from common.security import keyring, tokens
+from common.security import keyring
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
 from nodes.storage.maintenance import backup
 from scripts.launcher import host_files, processes, reachability, secret
+from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.hosts import HostsClient
@@ -81,6 +82,11 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option("--data", type=_folder, help="Data folder. Default: [storage] directory if it is set, else data/serve.")
 @click.option("--engine", type=click.Choice(ENGINES), help="Default: [storage] engine; embedded if there is no Java.")
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
+@click.option(
+    "--require-token/--no-require-token",
+    default=None,
+    help="If there is no token yet, make an admin token and print it once. Later starts keep requiring a token.",
+)
 @click.option("--tls-cert", metavar="FILE", help="PEM certificate, then its chain: enables HTTPS. Reloaded on change.")
 @click.option("--tls-key", metavar="FILE", help="PEM key of --tls-cert, without a passphrase.")
 @config_option
@@ -93,6 +99,7 @@ def main(
     data: Path | None,
     engine: str | None,
     secrets: Path | None,
+    require_token: bool | None = None,
     path: Path,
     **tls: str | None,
 ) -> None:
@@ -121,7 +128,11 @@ def main(
         stored = _stored_roster(folder, own, earlier)
         if earlier and not (stored or others):  # it would found a new cluster
             raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
-        settings = _settings(given, path, own, folder, engine=_engine(engine, given, path, own), secrets=secrets)
+        admin = AdminToken(given, path, folder, _token_file(given, path, secrets), require=require_token)
+        if {*others, *(stored.active if stored else ())} - {own, earlier}:
+            admin.check_for_several_hosts()
+        engine = _engine(engine, given, path, own)
+        settings = _settings(given, path, own, folder, engine=engine, secrets=secrets, tokens=admin.file)
         _check_listeners(settings)
         _warn_if_open(settings)
         if shortage := memory.why_too_small(settings):
@@ -131,6 +142,7 @@ def main(
         if stored:
             host_files.keep_earlier_limits(folder, stored)
         _store_roster(folder, _enter(settings, folder, others, stored, key))
+        admin.store(settings.facade.local_url)
         data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
@@ -386,7 +398,7 @@ def _prepare_member(host: str) -> None:
 
 
 def _settings(
-    given: config.Config, path: Path, own: str, folder: Path, *, engine: str, secrets: Path | None
+    given: config.Config, path: Path, own: str, folder: Path, *, engine: str, secrets: Path | None, tokens: Path | None
 ) -> config.Config:
     """The configuration of the processes of this host: the user's settings, its own addresses, and absolute paths."""
     listeners, tables, defaults = ports_of(own), msgspec.to_builtins(given), msgspec.to_builtins(config.Config())
@@ -407,12 +419,21 @@ def _settings(
         tables["logs"]["writes"] = path.resolve() != config.CHECKOUT or "THREEFOLD_LOGS__TEXTS" in os.environ
     for keys in (tables["alerts"], *tables["notify"].values()):
         keys.update(host_files.absolute_files(keys, path))
-    security = {name: str(path.parent.resolve() / file) for name, file in tables["security"].items() if file}
+    security = {"tokens": str(tokens or "")}  # a new table, so that the admin token is written nowhere
     if secrets:
-        security = {"tokens": str(secrets / secret.TOKENS), "keys": str(folder / secret.KEYS)}
-    if "tokens" in security:
-        tokens.read(Path(security["tokens"]))
+        security["keys"] = str(folder / secret.KEYS)
+    elif given.security.keys:
+        security["keys"] = str(path.parent.resolve() / given.security.keys)
     return config.check({**tables, "security": security})
+
+
+def _token_file(given: config.Config, path: Path, secrets: Path | None) -> Path | None:
+    """The token file that the operator maintains, if there is one. With an admin token, `secrets` need not have it."""
+    if secrets:
+        file = secrets / secret.TOKENS
+        has_admin_token = given.security.admin_token or given.security.admin_token_file
+        return None if has_admin_token and not os.path.lexists(file) else file
+    return path.parent.resolve() / given.security.tokens if given.security.tokens else None
 
 
 def _has_member(settings: config.Config) -> bool:
@@ -444,9 +465,11 @@ def _warn_if_open(settings: config.Config) -> None:
     is_exposed = not host.is_loopback
     open_to_clients = not facade.is_loopback and not settings.authenticates_clients
     if open_to_clients or (is_exposed and not settings.security.keys):
+        missing = "keys" if settings.authenticates_clients else "keys and tokens"
+        with_secrets = "run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`"
         log.warning(
-            "this host listens beyond loopback without keys and tokens: anyone who can reach it can read and write",
-            advice="run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`",
+            f"this host listens beyond loopback without {missing}: anyone who can reach it can read and write",
+            advice=with_secrets if is_exposed else "add `--require-token`",
         )
     if is_exposed and _has_member(settings):
         log.warning(

@@ -15,7 +15,7 @@ from common.client import token_copy
 from common.config import config_option
 from common.errors import FatalError
 from common.files import write_private
-from common.security.tokens import KEY_BYTES, NAME, TOKEN_BYTES, Scope, Token, TokenFile, digest_of, load
+from common.security.tokens import KEY_BYTES, NAME, Scope, Token, TokenFile, digest_of, load, new_secret
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 from scripts.client import Client
@@ -155,7 +155,7 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
             raise FatalError(f"{topic!r} is not a valid topic: a name has {NAME_RULE}; repeat --topic for several")
     if len(topics) > MOST_TOPICS + 1:
         raise FatalError(f"a token has at most {MOST_TOPICS + 1} topics")
-    secret = secrets.token_urlsafe(TOKEN_BYTES)
+    secret = new_secret()
     write(file, [*known, Token(name, tuple(scopes), digest_of(secret), topics or None)], content.position_key)
     return secret
 

@@ -7,7 +7,6 @@ written `_`, and upper and lower case are the same.
 import functools
 import os
 import re
-import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 from types import MappingProxyType
@@ -95,7 +94,8 @@ def state_folder(environ: Mapping[str, str]) -> Path:
     try:
         return Path.home() / ".local" / "state" / "threefold"
     except RuntimeError:
-        return Path(tempfile.gettempdir()) / f"threefold-state-{os.getuid()}"
+        # Not `tempfile.gettempdir`, which fails on a read-only root, where --data is the only folder in use.
+        return Path(environ.get("TMPDIR") or "/tmp") / f"threefold-state-{os.getuid()}"  # noqa: S108
 
 
 def readable(path: Path, environ: Mapping[str, str]) -> Path:

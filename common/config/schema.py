@@ -348,6 +348,14 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Location,
         Meta(description="file of the clients' tokens, made by `threefold tokens`; relative to the same folder"),
     ] = ""
+    require_token: Annotated[
+        bool,
+        Meta(description="true: if `threefold serve` has no token, it makes an admin token and prints it once"),
+    ] = False
+    admin_token: Annotated[
+        Secret, Meta(description="the admin token of `threefold serve`, instead of one that it makes")
+    ] = ""
+    admin_token_file: Annotated[SecretFile, Meta(description="a file that has it; read at each start")] = ""
 
 
 class SsoSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -434,7 +442,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 # Such as [topics.audit]: each of their keys names a table of this type.
 NAMED_TABLES: dict[str, type[Struct]] = {"topics": TopicSettings, "notify": NotifySettings, "roles": RoleSettings}
-SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256")  # of [notify.NAME], [alerts] and [sso]
+SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256", "admin_token")  # of the tables in `is_secret`
 TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}
 ALL_TABLES = TABLES | {f"{table}.NAME": kind for table, kind in NAMED_TABLES.items()}  # as the manual lists them
 
@@ -447,7 +455,7 @@ def by_heading(tables: Mapping[str, Any]) -> dict[str, Any]:
 
 def is_secret(heading: str, key: str) -> bool:
     """True if the value of a key must not be shown."""
-    return heading.partition(".")[0] in ("notify", "alerts", "sso") and key in SECRET_KEYS
+    return heading.partition(".")[0] in ("notify", "alerts", "sso", "security") and key in SECRET_KEYS
 
 
 def metrics_of(config: Config, node: str) -> str | None:

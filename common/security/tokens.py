@@ -3,6 +3,7 @@
 import enum
 import hashlib
 import re
+import secrets
 import time
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -141,6 +142,11 @@ class Tokens:
                 log.info("tokens changed", count=len(self._content.token))
             except ConfigError as error:
                 log.error("tokens not reloaded, the previous ones stay in use", reason=error)  # noqa: TRY400 (no defect)
+
+
+def new_secret() -> str:
+    """A random token, as a client sends it."""
+    return secrets.token_urlsafe(TOKEN_BYTES)
 
 
 def digest_of(token: str) -> str:

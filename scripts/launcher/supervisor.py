@@ -1,5 +1,7 @@
 """Runs processes in the foreground, and restarts those that end. They write their logs to our standard error."""
 
+import contextlib
+import os
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
@@ -54,6 +56,8 @@ class Supervisor:
                 if is_starting and status > 0:
                     raise FatalError(f"{name} could not start; its error is above")
                 self._schedule(name, child, f"exit status {status}" if status >= 0 else f"signal {-status}")
+        if os.getpid() == 1:
+            self._reap_orphans()
 
     def stop(self) -> None:
         """Stop all programs with SIGTERM, one after the other, the last one first."""
@@ -76,6 +80,15 @@ class Supervisor:
     def resume(self, name: str) -> None:
         """Let the next `check` start a paused program."""
         self._children[name].since_s = float("-inf")
+
+    def _reap_orphans(self) -> None:
+        """Process 1 of a container inherits every orphan, which stays a zombie until its exit status is read."""
+        supervised = {child.process.pid for child in self._children.values() if child.process}
+        with contextlib.suppress(ChildProcessError):
+            while (ended := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)) is not None:
+                if ended.si_pid in supervised:  # the next `check` needs its status
+                    return
+                os.waitpid(ended.si_pid, 0)
 
     def _start(self, name: str, child: _Child) -> None:
         child.since_s = time.monotonic()

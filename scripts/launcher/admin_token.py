@@ -1,0 +1,125 @@
+"""The admin token of a host that has no token file of the operator: it is supplied, or made at the first start.
+
+Its hash is in a token file in the data folder. That file keeps the host closed at later starts, even if it is empty.
+"""
+
+import os
+import re
+import shlex
+from pathlib import Path
+
+import click
+
+from common import config
+from common.errors import FatalError
+from common.files import read_text
+from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret
+from scripts import tokens
+
+FILE = "serve-tokens.toml"  # in the data folder
+NAME = "admin"
+VARIABLE = config.variable_of("security", "admin_token")
+# The hash is fast and has no salt, so a short token could be guessed from it. The rest is what a header can carry.
+MIN_CHARACTERS, MAX_CHARACTERS = 16, 256
+_VALID = re.compile(f"[!-~]{{{MIN_CHARACTERS},{MAX_CHARACTERS}}}")
+
+
+class AdminToken:
+    """Chooses the token file of a host, and puts the admin token into it if it is the one in the data folder.
+
+    Args:
+        given: the user's configuration, which is at `path`.
+        operators_file: the token file of `--secrets` or `[security] tokens`, or None.
+        require: `--require-token` or `--no-require-token`; None without either.
+
+    Attributes:
+        file: the token file of the host; None if clients need no token.
+
+    Raises:
+        FatalError: the supplied token or the operator's file is not valid, or they contradict each other.
+    """
+
+    def __init__(
+        self, given: config.Config, path: Path, folder: Path, operators_file: Path | None, *, require: bool | None
+    ) -> None:
+        self._supplied = _supplied(given, path)
+        self._own_file = folder / FILE
+        if require is None and config.is_set(path, os.environ, "security", "require_token"):
+            require = given.security.require_token
+        if require is None:
+            # An empty admin_token is usually a variable that a template has not filled in.
+            require = os.path.lexists(self._own_file) or config.is_set(path, os.environ, "security", "admin_token")
+        self.file = operators_file or (self._own_file if require or self._supplied else None)
+
+        has_file = self.file is not None and (self.file == operators_file or os.path.lexists(self.file))
+        self._stored = load(self.file) if self.file and has_file else None
+        if operators_file and self._supplied and not self._has_supplied():
+            raise FatalError(
+                f"the admin token is not in {operators_file}, which this host uses and does not edit: "
+                f"remove {VARIABLE} or admin_token_file, or do without that token file"
+            )
+
+    def check_for_several_hosts(self) -> None:
+        """Raise FatalError if this host would make a token, which the other hosts would not accept."""
+        if self._must_be_made():
+            raise FatalError(
+                f"all hosts of a cluster need the same admin token, so this one cannot make its own: set {VARIABLE} "
+                "on each, to the token of the first host or to the output of `openssl rand -hex 32`; or use --secrets"
+            )
+
+    def store(self, url: str) -> None:
+        """Store the hash of the supplied token, or make a token and print it if none was ever stored.
+
+        Raises:
+            FatalError: it cannot be printed or stored.
+        """
+        if self._must_be_made():
+            secret = new_secret()
+            self._show(secret, url)  # first, so that a kill cannot leave a token that nobody has seen
+            self._write(secret)
+        elif self._supplied and not self._has_supplied():
+            self._write(self._supplied)
+
+    def _must_be_made(self) -> bool:
+        return self.file is not None and self._stored is None and not self._supplied
+
+    def _has_supplied(self) -> bool:
+        return self._stored is not None and digest_of(self._supplied) in (token.sha256 for token in self._stored.token)
+
+    def _write(self, secret: str) -> None:
+        """Replace the token called NAME, and keep all others."""
+        stored = self._stored or TokenFile()
+        others = [token for token in stored.token if token.name != NAME]
+        tokens.write(self._own_file, [Token(NAME, (Scope.ADMIN,), digest_of(secret)), *others], stored.position_key)
+
+    def _show(self, secret: str, url: str) -> None:
+        """Print a token as a file of variables would have it."""
+        folder = shlex.quote(str(self._own_file.parent))
+        try:
+            click.echo(
+                f"FACADE_TOKEN={secret}\n"
+                f"# This admin token is shown only once. Enter it at {url}, or export it for `threefold` commands.\n"
+                f"# If you lose it: threefold tokens add admin-2 --scope admin --data {folder}"
+            )
+        except OSError as error:
+            raise FatalError(f"cannot print the new admin token: {error.strerror}; or set {VARIABLE}") from error
+
+
+def _supplied(given: config.Config, path: Path) -> str:
+    """The admin token in the configuration or in the file that it names; "" if it has neither."""
+    secret, name = given.security.admin_token.strip(), given.security.admin_token_file
+    source = f"[security] admin_token ({VARIABLE})"
+    if secret and name:
+        raise FatalError(f"{source} and admin_token_file are both set: remove one of them")
+    if name:
+        source = "the file in [security] admin_token_file"  # not its name, which may be the token itself
+        try:
+            secret = read_text(path.parent / name).strip()
+        except (OSError, ValueError) as error:
+            raise FatalError(f"cannot read {source}: {getattr(error, 'strerror', 'it is not UTF-8')}") from error
+    if (secret or name) and not _VALID.fullmatch(secret):
+        raise FatalError(
+            f"{source} must have one token of {MIN_CHARACTERS} to {MAX_CHARACTERS} ASCII characters without spaces, "
+            "such as the output of `openssl rand -hex 32`"
+        )
+    return secret

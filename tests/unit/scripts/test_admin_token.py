@@ -1,0 +1,126 @@
+"""The admin token of `threefold serve`. Each start stops where it would run the processes."""
+
+import re
+import signal
+
+import pytest
+from click.testing import CliRunner
+
+from common import config, process
+from common.errors import FatalError
+from scripts import cli, serve
+from scripts.launcher import admin_token
+
+SUPPLIED, ROTATED = "0123456789abcdef", "fedcba9876543210"
+
+
+class Host:
+    def __init__(self, folder):
+        self.folder, self.data = folder, folder / "data"
+        (folder / "config.toml").write_text('[storage]\nengine = "embedded"')
+
+    def run(self, *arguments, **security):
+        """The output of a command, or its error."""
+        environ = {config.variable_of("security", key): str(value) for key, value in security.items()}
+        environ |= {"THREEFOLD_CONFIG": str(self.folder / "config.toml"), "XDG_STATE_HOME": str(self.folder)}
+        result = CliRunner().invoke(cli.main, [*map(str, arguments), "--data", str(self.data)], env=environ)
+        if isinstance(result.exception, FatalError):
+            return str(result.exception)
+        assert 0 == result.exit_code, result
+        return result.stdout
+
+    def start(self, *options, **security):
+        """The tokens that a start prints."""
+        return re.findall("(?m)^FACADE_TOKEN=(.+)$", self.run("serve", *options, **security))
+
+    def tokens(self):
+        """What its facade would check; None if it is open."""
+        return process.tokens_of(config.load(self.data / "serve.toml"), self.data)
+
+    def has_on_disk(self, secret):
+        return any(secret in file.read_text() for file in self.data.iterdir() if file.is_file())
+
+
+@pytest.fixture
+def host(tmp_path, monkeypatch):
+    monkeypatch.setattr(serve, "_run", lambda *_: None)
+    monkeypatch.setattr(serve, "_check_listeners", lambda _: None)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    return Host(tmp_path)
+
+
+def test_the_first_start_prints_a_token_and_later_ones_require_it(host):
+    """Also without the option, until the operator opts out."""
+    (secret,) = host.start("--require-token")
+    assert not host.has_on_disk(secret)
+
+    for options in (["--require-token"], []):
+        assert [] == host.start(*options)
+        assert ("admin",) == host.tokens().find(secret).scopes
+
+    host.start("--no-require-token", require_token=True)
+    assert host.tokens() is None
+
+
+def test_a_host_without_its_last_token_stays_closed_until_one_is_added(host):
+    """That is also the way out if the token is lost."""
+    host.start(require_token=True)
+    host.run("tokens", "remove", "admin")
+    assert [] == host.start(require_token=True)
+    assert () == host.tokens().current()
+
+    secret = host.run("tokens", "add", "admin-2", "--scope", "admin").strip()
+    assert host.tokens().find(secret)
+
+
+def test_a_token_is_stored_only_after_it_was_shown(host, monkeypatch):
+    """The next start makes another one."""
+
+    def fail(_text):
+        raise BrokenPipeError(32, "Broken pipe")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(admin_token.click, "echo", fail)
+        assert "cannot print the new admin token" in host.run("serve", "--require-token")
+
+    (secret,) = host.start("--require-token")
+    assert host.tokens().find(secret)
+
+
+def test_a_supplied_token_replaces_the_admin_token_and_keeps_the_others(host):
+    """From a variable or from a file."""
+    (made,) = host.start(admin_token="")
+    app = host.run("tokens", "add", "app", "--scope", "write").strip()
+    assert [] == host.start(admin_token=SUPPLIED)
+    assert host.tokens().find(SUPPLIED)
+    assert not host.has_on_disk(SUPPLIED)
+    (host.folder / "token").write_text(f"{ROTATED}\n")
+    host.start(admin_token_file="token")
+
+    assert [ROTATED, app] == [secret for secret in (made, SUPPLIED, ROTATED, app) if host.tokens().find(secret)]
+
+
+@pytest.mark.parametrize(
+    ("options", "security", "text"),
+    [
+        ("", {"admin_token": "hunter2"}, "16 to 256 ASCII characters"),
+        ("", {"admin_token_file": "hunter2"}, "cannot read the file"),
+        ("", {"admin_token_file": "empty"}, "must have one token"),
+        ("", {"admin_token": SUPPLIED, "admin_token_file": "empty"}, "both set"),
+        ("", {"admin_token": SUPPLIED, "tokens": "empty"}, "the admin token is not in"),
+        ("--require-token --host 127.0.0.1 --peers 127.0.0.2", {}, "need the same admin token"),
+    ],
+)
+def test_a_token_that_would_not_work_prevents_the_start(host, options, security, text):
+    """The error does not show it."""
+    (host.folder / "empty").touch()
+    error = host.run("serve", *options.split(), **security)
+
+    assert text in error
+    assert "hunter2" not in error
+
+
+def test_another_server_does_not_ignore_the_setting(tmp_path):
+    """It would be open."""
+    with pytest.raises(FatalError, match="work only with `threefold serve`"):
+        process.tokens_of(config.check({"security": {"require_token": True}}), tmp_path)
