@@ -15,6 +15,8 @@ SUPPLIED, ROTATED = "0123456789abcdef", "fedcba9876543210"
 
 
 class Host:
+    """A configuration and a data folder."""
+
     def __init__(self, folder):
         self.folder, self.data = folder, folder / "data"
         (folder / "config.toml").write_text('[storage]\nengine = "embedded"')
@@ -95,7 +97,7 @@ def test_a_supplied_token_replaces_the_admin_token_and_keeps_the_others(host):
     assert host.tokens().find(SUPPLIED)
     assert not host.has_on_disk(SUPPLIED)
     (host.folder / "token").write_text(f"{ROTATED}\n")
-    host.start(admin_token_file="token")
+    host.start(admin_token_file=host.folder / "token")
 
     assert [ROTATED, app] == [secret for secret in (made, SUPPLIED, ROTATED, app) if host.tokens().find(secret)]
 
