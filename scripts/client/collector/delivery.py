@@ -26,7 +26,7 @@ Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body
 
 
 class Delivery:
-    """Sends one request at a time, taking the sources in turns. `query` has the topic, the zone and further fields."""
+    """Sends one request at a time, taking the sources in turns. `query` is for batches that have none."""
 
     def __init__(
         self,
@@ -73,7 +73,7 @@ class Delivery:
             return True
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold facade")
-        self._sources[pending["source"]].acknowledge(Batch(pending["chunks"], pending["position"]), answer["chunks"])
+        self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report(pending, answer)
         self._forget()
         self.stored += answer["stored"]
@@ -87,7 +87,8 @@ class Delivery:
         for _ in self._sources:
             self._turns.rotate(-1)
             if batch := self._sources[name := self._turns[-1]].read(self._most_bytes):
-                request = {"source": name, "key": new_key(), "query": self._query, "at": self._now(), **batch._asdict()}
+                request = {"source": name, "key": new_key(), "at": self._now(), **batch._asdict()}
+                request["query"] = batch.query or self._query
                 self._state.set("pending", request)
                 return request
         return None
@@ -98,13 +99,14 @@ class Delivery:
             self._most_bytes, self._requests = self._most_bytes // 2, 0
             self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
-                self._reports.loss("the refused request was tried before, so its lines may be stored twice")
+                self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
             self._forget()
             return True
-        if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != self._query:
-            pending["query"] = self._query  # the options of the previous run were wrong
+        query = self._sources[pending["source"]].query_for(_batch_of(pending)) or self._query
+        if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != query:
+            pending["query"] = query  # the options of the previous run were wrong
             self._state.set("pending", pending)
-            self._reports.warn("the last run's open request is sent with the new options; if it was stored, it doubles")
+            self._reports.doubt("the last run's open request is sent with the new options, so it may be stored twice")
             return True
         return False
 
@@ -124,4 +126,8 @@ class Delivery:
         if differing := answer.get("differing"):
             self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")
         if self._may_be_stored and answer["stored"] and self._now() - pending["at"] > KEYS_S:
-            self._reports.loss(f"{answer['stored']} records may be stored twice: their request has outlived its key")
+            self._reports.doubt(f"{answer['stored']} records may be stored twice: their request has outlived its key")
+
+
+def _batch_of(request: dict[str, Any]) -> Batch:
+    return Batch(request["chunks"], request["position"], request["query"])

@@ -1,7 +1,7 @@
 """Cuts the streams of files into chunks. A server answers how many bytes of each were complete entries."""
 
 import base64
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -20,9 +20,21 @@ LINE_COST, CHUNK_COST = 16, 300  # the least bytes that a line counts for, and t
 
 
 class Files(Source):
-    """Reads the files in turns, and the rotated copies of each from the oldest to the newest."""
+    """Reads the logs in turns, and the files of each from the oldest to the newest.
 
-    def __init__(self, tracker: Tracker, reports: Reports, clock: Callable[[], float], *, follows: bool = True) -> None:
+    `queries` has the query string of each pattern that does not use the general one.
+    """
+
+    def __init__(
+        self,
+        tracker: Tracker,
+        reports: Reports,
+        clock: Callable[[], float],
+        *,
+        follows: bool = True,
+        queries: Mapping[str, str] | None = None,
+    ) -> None:
+        self._queries = queries or {}
         self._tracker, self._reports, self._clock = tracker, reports, clock
         self._follows = follows
         self._goals = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
@@ -47,6 +59,9 @@ class Files(Source):
             stream = unread[file]
             if file.compression and self._decompressing in unread and self._decompressing is not file:
                 continue
+            query = self._queries.get(file.name.pattern, "")
+            if batch.chunks and query != batch.query:
+                continue
             if batch.chunks and stream.length - stream.offset > room:
                 break
             try:
@@ -56,6 +71,7 @@ class Files(Source):
                 self._decompressing, self._goals[stream] = None, 0
                 continue
             if data:
+                batch = batch._replace(query=query)
                 batch.chunks.append(chunk)
                 batch.position.append(stream.id)
                 room -= _cost(data) + len(chunk["head"]) + CHUNK_COST
@@ -81,6 +97,9 @@ class Files(Source):
         """Later writes do not count, or a busy file would never be drained."""
         missing = [self._goals.setdefault(stream, stream.length) - stream.offset for stream in self._unread().values()]
         return max(missing, default=0) <= 0 and self._tracker.is_settled()
+
+    def backlog_bytes(self) -> int:
+        return sum(stream.length - stream.offset for stream in self._unread().values())
 
     def close(self) -> None:
         self._tracker.close()

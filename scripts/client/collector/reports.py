@@ -2,6 +2,7 @@
 
 import json
 import sys
+import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -10,66 +11,115 @@ from typing import Any
 from .source import SERVICE, Batch, Source, entries_chunk
 from .state import State
 
-REPEAT_S = 600.0  # a warning about the same subject is not repeated sooner
-SUBJECTS = 10_000  # limit on the subjects that are remembered
-LOSSES = 1_000  # limit on the reports that wait for a server; further ones are only printed
-LOSS_BYTES = 1_000  # a generous size of one report
+PRINT_AGAIN_S = 600.0  # a warning about the same subject is not printed again sooner
+STORE_AGAIN_S = 86_400.0  # a file that stays unreadable is not stored as a report again sooner
+MAX_SUBJECTS = 10_000  # limit on the subjects that are remembered
+MAX_WAITING = 1_000  # limit on the reports of one level that wait for a server; further ones are only printed
+REPORT_BYTES = 1_000  # a generous size of one report
+OVERFLOW = "there were more reports than can wait for a server; the collector's own output has the rest"
 
 
 class Reports(Source):
-    """Prints to stderr. As a source, it also stores each loss in the log, where an alert can find it.
+    """Prints to stderr. As a source, it also stores losses and doubts in the log, where an alert can find them.
+
+    Any thread may report.
 
     Attributes:
         has_failures: something was lost, or could not be read.
     """
 
     def __init__(self, state: State, clock: Callable[[], float] = time.monotonic) -> None:
-        self._state, self._clock = state, clock
+        self._state = state
         self._losses: list[str] = state.load("losses", [])
-        self._warned_s: dict[str, float] = {}
+        self._doubts: list[str] = state.load("doubts", [])
+        self._printed = _Throttle(PRINT_AGAIN_S, clock)
+        self._stored = _Throttle(STORE_AGAIN_S, clock)
+        self._lock = threading.Lock()
         self.has_failures = False
+
+    def loss(self, text: str) -> None:
+        """Print and store an error: something is known to be missing."""
+        self.has_failures = True
+        self.say(f"error: {text}")
+        self._queue("losses", self._losses, text)
+
+    def doubt(self, text: str) -> None:
+        """Print and store a warning: something may be missing, or stored twice."""
+        self.say(f"warning: {text}")
+        self._queue("doubts", self._doubts, text)
+
+    def unreadable(self, name: str, reason: object) -> None:
+        """Print and store a warning about input that cannot be read. It may be called at every attempt."""
+        self.has_failures = True
+        text = f"cannot read {name}: {getattr(reason, 'strerror', None) or reason}"
+        self.warn(text)
+        if self._stored.allows(text):
+            self._queue("doubts", self._doubts, text)
+
+    def warn(self, text: str, subject: str = "") -> None:
+        """Print a warning without storing it, unless one with this subject or text was printed lately."""
+        if self._printed.allows(subject or text):
+            self.say(f"warning: {text}")
+
+    def resolved(self, text: str, subject: str) -> None:
+        """Say that a problem is over, if there was a warning about it."""
+        if self._printed.forget(subject):
+            self.say(text)
 
     def say(self, text: str) -> None:
         with suppress(OSError):  # a full disk or a closed pipe must not stop the shipping
             sys.stderr.write(f"threefold collect: {printable(text)}\n")
 
-    def warn(self, text: str, subject: str = "") -> None:
-        """Print a warning, unless one with this subject or text was printed lately."""
-        subject, now_s = subject or text, self._clock()
-        if subject not in self._warned_s or now_s - self._warned_s[subject] >= REPEAT_S:
-            if len(self._warned_s) >= SUBJECTS:
-                self._warned_s.clear()
-            self._warned_s[subject] = now_s
-            self.say(f"warning: {text}")
-
-    def resolved(self, text: str, subject: str) -> None:
-        """Say that a problem is over, if there was a warning about it."""
-        if self._warned_s.pop(subject, None) is not None:
-            self.say(text)
-
-    def unreadable(self, name: str, reason: object) -> None:
-        self.has_failures = True
-        self.warn(f"cannot read {name}: {getattr(reason, 'strerror', None) or reason}")
-
-    def loss(self, text: str) -> None:
-        """Report a breach of "exactly once". Only the main thread may call this."""
-        self.has_failures = True
-        self.say(f"error: {text}")
-        if len(self._losses) < LOSSES:
-            self._losses.append(printable(text))
-            self._state.set("losses", self._losses)
-
     def read(self, most_bytes: int) -> Batch | None:
-        texts = self._losses[: 1 + most_bytes // LOSS_BYTES]
-        entries = [json.dumps({"msg": text, "level": "error"}).encode() for text in texts]
-        return Batch([entries_chunk(entries, {SERVICE: "threefold-collect"})], len(texts)) if texts else None
+        """A batch of losses and then doubts. Its position is the number of losses."""
+        count = 1 + most_bytes // REPORT_BYTES
+        losses = self._losses[:count]
+        doubts = self._doubts[: count - len(losses)]
+        records = [{"msg": text, "level": "error"} for text in losses]
+        records += [{"msg": text, "level": "warning"} for text in doubts]
+        if not records:
+            return None
+        entries = (json.dumps(record).encode() for record in records)
+        return Batch([entries_chunk(entries, {SERVICE: "threefold-collect"})], len(losses))
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:  # noqa: ARG002
-        del self._losses[: batch.position]
-        self._state.set("losses", self._losses)
+        loss_count = batch.position
+        doubt_count = len(batch.chunks[0]["entries"]) - loss_count
+        with self._lock:
+            del self._losses[:loss_count]
+            del self._doubts[:doubt_count]
+            self._state.set("losses", self._losses)
+            self._state.set("doubts", self._doubts)
 
     def is_drained(self) -> bool:
-        return not self._losses
+        return not self._losses and not self._doubts
+
+    def _queue(self, state_name: str, waiting: list[str], text: str) -> None:
+        with self._lock:
+            if len(waiting) <= MAX_WAITING:
+                waiting.append(printable(text) if len(waiting) < MAX_WAITING else OVERFLOW)
+                self._state.set(state_name, waiting)
+
+
+class _Throttle:
+    """Allows each subject once in an interval."""
+
+    def __init__(self, interval_s: float, clock: Callable[[], float]) -> None:
+        self._interval_s, self._clock = interval_s, clock
+        self._allowed_s: dict[str, float] = {}
+
+    def allows(self, subject: str) -> bool:
+        now_s, allowed_s = self._clock(), self._allowed_s.get(subject)
+        if allowed_s is not None and now_s - allowed_s < self._interval_s:
+            return False
+        if len(self._allowed_s) >= MAX_SUBJECTS:
+            self._allowed_s.clear()
+        self._allowed_s[subject] = now_s
+        return True
+
+    def forget(self, subject: str) -> bool:
+        """True if the subject was remembered."""
+        return self._allowed_s.pop(subject, None) is not None
 
 
 def printable(text: str) -> str:

@@ -16,7 +16,7 @@ import os
 import resource
 import stat
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
 from . import copies
@@ -40,6 +40,7 @@ class Tracker:
     """Keeps the files of some patterns open, and assigns their streams.
 
     Attributes:
+        since: for each pattern that had `since` at its first use, that time in seconds since 1970.
         streams: all of them, by id.
         contexts: the context of each stream, by id.
         homes: the stream of each file that has one.
@@ -52,11 +53,17 @@ class Tracker:
         state: State,
         reports: Reports,
         clock: Callable[[], float],
+        *,
+        since: Mapping[str, float] | None = None,
     ) -> None:
         self._state, self._reports, self._clock = state, reports, clock
         self._listing = Listing(patterns, [*excluded, f"{glob.escape(str(state.folder.resolve()))}/state.*"], reports)
         self._first_listing_ns: int | None = (now_ns := time.time_ns())  # None after the first update
-        self._first_used_ns = dict.fromkeys(patterns, now_ns) | state.load("patterns", {})
+        used_before: dict[str, int] = state.load("patterns", {})
+        self._first_used_ns = dict.fromkeys(patterns, now_ns) | used_before
+        self.since: dict[str, float] = state.load("since", {})
+        self.since |= {pattern: time_s for pattern, time_s in (since or {}).items() if pattern not in used_before}
+        state.set("since", self.since)
         state.set("patterns", self._first_used_ns)
         self.streams = {saved["id"]: Stream(**saved) for saved in state.load_all("stream ")}
         self.contexts = {stream_id: Context(stream_id) for stream_id in self.streams}

@@ -14,10 +14,16 @@ Chunk = dict[str, Any]  # as in `POST /v1/collect`
 
 
 class Batch(NamedTuple):
-    """The chunks of one request, and a JSON value that tells their source where they came from."""
+    """The content of one request.
+
+    Attributes:
+        position: a JSON value that tells the source where the chunks came from.
+        query: the query string, with the topic, the zone and further fields; "" for the collector's general one.
+    """
 
     chunks: list[Chunk]
     position: Any = None
+    query: str = ""
 
 
 class Source:
@@ -37,6 +43,14 @@ class Source:
     def is_drained(self) -> bool:
         """True if all input so far is stored."""
         raise NotImplementedError
+
+    def query_for(self, batch: Batch) -> str:  # noqa: ARG002
+        """The query string that a batch of the previous run would get now; "" for the general one."""
+        return ""
+
+    def backlog_bytes(self) -> int:
+        """How much of the input that was seen is not stored yet."""
+        return 0
 
     def close(self) -> None:
         """Release files, sockets and processes."""
@@ -74,6 +88,9 @@ class QueuedSource(Source):
 
     def is_drained(self) -> bool:
         return not self._entries
+
+    def backlog_bytes(self) -> int:
+        return self._bytes - ENTRY_OVERHEAD * len(self._entries)
 
     def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
         raise NotImplementedError

@@ -57,16 +57,17 @@ class State:
 
     def commit(self) -> None:
         """Flush all changes or none. After a StateError, the next commit includes them."""
+        changes, self._changes = self._changes, {}
         try:
             with self._db:
-                for name, value in self._changes.items():
+                for name, value in changes.items():
                     if value is None:
                         self._db.execute("DELETE FROM state WHERE name = ?", (name,))
                     else:
                         self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, json.dumps(value)))
         except sqlite3.Error as error:
+            self._changes = changes | self._changes
             raise StateError(f"cannot save the state in {self.folder}: {error}") from error
-        self._changes.clear()
 
     def close(self) -> None:
         self._db.close()

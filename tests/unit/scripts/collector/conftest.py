@@ -81,6 +81,9 @@ class Machine:
     def losses(self):
         return self.texts("@service=threefold-collect level=error")
 
+    def doubts(self):
+        return self.texts("@service=threefold-collect level=warn")
+
 
 @pytest.fixture
 def machine(tmp_path):

@@ -126,7 +126,7 @@ def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, r
     for machine.fault in (fault, None):
         machine.run(2, 86_400)
 
-    assert (["a"], reports) == (machine.texts(), len(machine.losses()))
+    assert (["a"], reports) == (machine.texts(), len(machine.doubts()))
 
 
 def test_an_unfinished_line_waits_for_minutes(machine):
