@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 DEFAULT = "default"
 MOST_TOPICS = 100  # limit on the declared topics
 MOST_RETENTION_DAYS, MOST_RETENTION_GB = 36_500, 1_000_000
+MOST_DROP_QUERIES = 32  # of one topic, and of one request
 NAME = "[a-z0-9][a-z0-9_-]{0,63}"  # of a declared topic; it is safe in file names, SQL literals and URLs
 NAME_RULE = "1 to 64 lower-case letters, digits, `-` and `_`, beginning with a letter or a digit"
 INTERNAL = "_"  # begins the name of a topic for the cluster's own records, which a read covers only by name
@@ -26,10 +27,12 @@ Topic = Annotated[str, Meta(pattern=rf"^({STORED_NAME})?\Z")]
 Topics = Annotated[tuple[Topic, ...], Meta(max_length=2 * MOST_TOPICS)] | None
 RetentionDays = Annotated[float, Meta(ge=0, le=MOST_RETENTION_DAYS)]
 RetentionGb = Annotated[float, Meta(ge=0, le=MOST_RETENTION_GB)]
+# In `verbatim` lists, a single text is one value, because queries and regular expressions have commas.
+DropQueries = Annotated[tuple[str, ...], Meta(max_length=MOST_DROP_QUERIES, extra={"verbatim": True})]
 
 
 class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A topic: a part of the log with its own limits, files and readers. `default` has the limits of `[storage]`."""
+    """The settings of a topic that nodes apply and exchange."""
 
     retention_days: Annotated[
         RetentionDays, Meta(description="days after which a message of the topic is deleted; 0: never")
@@ -41,6 +44,18 @@ class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     erasable: Annotated[bool, Meta(description="false: no message of the topic can be erased, by id or by query")] = (
         True
     )
+
+
+class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
+    """A [topic](../../docs/topics.md): a part of the log with its own settings. `default` has those of `[storage]`."""
+
+    drop: Annotated[DropQueries, Meta(description="queries; a record that one of them finds is not stored")] = ()
+
+
+class FilterSettings(Struct, frozen=True):
+    """What facades do to the records of a topic before they are stored. Nodes do not need these settings."""
+
+    drop: tuple[str, ...] = ()
 
 
 def stored_name(name: str) -> str:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from common import config, hostport, memory
 from common.client import token_copy
@@ -19,6 +19,7 @@ from common.config.live import DestinationKinds, LiveConfig
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
 from common.security.tokens import Tokens
+from common.topics import shown_name
 from facade.api.documents import client_limits, facade_documents
 from facade.api.page import page_documents
 from facade.api.responses import StreamSemaphore
@@ -29,6 +30,7 @@ from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
+from facade.ingest.filters.topic import Filters
 from facade.ingest.maker import MessageMaker
 from facade.ingest.sink import Sink
 from facade.scheduler import Event, Scheduler
@@ -108,7 +110,8 @@ class Assembly:
             topics=settings.topics,
             days_in_force=collector.retention_days,
         )
-        self.sink = Sink(client, maker)
+        filters = Filters(settings.filters, has_topics=bool(settings.topics))
+        self.sink = Sink(client, maker, filters)
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
         self.app = create_app(
             client,
@@ -126,6 +129,7 @@ class Assembly:
             loki_labels=settings.facade.loki_labels,
         )
         metrics.add(partial(_open_streams, streams))
+        metrics.add(partial(_dropped_records, filters))
         client.connection.watch(stop)
         scheduler.repeat(INTERVAL_S, collector.watch, stop)
         registration = None
@@ -156,6 +160,13 @@ def _origins(settings: config.Config, own: str | None) -> Origins:
         any_address=own is None or host in hostport.EVERYWHERE or hostport.is_name(host),
         allowed=settings.facade.cors_origins,
     )
+
+
+def _dropped_records(filters: Filters) -> Iterator[Metric]:
+    family = CounterMetricFamily("threefold_dropped_records", "Records that a drop query has found", labels=["topic"])
+    for topic, count in filters.dropped.items():
+        family.add_metric([shown_name(topic)], count)
+    yield family
 
 
 def _open_streams(streams: StreamSemaphore) -> Iterator[Metric]:

@@ -2,19 +2,28 @@
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, TypeVar
 
 from msgspec import Meta, Struct, field
 from msgspec.structs import fields
 
 from common.hostport import Address, Addresses, HostNames, Origins, local_url, split
 from common.protocol.content import FIELDS_BYTES, MESSAGE_BYTES
-from common.topics import MOST_TOPICS, RetentionDays, RetentionGb, TopicSettings
+from common.topics import (
+    MOST_TOPICS,
+    DeclaredTopic,
+    DropQueries,
+    FilterSettings,
+    RetentionDays,
+    RetentionGb,
+    TopicSettings,
+)
 from common.topics import NAME as TOPIC_NAME
 
 PREFIX = "THREEFOLD_"  # of the environment variables that override keys
 MAP_SHARE = 0.4  # of a member's heap; the rest is for Hazelcast itself, migrations and garbage
 
+S = TypeVar("S", bound=Struct)
 Seconds = Annotated[float, Meta(gt=0, le=600)]
 Location = Annotated[str, Meta(extra={"path": True})]  # `~` is the home folder
 Secret = Annotated[str, Meta(extra={"hidden": True})]  # no error and no command shows its value
@@ -172,6 +181,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         RetentionGb,
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
+    drop: Annotated[DropQueries, Meta(description="queries; a record of `default` that one finds is not stored")] = ()
     seal: Annotated[
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),
@@ -419,7 +429,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     security: Security = Security()
     sso: SsoSettings = SsoSettings()
     alerts: AlertSettings = AlertSettings()
-    topics: dict[str, TopicSettings] = {}
+    topics: dict[str, DeclaredTopic] = {}
     notify: dict[str, NotifySettings] = {}
     roles: dict[str, RoleSettings] = {}
 
@@ -437,11 +447,23 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def all_topics(self) -> dict[str, TopicSettings]:
         """The settings of `default` and of each declared topic, by the name in records."""
         default = TopicSettings(retention_days=self.storage.retention_days, retention_gb=self.storage.retention_gb)
-        return {"": default, **self.topics}
+        return {"": default} | {name: _only(TopicSettings, topic) for name, topic in self.topics.items()}
+
+    @property
+    def filters(self) -> dict[str, FilterSettings]:
+        """The settings of the topics that drop or mask anything, by the name in records."""
+        tables = {"": self.storage, **self.topics}
+        filters = {name: _only(FilterSettings, table) for name, table in tables.items()}
+        return {name: settings for name, settings in filters.items() if settings != FilterSettings()}
+
+
+def _only(kind: type[S], table: object) -> S:
+    """Those keys of a table that another type has."""
+    return kind(**{key: getattr(table, key) for key in kind.__struct_fields__})
 
 
 # Such as [topics.audit]: each of their keys names a table of this type.
-NAMED_TABLES: dict[str, type[Struct]] = {"topics": TopicSettings, "notify": NotifySettings, "roles": RoleSettings}
+NAMED_TABLES: dict[str, type[Struct]] = {"topics": DeclaredTopic, "notify": NotifySettings, "roles": RoleSettings}
 SECRET_KEYS = ("url", "heartbeat_url", "secret_sha256", "admin_token")  # of the tables in `is_secret`
 TABLES = {table.encode_name: table.type for table in fields(Config) if table.name not in NAMED_TABLES}
 ALL_TABLES = TABLES | {f"{table}.NAME": kind for table, kind in NAMED_TABLES.items()}  # as the manual lists them

@@ -54,6 +54,10 @@ def check(tables: Mapping[str, object]) -> Config:
         _refuse_wrong_destination(f"notify.{name}", destination)
     _refuse_wrong_alerts(config.alerts)
     _refuse_half_of_sso(config)
+    if config.filters:
+        from common.config.filters import check_filters  # noqa: PLC0415 (most processes need no query parser)
+
+        check_filters(config)
     return config
 
 
@@ -77,7 +81,9 @@ def _checked_names(table: str, named: object) -> dict[str, object]:
     if not isinstance(named, dict) or not all(isinstance(keys, dict) for keys in named.values()):
         raise ConfigError(f"[{table}] may hold only tables, each of which begins with [{table}.NAME]")
     if table == "topics" and DEFAULT in named:
-        raise ConfigError(f"[topics.{DEFAULT}] cannot be declared: that topic has the limits of [storage]")
+        raise ConfigError(
+            f"[topics.{DEFAULT}] cannot be declared: that topic has the limits of [storage], and its filters"
+        )
     if len(named) > MOST_TOPICS:
         raise ConfigError(f"[{table}] has {len(named)} tables, over the limit of {MOST_TOPICS}")
     for name in named:
@@ -98,14 +104,7 @@ def checked_value(name: str, value: object, key: FieldInfo) -> object:
         extra, kind = kind.extra or extra, kind.type
     shown = f"{name} is {HIDDEN if extra.get('hidden') else repr(value)[:SHOWN_CHARACTERS]}"
     if isinstance(value, str) and not (isinstance(kind, inspect.StrType) and kind.pattern is None):
-        value = value.strip()
-        if isinstance(kind, inspect.BoolType | inspect.LiteralType | inspect.UnionType):
-            value = value.lower()  # such as True
-        if isinstance(kind, inspect.VarTupleType) and not value.startswith("["):
-            value = [part.strip() for part in value.split(",") if part.strip()]
-        elif not isinstance(kind, inspect.StrType | inspect.LiteralType):
-            with contextlib.suppress(ValueError, RecursionError):  # a text with lines may have more keys
-                (value,) = tomli.loads(f"value = {value}").values()
+        value = _list_in(value) if extra.get("verbatim") else _value_in(value.strip(), kind)
     if extra.get("path") and isinstance(value, str):
         if value.startswith("$"):
             raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
@@ -117,6 +116,28 @@ def checked_value(name: str, value: object, key: FieldInfo) -> object:
             shown, whole = f"{name} has {value[int(place[1])]!r}", kind.item_type  # type: ignore[index]
         raise ConfigError(f"{shown}: it must be {allowed(whole)}") from error
     return value
+
+
+def _value_in(text: str, kind: inspect.Type) -> object:
+    """The value of a type that a text spells; else that text."""
+    if isinstance(kind, inspect.BoolType | inspect.LiteralType | inspect.UnionType):
+        text = text.lower()  # such as True
+    if isinstance(kind, inspect.VarTupleType) and not text.startswith("["):
+        return [part.strip() for part in text.split(",") if part.strip()]
+    if not isinstance(kind, inspect.StrType | inspect.LiteralType):
+        with contextlib.suppress(ValueError, RecursionError):  # a text with lines may have more keys
+            (value,) = tomli.loads(f"value = {text}").values()
+            return value
+    return text
+
+
+def _list_in(text: str) -> object:
+    """The list of texts that a text spells in TOML, as in the environment; else a list of that text, or [] for ""."""
+    if re.match(r"""\s*\[\s*["'\]]""", text):
+        with contextlib.suppress(ValueError, RecursionError):
+            (value,) = tomli.loads(f"value = {text}").values()
+            return value
+    return [text] if text else []
 
 
 def allowed(kind: inspect.Type) -> str:

@@ -112,6 +112,14 @@ _SELECTION: Named = {
     "to": (_Moment, "Only messages before this time"),
 }
 _NODE: Named = {"X-Logging-Node": (str, "host:port of the logging node that answered")}
+_DROPPED: Named = {upload.DROPPED_HEADER: (int, "Number of records that a drop query has found, if any")}
+_WRITTEN = _NODE | _DROPPED
+_DROP: Named = {
+    "drop": (
+        Annotated[str, Meta(max_length=QUERY_CHARACTERS, examples=["path=/healthz"])],
+        "Do not store the records that this query finds; if repeated, any of them",
+    )
+}
 _KEY: Named = {"Idempotency-Key": (_Key, "Repeating a post with the same key does not store the message again")}
 _REPLAYED: Named = {"Idempotent-Replayed": (Literal["true"], "The message was already stored under its key")}
 _INTO_TOPIC: Named = {
@@ -147,7 +155,7 @@ _BULK = Operation(
     {NDJSON: Annotated[Any, Meta(description="For each document, a line with its action and a line with itself")]},
     query=_PARSE | _INTO_TOPIC,
     headers=_TENANT,
-    response_headers=_NODE,
+    response_headers=_WRITTEN,
 )
 _ELASTIC = Operation(elastic.other, Scope.WRITE)
 
@@ -164,7 +172,7 @@ ROUTES: Mapping[str, Route] = {
             {JSON: NewMessage},
             query=_INTO_TOPIC,
             headers=_KEY | _TENANT,
-            response_headers=_NODE | _REPLAYED,
+            response_headers=_WRITTEN | _REPLAYED,
         ),
         get=Operation(
             read.get_logs,
@@ -197,7 +205,7 @@ ROUTES: Mapping[str, Route] = {
                 **_INTO_TOPIC,
             },
             headers=_KEY | _TENANT,
-            response_headers=_NODE | _REPLAYED,
+            response_headers=_WRITTEN | _REPLAYED,
             links={"getMessage": {"message_id": "$response.body#/id"}},
         ),
         get=Operation(
@@ -574,7 +582,7 @@ ROUTES: Mapping[str, Route] = {
             {JSON: OtlpRequest, PROTOBUF: bytes},
             query=_PARSE | _INTO_TOPIC,
             headers=_TENANT,
-            response_headers=_NODE,
+            response_headers=_WRITTEN,
         ),
     ),
     "/v1/ingest": Route(
@@ -595,10 +603,11 @@ ROUTES: Mapping[str, Route] = {
                 "msg_field": (_Name, "The member with the text, if it has an unusual name"),
                 "time_field": (_Name, "The member with the time, if it has an unusual name"),
                 **_PARSE,
+                **_DROP,
                 **_INTO_TOPIC,
             },
             headers=_TENANT,
-            response_headers=_NODE,
+            response_headers=_WRITTEN,
         ),
         get=Operation(ingest.get, Scope.WRITE),  # only for Python's HTTPHandler
     ),
@@ -616,9 +625,11 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
+                **_DROP,
                 **_INTO_TOPIC,
             },
             headers=_TENANT,
+            response_headers=_DROPPED,
         ),
     ),
     "/loki/api/v1/push": Route(
@@ -635,7 +646,7 @@ ROUTES: Mapping[str, Route] = {
             {JSON: loki.LokiPush, PROTOBUF: bytes},
             query=_PARSE | _PUSHED_TIME | _INTO_TOPIC,
             headers=_TENANT,
-            response_headers=_NODE,
+            response_headers=_WRITTEN,
         ),
     ),
     **LOKI_ROUTES,

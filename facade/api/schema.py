@@ -66,11 +66,16 @@ class NewRecord(NewMessage, frozen=True):
     key: Key | UnsetType = UNSET
 
 
+DroppedCount = Annotated[int, Meta(description="Number of records that a drop query has found, if any")]
+IsDropped = Annotated[Literal[True], Meta(description="A drop query has found it, so nothing is stored under this id")]
+
+
 class StoredReply(Struct, frozen=True):
     """The response to `POST /facade`."""
 
     status: Annotated[Literal["success"], Meta(description="Always `success`; any failure is a problem document")]
     uuid: Id
+    dropped: IsDropped | UnsetType = UNSET
 
 
 class LogsReply(Struct, frozen=True):
@@ -85,6 +90,7 @@ class StoredMessage(Struct, frozen=True):
 
     id: Id
     time: Time
+    dropped: IsDropped | UnsetType = UNSET
 
 
 class Highlights(Struct, frozen=True):
@@ -308,6 +314,7 @@ class BatchResult(Struct, frozen=True):
     replayed: Annotated[Literal[True], Meta(description="The message was already stored under its key")] | UnsetType = (
         UNSET
     )
+    dropped: IsDropped | UnsetType = UNSET
     index: Annotated[int, Meta(description="Position in the batch, from 0", ge=0)] | UnsetType = UNSET
     message: Annotated[str, Meta(description="Why the message was not stored, or not confirmed")] | UnsetType = UNSET
 
@@ -323,6 +330,7 @@ class BatchResults(Struct, frozen=True):
         ]
         | UnsetType
     ) = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
 
 
 _EmptyOfLua = Annotated[dict[str, Any], Meta(max_length=0)]  # Lua has one form for an empty list and an empty object
@@ -393,6 +401,7 @@ class Problem(Struct, frozen=True):
         Annotated[list[BatchResult], Meta(description="Results of a batch that was not stored completely")] | UnsetType
     ) = UNSET
     stored: Annotated[int, Meta(description="Number of stored records of such a batch")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
     position: Annotated[int, Meta(description="Number of characters in `q` before the mistake")] | UnsetType = UNSET
     draining: Annotated[bool, Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET
     logging_nodes: Annotated[dict[str, str], Meta(description="From `/readyz?verbose`")] | UnsetType = UNSET

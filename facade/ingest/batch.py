@@ -14,6 +14,7 @@ from common.protocol.packed import WORTH_PACKING, Packed
 from common.query.loki.notes import CLOCK_MARK
 from common.query.text import LAYOUT
 from facade.client.posts import Acknowledgement, Acknowledgements, Outcome
+from facade.ingest.filters.dropping import Dropped
 from facade.ingest.maker import MessageRun
 from facade.ingest.turns import checkpoint
 
@@ -33,7 +34,7 @@ class PreparedBatch:
 
     def __init__(self) -> None:
         self.columns = MessageRun([], [], [], [])
-        self.skipped: dict[int, RequestError | None] = {}
+        self.skipped: dict[int, RequestError | Dropped | None] = {}
         self.is_fresh = True
         self._counts, self._sizes = [0], [0]  # the number and the bytes of the messages up to the end of each run
         self._topics: list[str] = []  # of each run
@@ -47,7 +48,7 @@ class PreparedBatch:
         """An upper bound on the memory of the items and their outcomes."""
         return self.size_bytes + self.count * ITEM_BYTES
 
-    def add(self, run: MessageRun | RequestError | None) -> None:
+    def add(self, run: MessageRun | Dropped | RequestError | None) -> None:
         """Add messages, or an item that is not stored."""
         if isinstance(run, MessageRun):
             if not self._topics:
@@ -60,7 +61,7 @@ class PreparedBatch:
             self._counts.append(len(self.columns.ids))
             self._sizes.append(self._sizes[-1] + run.size())
         else:
-            if run:  # its frames and causes would keep the decoded record alive
+            if isinstance(run, RequestError):  # its frames and causes would keep the decoded record alive
                 run.__traceback__ = run.__cause__ = run.__context__ = None
             self.skipped[self.count] = run
 
@@ -150,6 +151,7 @@ class BatchOutcome:
     Attributes:
         count: the number of items.
         stored: the number of stored messages.
+        dropped: the number of records that a drop query has found.
         nodes: the nodes that have stored them.
         refused: why items are not valid, by index.
         unconfirmed: the ids of the messages that no node has confirmed, by index.
@@ -168,7 +170,8 @@ class BatchOutcome:
                 nodes = [outcome.node for outcome in chunk if isinstance(outcome, Acknowledgement)]
                 self.stored += len(nodes)
                 self.nodes |= dict.fromkeys(nodes)
-        self.refused = {index: str(error) for index, error in skipped.items() if error}
+        self.refused = {index: str(error) for index, error in skipped.items() if isinstance(error, RequestError)}
+        self.dropped = sum(isinstance(item, Dropped) for item in skipped.values())
         self.unconfirmed: dict[int, str] = {}
         if self.stored < len(message_ids):
             indexes = itertools.filterfalse(skipped.__contains__, range(self.count))
@@ -180,7 +183,7 @@ class BatchOutcome:
             self.refused = dict(sorted(self.refused.items()))
 
     @cached_property
-    def outcomes(self) -> list[Outcome | None]:
+    def outcomes(self) -> list[Outcome | Dropped | None]:
         """One for each item, in order; None for a blank line."""
         sent, skipped = itertools.chain.from_iterable(self._chunks), self._skipped
         if not skipped:

@@ -4,7 +4,7 @@ The first part has the start of the text. The rest follows, and then each field 
 All parts have the time of the record and its small fields, so a search by level or service finds each of them.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Annotated, Any
 
 import msgspec
@@ -28,13 +28,14 @@ SPARE_FIELDS, SPARE_BYTES = 3, 256  # for PART, a level, and a time that cannot 
 STEM_CHARACTERS = NAME_CHARACTERS - 4  # a longer name has no room for a suffix such as _2
 
 
-class CutRecord(msgspec.Struct, frozen=True):
+class CutRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     """What the rest of a record takes over from its start, which has filled an earlier request."""
 
     parts: Annotated[int, msgspec.Meta(ge=1, le=2**31, description="Number of its parts so far")]
     time_ns: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1, description="Its time; 0 means its arrival time")]
     fields: Annotated[str, msgspec.Meta(description="Its small fields, as JSON")]
     is_in_line: Annotated[bool, msgspec.Meta(description="The cut is within a line")]
+    is_dropped: Annotated[bool, msgspec.Meta(description="Its rest is not stored")] = False
 
     def continue_with(self, record: LogRecord) -> None:
         """Make a record, whose line has not been read, the rest of this one."""
@@ -50,10 +51,19 @@ class Divider:
     Args:
         limits: on texts and fields.
         shared, defaults: the further fields of all records, as for FieldEncoder.
+        drops: returns True for a record that is to be dropped. It is asked about those that get divided, so that either
+            all parts are stored or none.
     """
 
-    def __init__(self, limits: Limits, shared: Mapping[str, Any], defaults: Mapping[str, Any]) -> None:
+    def __init__(
+        self,
+        limits: Limits,
+        shared: Mapping[str, Any],
+        defaults: Mapping[str, Any],
+        drops: Callable[[LogRecord], bool] = lambda _: False,
+    ) -> None:
         self._limits = limits
+        self._drops = drops
         self._encoder = FieldEncoder(limits, shared, defaults)
         self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
         self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
@@ -82,6 +92,8 @@ class Divider:
         if is_whole and len(texts) == 1:
             yield msgspec.structs.replace(record, fields=fields)
             return
+        if not before and self._drops(record):
+            return
         repeated = self._repeated(record.text, fields, leaves)
         total = "?" if is_cut else before + len(texts)
         for number, text in enumerate(texts, 1):
@@ -93,7 +105,9 @@ class Divider:
             )
 
     def cut_record(self, record: LogRecord, parts: int, *, is_in_line: bool) -> CutRecord:
-        """What the rest of a record needs, after so many parts."""
+        """What the rest of a record needs, after so many parts; after none, the record has been dropped."""
+        if not parts:
+            return CutRecord(1, 0, "{}", is_in_line, is_dropped=True)
         fields = json_of(self._repeated(record.text, record.fields, list(_paced(leaves_of(record.fields)))))
         return CutRecord(parts, max(ns_of(record.time), 0), as_unicode(fields), is_in_line)
 

@@ -2,9 +2,9 @@
 
     sink.store(table.DETECTED, Body.of(b"ERROR disk full"), Producer(), FormatOptions())
 
-The body is read and decompressed, its format yields records, their `lines` are read, and they become messages. These
-are sent only when the whole body has proved to be within the limits, so a refused upload stores nothing. Meanwhile the
-upload holds a reservation (`memory`), and lets other requests run (`turns`).
+The body is read and decompressed, its format yields records, their `lines` are read, and they become messages, unless
+the `filters` drop them. These are sent only when the whole body has proved to be within the limits, so a refused upload
+stores nothing. Meanwhile the upload holds a reservation (`memory`), and lets other requests run (`turns`).
 """
 
 import io
@@ -31,6 +31,8 @@ from facade.client.client import Client
 from facade.client.posts import Acknowledgement, Acknowledgements, KeyTakenError, Outcome, acknowledged
 from facade.ingest import retries
 from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
+from facade.ingest.filters.dropping import Dropped
+from facade.ingest.filters.topic import Filters, UploadFilter
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageMaker, StorableTimes, UndatedRun
@@ -38,6 +40,7 @@ from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadS
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
 from facade.ingest.repeats import Attempt, Repeats
 from facade.ingest.turns import Turns
+from facade.offload import offloaded
 from facade.peer import HttpPeer
 
 CHUNKS_AT_ONCE = 3  # of one topic of an upload; the client limits those of all uploads
@@ -85,8 +88,9 @@ class Producer(Struct, frozen=True):
 class Sink:
     """Stores the uploads of a facade, which share its memory budget. Call it in a greenlet of the scheduler."""
 
-    def __init__(self, client: Client, maker: MessageMaker) -> None:
+    def __init__(self, client: Client, maker: MessageMaker, filters: Filters | None = None) -> None:
         self._client, self._maker = client, maker
+        self._filters = filters or Filters()
         self._budget = UploadSlots(client.scheduler, maker.limits.batch_bytes, client.memory)
         self._repeats = Repeats(client.scheduler)
 
@@ -116,10 +120,17 @@ class Sink:
             attempt = producer.peer and Attempt((producer.token, *producer.source), data, producer.peer, ids.now_ms())
             deliver = partial(self._repeats.store, attempt) if attempt else None
             upload = Upload(
-                client, self._maker, producer, options, lambda size: memory.grow_to(len(data) + size), deliver=deliver
+                client,
+                self._maker,
+                producer,
+                options,
+                lambda size: memory.grow_to(len(data) + size),
+                filters=self._filters,
+                deliver=deliver,
             )
             with Turns(client.scheduler, client.posts.has_single_posts):
                 yield upload, body_format.parse(data, options, limits)
+            self._filters.dropped.update(upload.dropped)  # not after an error, because the request will be repeated
         finally:
             memory.release()
             if producer.peer:
@@ -131,6 +142,7 @@ class Upload:
 
     Args:
         reserve: waits for bytes of memory for them.
+        filters: those of the topics.
         deliver: `Repeats.store` for this request, if it may be a repeat.
     """
 
@@ -142,21 +154,38 @@ class Upload:
         options: FormatOptions,
         reserve: Callable[[int], None],
         *,
+        filters: Filters,
         deliver: Callable[[PreparedBatch, Callable[[PreparedBatch], BatchOutcome]], BatchOutcome] | None = None,
     ) -> None:
         self._client, self._maker = client, maker
         self._producer, self._options = producer, options
         self._reserve, self._deliver = reserve, deliver
         self._has_failed = False  # nothing more is sent then, because each attempt would take a whole deadline
+        self._filters = filters
+        self._filter_of: dict[str, UploadFilter] = {}  # by topic
+
+    @property
+    def filter(self) -> UploadFilter:
+        """The filter of its topic."""
+        return self._filter_in(self._producer.topic_of(""))
+
+    @property
+    def dropped(self) -> dict[str, int]:
+        """The number of records that it has dropped so far, for each topic that has any."""
+        return {topic: of_topic.dropped for topic, of_topic in self._filter_of.items() if of_topic.dropped}
 
     def storable_ns(self) -> StorableTimes:
         """The times that its topic can store now."""
         return self._maker.storable_ns(self._producer.topic_of(""))
 
-    def store_one(self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None) -> Acknowledgement:
+    def store_one(
+        self, record: LogRecord | ExactRecord, reconcile: retries.Reconcile | None = None
+    ) -> Acknowledgement | Dropped:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
         producer = self._producer
         message = self._maker.message(record, producer.token, producer.topic_of(""))
+        if self.filter.drops(message.msg, message.fields):
+            return Dropped(message.id)
         outcome = self._client.posts.outcome_of(message, producer.timing)
         if isinstance(outcome, RequestError):
             outcome = self._after_refusal(message, outcome, reconcile)
@@ -220,7 +249,9 @@ class Upload:
                 options.timestamps, maker.storable_ns(topic), maker.limits.fields, options.default_fields
             )
             records = reader.read_all(items) if options.reads_lines else items
-            for run in maker.runs(records, self._producer.token, options.default_fields, topic):
+            of_topic = self._filter_in(topic)
+            runs = maker.runs(records, self._producer.token, of_topic.defaults, topic)
+            for run in of_topic.sifted(runs, keeps_parts=options.is_divided):
                 batch.add(run)
                 if options.counts and isinstance(run, UndatedRun):
                     options.counts.undated += len(run.ids)
@@ -228,6 +259,17 @@ class Upload:
                     raise TooLargeError(TOO_MANY_RECORDS)
                 self._reserve(batch.memory_bytes)
         return batch
+
+    def _filter_in(self, topic: str) -> UploadFilter:
+        if topic not in self._filter_of:
+            self._filter_of[topic] = self._filters.of_upload(
+                topic,
+                self._maker.limits,
+                drop=self._options.drop,
+                defaults=self._options.default_fields,
+                offload=partial(offloaded, self._client.scheduler),
+            )
+        return self._filter_of[topic]
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:
         if self._deliver and not all(batch.columns.keys):  # keys recognise a repeat by themselves

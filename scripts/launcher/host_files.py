@@ -81,7 +81,8 @@ def write_config(
     destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
     defaults |= {f"notify.{name}": destination for name in settings.notify}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
-        unset = defaults.get(heading) or dict.fromkeys(keys, "")  # a table such as [topics.web] has no default
+        # A table such as [topics.web] has no default. Its empty lists are the keys that 0.4.0 does not know.
+        unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
         if changed := {key: value for key, value in keys.items() if value != unset[key]}:
             lines += ["", f"[{heading}]"]
             lines += (f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in changed.items())

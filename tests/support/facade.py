@@ -18,6 +18,8 @@ from facade.api.responses import StreamSemaphore
 from facade.app import create_app
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
+from facade.ingest.maker import MessageMaker
+from facade.ingest.sink import Sink
 from facade.scheduler import Scheduler
 from facade.status.collector import StatusCollector
 from facade.status.metrics import FacadeMetrics
@@ -132,6 +134,7 @@ class MemorySystem:
         topics=(),
         subscriptions=None,
         destinations=None,
+        filters=None,
     ):
         """An HTTP client of a new facade in front of the nodes; for the arguments see `facade.app.create_app`.
 
@@ -150,6 +153,7 @@ class MemorySystem:
                 cluster_tokens=cluster_tokens,
                 origins=origins,
                 maker=maker,
+                sink=Sink(self.client, maker or MessageMaker(), filters),
                 topics=config.Config(topics=declared).all_topics,
                 destinations=destinations,
             )

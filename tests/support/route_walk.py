@@ -92,6 +92,7 @@ _PARAMETERS = {  # what follows the `=`
     "field_limit": [1],
     "verbose": [""],
     "parse": ["none"],
+    "drop": ("healthz", "@topic=audit", "*"),
     "results": ["all&msg_field=msg"],
     "msg_field": ["msg"],
     "time_field": ["at&msg_field=msg"],

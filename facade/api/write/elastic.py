@@ -25,10 +25,11 @@ from msgspec import Meta, Struct
 from common.errors import KeyConflictError, MissingError, RequestError, ServiceError
 from facade.api import middleware
 from facade.api.services import Services
-from facade.api.write.upload import open_upload, reads_lines, set_node_header
+from facade.api.write.upload import open_upload, reads_lines, set_headers
 from facade.client.posts import Acknowledgement, Outcome
 from facade.coding import JSON
 from facade.ingest.batch import BatchOutcome
+from facade.ingest.filters.dropping import Dropped
 from facade.ingest.formats import table
 from facade.ingest.formats.elastic import BulkAction, action_of
 from facade.ingest.formats.table import FormatOptions
@@ -89,7 +90,7 @@ def bulk(services: Services, request: falcon.Request, response: falcon.Response,
     options = FormatOptions(reads_lines=reads_lines(request), index=index)
     with open_upload(services, request, table.ELASTIC_BULK, options) as (upload, documents):
         batch, actions = upload.store_indexed(documents), documents.actions
-        set_node_header(response, batch)
+        set_headers(response, batch)
         agent = (request.user_agent or "").lower()
         is_fluent_bit, error = agent.startswith("fluent-bit"), batch.error
         fails = isinstance(error, ServiceError) and (not batch.stored or is_fluent_bit or agent.startswith("vector/"))
@@ -151,7 +152,7 @@ def _store_one(services: Services, request: falcon.Request, response: falcon.Res
     options = FormatOptions(reads_lines=reads_lines(request), index=action.target, document_id=action.id)
     with open_upload(services, request, table.ELASTIC_DOCUMENT, options) as (upload, documents):
         batch = upload.store_indexed(documents)
-    set_node_header(response, batch)
+    set_headers(response, batch)
     if isinstance(error := batch.error, ServiceError):
         raise error
     result = _result(action, batch.outcomes[0])
@@ -189,7 +190,7 @@ def _samples(actions: Iterable[BulkAction], batch: BatchOutcome) -> Iterable[tup
     return samples.values()
 
 
-def _result(action: BulkAction, outcome: Outcome | None) -> dict[str, Any]:
+def _result(action: BulkAction, outcome: Outcome | Dropped | None) -> dict[str, Any]:
     """The result of an action. An unconfirmed one is 429, the status of an item that clients retry."""
     result = {"_index": action.target, "_id": action.id}
     match outcome:
@@ -198,7 +199,7 @@ def _result(action: BulkAction, outcome: Outcome | None) -> dict[str, Any]:
             return {**result, "_id": action.id or outcome.id, **created}
         case Acknowledgement() if action.name == "create":
             status, reason = 409, "the document already exists"
-        case Acknowledgement() | None:  # a repetition, or a blank line
+        case Acknowledgement() | Dropped() | None:  # a repetition, a dropped record, or a blank line
             return {**result, "_version": 1, "_shards": _SHARDS, "result": "noop", "status": 200}
         case KeyConflictError():
             status, reason = 409, "another document has this _id, and stored messages cannot be changed"

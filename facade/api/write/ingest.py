@@ -13,8 +13,9 @@ from common.formats.timestamps import Timestamps
 from common.times import zone_of
 from facade import problem
 from facade.api import middleware, query
+from facade.api.schema import DroppedCount
 from facade.api.services import Services
-from facade.api.write.upload import SYSLOG_NG, other_parameters, reads_lines, store_batch
+from facade.api.write.upload import SYSLOG_NG, drop_conditions, other_parameters, reads_lines, store_batch
 from facade.auth.origins import is_of_browser
 from facade.ingest.batch import BatchOutcome
 from facade.ingest.formats import table, urlencoded
@@ -23,7 +24,7 @@ from facade.ingest.formats.logfile import LineCounts
 from facade.ingest.formats.table import Format, FormatOptions
 from facade.ingest.records import RecordShape
 
-PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse")
+PARAMETERS = ("field.NAME", "tz", "msg_field", "time_field", "parse", "drop")
 
 
 class IngestCount(Struct, frozen=True):
@@ -34,11 +35,12 @@ class IngestCount(Struct, frozen=True):
     message: Annotated[str, Meta(description="Why the first of them was rejected")] | UnsetType = UNSET
     undated: Annotated[int, Meta(description="Number of lines that got the time of arrival")] | UnsetType = UNSET
     broken_json: Annotated[int, Meta(description="Number of invalid JSON lines, stored as text")] | UnsetType = UNSET
+    dropped: DroppedCount | UnsetType = UNSET
 
 
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store the records of the body, and answer with their number."""
-    params = other_parameters(services.topics, request)
+    params = other_parameters(services.topics, request, repeatable="drop")
     query.refuse_unknown(params, PARAMETERS)
     if request.get_header("Idempotency-Key") is not None:
         raise RequestError(
@@ -48,7 +50,13 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     shape = RecordShape(query.field_name(params, "msg_field"), query.field_name(params, "time_field"))
     counts = LineCounts()
     options = FormatOptions(
-        request.content_type, reads_lines(request), added_fields(request), timestamps, shape, counts=counts
+        request.content_type,
+        reads_lines(request),
+        added_fields(request),
+        timestamps,
+        shape,
+        counts=counts,
+        drop=drop_conditions(services, request),
     )
     _respond(request, response, store_batch(services, request, response, table.DETECTED, options), counts)
 
@@ -112,8 +120,10 @@ def _respond(request: falcon.Request, response: falcon.Response, batch: BatchOut
     if batch.refused:
         index, reason = next(iter(batch.refused.items()))
         count = IngestCount(batch.stored, len(batch.refused), f"record {index + 1}: {reason}")
-        if not batch.stored:
+        if not batch.stored and not batch.dropped:
             kind = TooLargeError if isinstance(batch.outcomes[index], TooLargeError) else RequestError
             raise kind(f"nothing is stored; {count.message}")
-    count = msgspec.structs.replace(count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET)
+    count = msgspec.structs.replace(
+        count, undated=lines.undated or UNSET, broken_json=lines.broken_json or UNSET, dropped=batch.dropped or UNSET
+    )
     response.data = msgspec.json.encode(count)

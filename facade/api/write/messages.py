@@ -12,10 +12,11 @@ from common.errors import RequestError
 from common.protocol.search import NAME_CHARACTERS
 from facade.api import middleware, query, schema
 from facade.api.services import Services
-from facade.api.write.upload import open_upload, other_parameters, set_node_header
+from facade.api.write.upload import open_upload, other_parameters, set_dropped_header, set_headers
 from facade.client.posts import Acknowledgement
 from facade.ingest import retries
 from facade.ingest.batch import BatchOutcome
+from facade.ingest.filters.dropping import Dropped
 from facade.ingest.formats import native, table
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.records import ExactRecord, LogRecord, RecordShape
@@ -23,6 +24,8 @@ from facade.ingest.records import ExactRecord, LogRecord, RecordShape
 RESULTS_BYTES = 3_000  # Fluent Bit takes a response of over 4,096 bytes, with its headers, as a failure, and retries
 RESULTS_THAT_FIT = 80  # more results are always longer than that
 FAILURES = 5  # results in a response that only counts the stored messages
+
+_ACCEPTED = (Acknowledgement, Dropped)  # the outcomes that are no failures
 
 
 def post_facade(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -44,16 +47,19 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
             parsed.key = native.key_of(key, parsed.key, services.maker.limits)
             stored = upload.store_one(parsed, retries.same_line if shape else None)
             _acknowledge(response, stored, schema.StoredMessage(stored.id, ids.time_text(stored.id)))
-            response.status = falcon.HTTP_201
-            response.location = f"/v1/messages/{stored.id}"
+            response.status = falcon.HTTP_201  # also for a dropped one: to clients, 200 means the results of a batch
+            if isinstance(stored, Acknowledgement):
+                response.location = f"/v1/messages/{stored.id}"
             return
         if key is not None:
             raise RequestError(
                 "Idempotency-Key applies to a single message; in a batch, give each message its own `key`"
             )
         batch = upload.store(parsed)
-    set_node_header(response, batch)
-    body = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
+    set_headers(response, batch)
+    body: dict[str, Any] = _summary(batch) if shape and "results" not in params else {"results": list(_results(batch))}
+    if batch.dropped:
+        body["dropped"] = batch.dropped
     if error := batch.error:
         middleware.set_error(request, response, error, **body)
     else:
@@ -80,10 +86,14 @@ def _shape(given: Mapping[str, str]) -> RecordShape | None:
     return RecordShape(text, moment, key) if text else None
 
 
-def _acknowledge(response: falcon.Response, stored: Acknowledgement, body: msgspec.Struct) -> None:
-    response.set_header("X-Logging-Node", stored.node)
-    if stored.replayed:
-        response.set_header("Idempotent-Replayed", "true")
+def _acknowledge(response: falcon.Response, stored: Acknowledgement | Dropped, body: msgspec.Struct) -> None:
+    if isinstance(stored, Dropped):
+        set_dropped_header(response, 1)
+        body = msgspec.structs.replace(body, dropped=True)
+    else:
+        response.set_header("X-Logging-Node", stored.node)
+        if stored.replayed:
+            response.set_header("Idempotent-Replayed", "true")
     response.data = msgspec.json.encode(body)
 
 
@@ -93,22 +103,25 @@ def _summary(batch: BatchOutcome) -> dict[str, Any]:
         results = list(_results(batch))
         if len(msgspec.json.encode(results)) <= RESULTS_BYTES:
             return {"results": results}
-    if batch.stored == batch.count:
+    if batch.stored + batch.dropped == batch.count:
         return {"stored": batch.stored, "results": []}
-    failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, Acknowledgement))
+    failed = (index for index, outcome in enumerate(batch.outcomes) if not isinstance(outcome, _ACCEPTED))
     return {"stored": batch.stored, "results": [_failure(batch, index) for index in itertools.islice(failed, FAILURES)]}
 
 
 def _results(batch: BatchOutcome) -> Iterator[dict[str, Any]]:
     millisecond = time = "none"
     for index, outcome in enumerate(batch.outcomes):
-        if not isinstance(outcome, Acknowledgement):
+        if not isinstance(outcome, _ACCEPTED):
             yield _failure(batch, index)
             continue
         if not outcome.id.startswith(millisecond):
             millisecond, time = outcome.id[:13], ids.time_text(outcome.id)
         result = {"id": outcome.id, "time": time}
-        yield result | {"replayed": True} if outcome.replayed else result
+        if isinstance(outcome, Dropped):
+            yield result | {"dropped": True}
+        else:
+            yield result | {"replayed": True} if outcome.replayed else result
 
 
 def _failure(batch: BatchOutcome, index: int) -> dict[str, Any]:

@@ -6,8 +6,11 @@ from typing import TypeVar
 
 import falcon
 
-from common.errors import RequestError, UnavailableError
-from common.topics import shown_name
+from common.errors import CostlyQueryError, OverrunError, RequestError, UnavailableError
+from common.query.cost import TimeBudget
+from common.query.dropping import parse_drop
+from common.query.tree import Condition
+from common.topics import MOST_DROP_QUERIES, shown_name
 from facade.api import query, topics
 from facade.api.services import Services
 from facade.ingest.batch import BatchOutcome
@@ -17,6 +20,7 @@ from facade.ingest.sink import Body, Producer, Upload
 from facade.peer import PEER
 
 TENANT_HEADER = "X-Scope-OrgID"  # the tenant of Loki, which its shippers have a setting for
+DROPPED_HEADER = "X-Dropped-Records"
 SYSLOG_NG = ("host", "program", "facility", "level")  # by default it sends these as headers, such as X-Syslog-Level
 # The WSGI keys in which a repeat equals its original. Request ids and traces differ between attempts.
 _SOURCE = (
@@ -38,7 +42,7 @@ def store_batch(
     """`Sink.store` for a request. The default options are its Content-Type and its `parse` parameter."""
     options = options or FormatOptions(request.content_type, reads_lines(request))
     batch = services.sink.store(body_format, _body(request), _producer(services, request), options)
-    set_node_header(response, batch)
+    set_headers(response, batch)
     return batch
 
 
@@ -57,8 +61,33 @@ def open_upload(
     return services.sink.open(body_format, _body(request), _producer(services, request), options)
 
 
-def set_node_header(response: falcon.Response, batch: BatchOutcome) -> None:
+def set_headers(response: falcon.Response, batch: BatchOutcome) -> None:
     response.set_header("X-Logging-Node", ", ".join(batch.nodes))
+    set_dropped_header(response, batch.dropped)
+
+
+def set_dropped_header(response: falcon.Response, dropped: int) -> None:
+    """Count dropped records in a header, because the bodies of other protocols could count them only as failures."""
+    if dropped:
+        response.set_header(DROPPED_HEADER, str(dropped))
+
+
+def drop_conditions(services: Services, request: falcon.Request) -> tuple[Condition, ...]:
+    """The conditions of the parameter `drop`; raises RequestError."""
+    given = request.params.get("drop", [])
+    queries = (given,) if isinstance(given, str) else tuple(given)
+    if len(queries) > MOST_DROP_QUERIES:
+        raise RequestError(f"drop may be given {MOST_DROP_QUERIES} times; join queries with OR")
+    budget, conditions = TimeBudget(query.PARSE_S), []
+    for number, text in enumerate(queries, 1):
+        try:
+            with budget:
+                conditions.append(parse_drop(text, has_topics=services.has_topics))
+        except OverrunError as error:
+            raise CostlyQueryError("the regular expressions of the drop queries take too long to compile") from error
+        except RequestError as error:
+            raise RequestError(f"drop query {number}: {error}") from error
+    return tuple(conditions)
 
 
 def reads_lines(request: falcon.Request) -> bool:
@@ -68,13 +97,15 @@ def reads_lines(request: falcon.Request) -> bool:
     return value == "auto"
 
 
-def other_parameters(declared: Collection[str], request: falcon.Request) -> dict[str, str]:
-    """The parameters besides `topic`, for a route that refuses unknown ones.
+def other_parameters(declared: Collection[str], request: falcon.Request, *, repeatable: str = "") -> dict[str, str]:
+    """The parameters besides `topic` and a `repeatable` one, for a route that refuses unknown ones.
 
     Raises:
         RequestError: a parameter is repeated, or `topic` names no permitted topic.
     """
-    params = query.single(request.params)
+    params = query.single(
+        {name: value for name, value in request.params.items() if not repeatable or name != repeatable}
+    )
     if "topic" in params:
         topics.resolve(declared, request, params.pop("topic"))
     return params

@@ -27,6 +27,7 @@ from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
 from facade.ingest.arrivals import ChunkDater
+from facade.ingest.filters.topic import UploadFilter
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
@@ -141,13 +142,13 @@ class ChunkReader:
         self.results: list[ChunkResult] = []
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
-    def records(self, storable: StorableTimes) -> Iterator[RecordRun]:
+    def records(self, storable: StorableTimes, filters: UploadFilter) -> Iterator[RecordRun]:
         """The records of all chunks, with their keys. Their lines are read, and each fits a message."""
         count = 0
         for chunk in self._chunks:
             checkpoint()
             self.results.append(result := ChunkResult())
-            for parts in slices(self._of_chunk(chunk, result, storable)):
+            for parts in slices(self._of_chunk(chunk, result, storable, filters)):
                 run = RecordRun.of(parts)
                 run.is_read = True
                 count += len(parts)
@@ -159,11 +160,13 @@ class ChunkReader:
         result = self.results[bisect(self._ends, index)]
         result.rejected, result.message = (result.rejected or 0) + 1, result.message or reason
 
-    def _of_chunk(self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes) -> Iterator[LogRecord]:
+    def _of_chunk(
+        self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, filters: UploadFilter
+    ) -> Iterator[LogRecord]:
         reader = LineReader(self._inference.timestamps, storable, self._limits.fields, self._defaults)
         if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
             reader.hosts.names |= {own_host, own_host.partition(".")[0]}
-        divider = Divider(self._limits, chunk.fields, self._defaults)
+        divider = Divider(self._limits, chunk.fields, filters.defaults, filters.drops_whole)
 
         def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
             dater = ChunkDater(storable, backlog, is_history=chunk.is_history)
@@ -311,6 +314,9 @@ class _GrowingFile:
     def divided(self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult) -> Iterator[LogRecord]:
         """The parts of the records, numbered across chunks. `result` is told if the last record is cut."""
         before = self._earlier.parts if self._earlier else 0
+        if self._earlier and self._earlier.is_dropped:
+            before = 0
+            records = self._after_dropped(self._earlier, records, result)
         if not self._is_cut:
             for first in itertools.islice(records, 1):
                 yield from divider.parts(first, before)
@@ -324,6 +330,13 @@ class _GrowingFile:
                 result.cut = divider.cut_record(record, before + len(parts), is_in_line=self._is_cut_in_line)
             before = 0
             yield from parts
+
+    def _after_dropped(self, cut: CutRecord, records: Iterator[LogRecord], result: ChunkResult) -> Iterator[LogRecord]:
+        """The records without the first, which is the rest of a dropped one, and may go on in the next chunk."""
+        others = list(records)[1:]
+        if self._is_cut and not others:
+            result.cut = msgspec.structs.replace(cut, is_in_line=self._is_cut_in_line)
+        return iter(others)
 
     def _continues(self, cut: CutRecord) -> bool:
         """True if the first text of the chunk is the rest of a line that was cut, or is indented."""

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from common.config import Limits
 from common.formats.timestamps import Timestamps
+from common.query.tree import Condition
 from facade.ingest.formats import auto, elastic, loki, native, otlp
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts
@@ -28,6 +29,8 @@ class FormatOptions(Struct, frozen=True):
         index, document_id: of Elasticsearch, for documents that name none.
         keeps_times: a time inside a line never replaces the one that Loki's shipper has pushed.
         counts: the format adds the lines that it could not read fully.
+        drop: the records that meet one of these conditions are dropped, beside those that the topic drops.
+        is_divided: the format divides long records, and has applied `Upload.filter` to them before.
     """
 
     content_type: str | None = None
@@ -39,6 +42,8 @@ class FormatOptions(Struct, frozen=True):
     document_id: str = ""
     counts: LineCounts | None = None
     keeps_times: bool = False
+    drop: tuple[Condition, ...] = ()
+    is_divided: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,56 @@
+"""Validates the queries by which records are dropped. What they drop is lost, so a slip is refused."""
+
+import re
+from collections.abc import Mapping
+
+from common.errors import RequestError
+from common.query import parser
+from common.query.plan import StagedQuery
+from common.query.tree import And, Builtin, Condition, Not, Or, Term, terms
+
+EXAMPLE = "path=/healthz status<400"
+
+_QUOTED = re.compile(r'"(?:[^"\\]|\\.)*"', re.DOTALL)
+_PIPE = re.compile(r"(?<!\S)\|")  # a plain search takes it for a word, and then matches nothing
+_IN_EVERY_MESSAGE = (Builtin.TEXT, Builtin.ANY_TEXT, Builtin.TOPIC)
+_UNLIKE_TEXTS = ("a", "Z", "7", "-", "two words")  # a term that accepts all of them is taken to accept any text
+
+
+def parse_drop(query: str, *, has_topics: bool) -> Condition:
+    """The condition of a drop query; `has_topics` is as in `parser.parse`.
+
+    Raises:
+        RequestError: the query is not understood, is empty, has stages, or matches every record.
+    """
+    if not query.strip():
+        raise RequestError(f"an empty query would drop every record. Example: {EXAMPLE}")
+    condition = parser.parse(query, has_topics=has_topics)
+    if isinstance(condition, StagedQuery) or _PIPE.search(_QUOTED.sub('""', query)):
+        raise RequestError(f"a drop query has no stages; quote a | to match it as a word. Example: {EXAMPLE}")
+    if _always_holds(condition):
+        raise RequestError(f"this query would drop every record. Example: {EXAMPLE}")
+    return condition
+
+
+def _always_holds(condition: Condition) -> bool:
+    """True for such conditions as `*`, `msg~"health|"` and `a OR -a`."""
+    used = {term for term, _ in terms(condition)}
+    known = {term: True for term in used if term.subject in _IN_EVERY_MESSAGE and all(map(term.accepts, _UNLIKE_TEXTS))}
+    if _truth(condition, known):
+        return True
+    return any(all(_truth(condition, known | {term: value}) for value in (True, False)) for term in used - known.keys())
+
+
+def _truth(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
+    """The value of a condition, given those of some terms; None if it depends on the others."""
+    match condition:
+        case Not(operand):
+            value = _truth(operand, known)
+            return None if value is None else not value
+        case And(operands) | Or(operands):
+            values = {_truth(operand, known) for operand in operands}
+            deciding = isinstance(condition, Or)
+            if deciding in values:
+                return deciding
+            return None if None in values else not deciding
+    return known.get(condition)

@@ -1,0 +1,75 @@
+"""Drops the messages that some queries find. They are tested in their stored form, by the matcher of live searches."""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
+from itertools import groupby
+
+from msgspec import Struct
+
+from common.errors import CostlyQueryError, OverrunError
+from common.query.cost import INLINE_WORK, TimeBudget, cost_of
+from common.query.message import DecodedMessage
+from common.query.tree import Condition, Or
+from facade.ingest.maker import MessageRun
+from facade.ingest.turns import checkpoint
+
+BUDGET_S = 30.0  # of processor time for one upload; usual queries take under 5 s for the largest one
+SMALL_WORK = INLINE_WORK // 50  # less is neither timed nor followed by a checkpoint, which would cost more than it does
+PART_MEMBER = '"threefold.part":'  # in the encoded fields of a part; see `facade.ingest.parts`
+
+Offload = Callable[[int, Callable[[], bool]], bool]  # see `facade.offload.offloaded`
+
+
+class Dropped(Struct, frozen=True, gc=False):
+    """The outcome of a dropped record. It has the id that it would have had, because clients expect one."""
+
+    id: str
+
+
+class Dropper:
+    """Applies drop queries to the messages of one upload in one topic.
+
+    Attributes:
+        count: the number of dropped records.
+    """
+
+    def __init__(self, conditions: Sequence[Condition], topic: str, offload: Offload = lambda _, call: call()) -> None:
+        self._condition = Or(tuple(conditions))
+        self._cost = cost_of(self._condition)
+        self._topic = topic
+        self._offload = offload
+        self._budget = TimeBudget(BUDGET_S)
+        self.count = 0
+
+    def drops(self, text: str, fields: str) -> bool:
+        """True if a message is to be dropped, which counts it. Raises CostlyQueryError."""
+        message = DecodedMessage(text, fields, self._topic)
+        work = self._cost * message.characters
+        if work < SMALL_WORK:
+            is_found = message.satisfies(self._condition)
+        else:
+            is_found = self._offload(work, partial(self._satisfies_in_time, message))
+            checkpoint()
+        self.count += is_found
+        return is_found
+
+    def sifted(self, run: MessageRun, *, keeps_parts: bool = False) -> Iterator[MessageRun | Dropped]:
+        """The same messages, with Dropped in place of some. `keeps_parts` if their whole records have been tested."""
+        verdicts = [
+            not (keeps_parts and PART_MEMBER in fields) and self.drops(text, fields)
+            for text, fields in zip(run.texts, run.fields, strict=True)
+        ]
+        end = 0
+        for is_dropped, group in groupby(verdicts):
+            rows = slice(end, end := end + len(list(group)))
+            if is_dropped:
+                yield from map(Dropped, run.ids[rows])
+            else:
+                yield type(run)(run.ids[rows], run.texts[rows], run.fields[rows], run.keys[rows], run.topic)
+
+    def _satisfies_in_time(self, message: DecodedMessage) -> bool:
+        try:
+            with self._budget:
+                return message.satisfies(self._condition)
+        except OverrunError as error:
+            raise CostlyQueryError("the drop queries take too long") from error

@@ -1,0 +1,86 @@
+"""The filters of all topics, and their use in one upload."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from common.config import Limits
+from common.errors import RequestError
+from common.formats.wrappers import as_unicode
+from common.query.dropping import parse_drop
+from common.query.tree import Condition
+from common.topics import FilterSettings
+from facade.ingest.fields import FieldEncoder
+from facade.ingest.filters.dropping import Dropped, Dropper, Offload
+from facade.ingest.maker import MessageRun
+from facade.ingest.records import NO_FIELDS, LogRecord
+
+
+class Filters:
+    """The compiled filters of a facade.
+
+    Args:
+        settings: see `Config.filters`. They have been validated.
+        has_topics: see `common.query.parser.parse`.
+
+    Attributes:
+        dropped: the number of records that have been dropped since the start, by topic.
+    """
+
+    def __init__(self, settings: Mapping[str, FilterSettings] | None = None, *, has_topics: bool = False) -> None:
+        self._conditions = {
+            topic: [parse_drop(query, has_topics=has_topics) for query in of_topic.drop]
+            for topic, of_topic in (settings or {}).items()
+        }
+        self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})
+
+    def of_upload(
+        self,
+        topic: str,
+        limits: Limits,
+        *,
+        drop: Sequence[Condition] = (),
+        defaults: Mapping[str, object] = NO_FIELDS,
+        offload: Offload = lambda _, call: call(),
+    ) -> "UploadFilter":
+        """The filter for the records of one upload in a topic, given its own drop queries and its default fields."""
+        conditions = [*self._conditions.get(topic, ()), *drop]
+        return UploadFilter(Dropper(conditions, topic, offload) if conditions else None, limits, defaults)
+
+
+class UploadFilter:
+    """Filters the records of one upload in one topic. Without settings, it passes everything on as it is.
+
+    Attributes:
+        defaults: the fields for the records that lack them.
+    """
+
+    def __init__(self, dropper: Dropper | None, limits: Limits, defaults: Mapping[str, object]) -> None:
+        self._dropper = dropper
+        self._limits = limits
+        self.defaults = defaults
+
+    @property
+    def dropped(self) -> int:
+        """The number of records that it has dropped."""
+        return self._dropper.count if self._dropper else 0
+
+    def drops(self, text: str, fields: str) -> bool:
+        """True if a single message is to be dropped."""
+        return bool(self._dropper and self._dropper.drops(text, fields))
+
+    def drops_whole(self, record: LogRecord) -> bool:
+        """True if a record that does not fit a message is to be dropped. The queries see all of its text."""
+        if not self._dropper:
+            return False
+        _, fields = FieldEncoder(self._limits, record.shared, self.defaults).encode_one("-", record.fields)
+        return self._dropper.drops(as_unicode(record.text), fields)
+
+    def sifted(
+        self, runs: Iterable[MessageRun | RequestError | None], *, keeps_parts: bool = False
+    ) -> Iterator[MessageRun | Dropped | RequestError | None]:
+        """The results of `MessageMaker.runs`, with Dropped in place of some messages; see `Dropper.sifted`."""
+        for run in runs:
+            if self._dropper and isinstance(run, MessageRun):
+                yield from self._dropper.sifted(run, keeps_parts=keeps_parts)
+            else:
+                yield run
