@@ -11,6 +11,7 @@ from .reports import Reports
 from .rotation import DELETED_S, Tracker
 from .source import Batch, Chunk, Source, encoded
 from .streams import Stream
+from .workloads import with_workload
 
 PAUSE_S = 1.0  # idle time after which an entry is complete
 MID_LINE_S = 5.0  # the same if the last line is unfinished, because the writer's buffer may hold more of the entry
@@ -22,7 +23,8 @@ LINE_COST, CHUNK_COST = 16, 300  # the least bytes that a line counts for, and t
 class Files(Source):
     """Reads the logs in turns, and the files of each from the oldest to the newest.
 
-    `queries` has the query string of each pattern that does not use the general one.
+    `queries` has the query string of each pattern that does not use the general one. With the name of a Kubernetes
+    `node`, the logs of pods get their workload.
     """
 
     def __init__(
@@ -33,8 +35,9 @@ class Files(Source):
         *,
         follows: bool = True,
         queries: Mapping[str, str] | None = None,
+        node: str | None = None,
     ) -> None:
-        self._queries = queries or {}
+        self._queries, self._node = queries or {}, node
         self._tracker, self._reports, self._clock = tracker, reports, clock
         self._follows = follows
         self._goals = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
@@ -132,7 +135,7 @@ class Files(Source):
             "head": encoded(b"".join(head.splitlines(keepends=True)[:HEAD_LINES])),
             "is_first": stream.offset == stream.start,
             "end": "limit" if stream.offset + len(data) < stream.length else end,
-            "fields": stream.fields,
+            "fields": with_workload(stream.fields, self._node) if self._node else stream.fields,
             "backlog": max(0, (context.backlog_end or 0) - stream.offset),
             "is_history": context.is_history,
         }

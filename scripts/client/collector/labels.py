@@ -14,7 +14,7 @@ from .source import SERVICE
 _DOCKER = re.compile(r"(\w+)-json\.log")
 _KUBERNETES = (
     re.compile(r".*/containers/(?P<pod>[^_/]+)_(?P<namespace>[^_/]+)_(?P<container>[^/]+)-[0-9a-f]{64}\.log"),
-    re.compile(r".*/pods/(?P<namespace>[^_/]+)_(?P<pod>[^_/]+)_[^/]+/(?P<container>[^/]+)/\d+\.log"),
+    re.compile(r".*/pods/(?P<namespace>[^_/]+)_(?P<pod>[^_/]+)_[^/]+/(?P<container>[^/]+)/\d+\.log[^/]*"),
 )
 _GENERIC = re.compile(r"(?i)access|errors?|err|out(put)?|std(out|err)|debug|current|production|logs?|var|\d*")
 

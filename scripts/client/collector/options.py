@@ -12,12 +12,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
-from urllib.parse import urlencode
+from urllib.parse import parse_qsl, urlencode
 
 from .source import HOST
 
 HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
 DOCKER_FOLDER = "/var/lib/docker"
+POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
 PORTS = range(1, 65_536)
 
 
@@ -35,6 +36,7 @@ OPTIONS = (
     Option("--journal-dir", "DIR", "Follow the journal in this folder instead."),
     Option("--docker", "", "Follow the logs of Docker's containers."),
     Option("--docker-dir", "DIR", f"The same, if Docker's data is not in {DOCKER_FOLDER}."),
+    Option("--kubernetes", "", "Follow the logs of this node's pods, with their workload as the service."),
     Option("--syslog", "HOST:PORT", "Listen for syslog on TCP and UDP.", is_repeated=True),
     Option("--exclude", "PATTERN", "Skip the files with such a name or path.", is_repeated=True),
     Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
@@ -54,6 +56,7 @@ class Settings:
     journal_dir: str | None = None
     docker: bool = False
     docker_dir: str | None = None
+    kubernetes: bool = False
     syslog: Sequence[str] = ()
     exclude: Sequence[str] = ()
     state: str | None = None
@@ -81,12 +84,18 @@ class Settings:
             patterns.append(glob.escape(path) if os.path.lexists(path) else path)
         if self.docker or self.docker_dir:
             patterns.append(f"{glob.escape(_absolute(self.docker_dir or DOCKER_FOLDER))}/containers/*/*-json.log*")
+        if self.kubernetes:
+            patterns.append(POD_LOGS)
         return patterns
 
     def excluded(self) -> list[str]:
-        """The patterns of skipped files. Docker makes temporary copies when it compresses or shows a log."""
+        """The patterns of skipped files. Docker and the kubelet make temporary copies when they compress a log."""
         given = (_absolute(text) if "/" in text and not text.startswith("*") else text for text in self.exclude)
-        return [*given, "*-json.log*.tmp"]
+        return [*given, "*-json.log*.tmp", "*/pods/*.log.*.tmp"]
+
+    def node(self) -> str | None:
+        """The name of this Kubernetes node, which is the collector's host; None without `--kubernetes`."""
+        return dict(parse_qsl(self.query())).get(f"field.{HOST}") if self.kubernetes else None
 
     def journal_folder(self) -> str | None:
         """The folder of the journal; "" for that of the machine, and None for none."""

@@ -44,7 +44,8 @@ def collect(connection: Connection, settings: Settings) -> int:
         reports = Reports(state)
         syslog = stack.enter_context(closing(Syslog(settings.addresses(), reports)))
         tracker = Tracker(settings.file_patterns(), settings.excluded(), state, reports, time.monotonic)
-        files = stack.enter_context(closing(Files(tracker, reports, time.monotonic, follows=not settings.once)))
+        files = Files(tracker, reports, time.monotonic, follows=not settings.once, node=settings.node())
+        stack.callback(files.close)
         journal = Journal(settings.journal_folder(), state, reports, follows=not settings.once)
         stack.callback(journal.close)
         if settings.docker or settings.docker_dir:

@@ -39,7 +39,7 @@ class Machine:
         self.state = State(self._folder / "state")
         reports = Reports(self.state, self.clock)
         tracker = Tracker(settings.file_patterns(), settings.excluded(), self.state, reports, self.clock)
-        self._files = Files(tracker, reports, self.clock)
+        self._files = Files(tracker, reports, self.clock, node=settings.node())
         sources = {"files": self._files, "reports": reports}
         self.delivery = Delivery(sources, self.state, reports, settings.query(), self.clock)
 

@@ -1,0 +1,49 @@
+"""Derives the workload of a pod from its name, by the rules with which Kubernetes' controllers make that name.
+
+| workload | pod |
+| --- | --- |
+| StatefulSet | NAME-ORDINAL |
+| DaemonSet, Job | NAME-RANDOM |
+| Deployment | NAME-HASH-RANDOM |
+| CronJob | NAME-MINUTES-RANDOM, or with an index before RANDOM |
+| static pod | NAME-NODE |
+
+All that precedes RANDOM is truncated to 58 characters. The index of a plain Job stays in the name, because a number
+there may just as well belong to it, as in `nvidia-driver-535`.
+"""
+
+import re
+
+NODE = "k8s.node.name"  # for `@host`, it outranks the `hostname` that a program logs, which is the name of its pod
+WORKLOAD = "app"  # Loki's label for it. For `@service`, it outranks the container in every release of the server.
+GENERATED_CHARACTERS = 63
+RANDOM_CHARACTERS = 5
+
+_RANDOM = re.compile(rf"[bcdfghjklmnpqrstvwxz2456789]{{{RANDOM_CHARACTERS}}}")
+_HASH = "[4-9bcdf]"  # the ten characters to which the decimal digits of a 32-bit hash are mapped
+_MINUTES = r"(?:2[5-9]|[3-9]\d)\d{6}"  # since 1970, from 2017 on; unlike a date such as 20261124
+_OWNER = re.compile(rf"-(?:{_HASH}{{6,10}}|{_MINUTES}(?:-\d+)?)$")
+_TRUNCATED_OWNER = re.compile(rf"-(?:{_HASH}{{1,10}}|\d{{5,8}})$")  # a CronJob's name leaves room for five digits
+_TRUNCATED_INDEXED = re.compile(r"(?<=^.{45})(.*?)-[23]\d{0,7}-\d+$")  # the index replaces the end of the minutes
+_ORDINAL = re.compile(r"-(?:0|[1-9]\d*)$")
+_STATIC = re.compile(r"_[0-9a-f]{32}/")  # the folder of another pod ends in a UUID, which has hyphens
+
+
+def with_workload(fields: dict[str, str], node: str) -> dict[str, str]:
+    """The fields of a file, and its workload and node if it is the log of a pod."""
+    if not (pod := fields.get("k8s.pod.name")):
+        return fields
+    is_static = _STATIC.search(fields["log.file.path"]) and pod.endswith(f"-{node}")
+    return fields | {WORKLOAD: pod.removesuffix(f"-{node}") if is_static else workload_of(pod), NODE: node}
+
+
+def workload_of(pod: str) -> str:
+    """`shop` for `shop-7d9f8b6c54-x2kqp`. A name that no controller can have made is returned as it is."""
+    prefix, suffix = pod[:-RANDOM_CHARACTERS], pod[-RANDOM_CHARACTERS:]
+    is_full = len(pod) == GENERATED_CHARACTERS
+    if not _RANDOM.fullmatch(suffix) or not (prefix.endswith("-") or is_full):
+        return _ORDINAL.sub("", pod)
+    if not prefix.endswith("-"):
+        return _TRUNCATED_OWNER.sub("", prefix)
+    name, count = _OWNER.subn("", prefix[:-1])
+    return _TRUNCATED_INDEXED.sub(r"\1", name) if is_full and not count else name
