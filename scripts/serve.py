@@ -43,6 +43,7 @@ from scripts.launcher import host_files, processes, reachability, secret
 from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
+from scripts.launcher.collector_token import provide_collector_token
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.notify_relay import NotifyRelay
 from scripts.launcher.removal import RemovalWatch
@@ -87,6 +88,11 @@ _folder = click.Path(file_okay=False, path_type=Path)
     default=None,
     help="If there is no token yet, make an admin token and print it once. Later starts keep requiring a token.",
 )
+@click.option(
+    "--collector-token",
+    type=click.Path(dir_okay=False, path_type=Path),
+    help="Keep a token that can only write in this file, for a collector beside this host.",
+)
 @click.option("--tls-cert", metavar="FILE", help="PEM certificate, then its chain: enables HTTPS. Reloaded on change.")
 @click.option("--tls-key", metavar="FILE", help="PEM key of --tls-cert, without a passphrase.")
 @config_option
@@ -100,6 +106,7 @@ def main(
     engine: str | None,
     secrets: Path | None,
     require_token: bool | None = None,
+    collector_token: Path | None = None,
     path: Path,
     **tls: str | None,
 ) -> None:
@@ -143,6 +150,8 @@ def main(
             host_files.keep_earlier_limits(folder, stored)
         _store_roster(folder, _enter(settings, folder, others, stored, key))
         admin.store(settings.facade.local_url)
+        if collector_token:
+            provide_collector_token(expanded(collector_token), admin.file)
         data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:

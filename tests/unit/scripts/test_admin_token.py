@@ -126,3 +126,18 @@ def test_another_server_does_not_ignore_the_setting(tmp_path):
     """It would be open."""
     with pytest.raises(FatalError, match="work only with `threefold serve`"):
         process.tokens_of(config.check({"security": {"require_token": True}}), tmp_path)
+
+
+def test_a_collector_gets_a_token_that_only_writes_and_keeps_it(host):
+    """The admin token is made nevertheless. A lost file is replaced, and its token ends."""
+    file = host.folder / "shared" / "token"
+    (admin,) = host.start("--require-token", "--collector-token", file)
+    first = file.read_text().strip()
+    host.start("--collector-token", file)
+    assert ("write",) == host.tokens().find(first).scopes
+
+    file.unlink()
+    host.start("--collector-token", file)
+    assert not host.tokens().find(first)
+    assert host.tokens().find(file.read_text().strip())
+    assert host.tokens().find(admin)
