@@ -29,6 +29,8 @@ RetentionDays = Annotated[float, Meta(ge=0, le=MOST_RETENTION_DAYS)]
 RetentionGb = Annotated[float, Meta(ge=0, le=MOST_RETENTION_GB)]
 # In `verbatim` lists, a single text is one value, because queries and regular expressions have commas.
 DropQueries = Annotated[tuple[str, ...], Meta(max_length=MOST_DROP_QUERIES, extra={"verbatim": True})]
+MaskPatterns = Annotated[tuple[str, ...], Meta(max_length=32, extra={"verbatim": True})]
+MaskFields = Annotated[tuple[str, ...], Meta(max_length=100)]
 
 
 class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -50,12 +52,20 @@ class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     """A [topic](../../docs/topics.md): a part of the log with its own settings. `default` has those of `[storage]`."""
 
     drop: Annotated[DropQueries, Meta(description="queries; a record that one of them finds is not stored")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="names whose values are replaced before they are stored")] = ()
+    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are replaced likewise")] = ()
 
 
 class FilterSettings(Struct, frozen=True):
     """What facades do to the records of a topic before they are stored. Nodes do not need these settings."""
 
     drop: tuple[str, ...] = ()
+    mask_fields: tuple[str, ...] = ()
+    mask_patterns: tuple[str, ...] = ()
+
+    @property
+    def has_masks(self) -> bool:
+        return bool(self.mask_fields or self.mask_patterns)
 
 
 def stored_name(name: str) -> str:

@@ -1,11 +1,11 @@
 """What a facade does only because release 0.4.0 may run beside it, or after it. Delete it with that support."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from common.cluster.settings import UNDECLARED, Difference
+from common.cluster.settings import FILTERED, NOT_SET, UNDECLARED, Difference
 from common.config import TopicSettings
 from common.errors import RequestError
 from common.protocol.admin import AbsentHost, TopicReport
@@ -102,6 +102,11 @@ def _spelled(query: Condition | StagedQuery) -> str:
 def is_compared(difference: Difference) -> bool:
     """False for the settings of topics, which nodes of 0.4.0 also have in their profiles."""
     return difference.key not in ("[storage] retention_days", "[storage] retention_gb", "[topics]")
+
+
+def with_filters(settings: Mapping[str, str]) -> dict[str, str]:
+    """The settings in a profile. A host of 0.4.0 does not report that it drops and masks nothing."""
+    return dict.fromkeys(FILTERED, NOT_SET) | dict(settings)
 
 
 def with_settings_in_force(reports: list[TopicReport]) -> list[TopicReport]:

@@ -13,6 +13,8 @@ from common.protocol.admin import ConfirmedLimit, LimitKey
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 ROLES = "[roles]"  # a digest, because they may be long
+DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"  # digests, too; they include `[storage]`
+NOT_SET = "not set"
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
 UNDECLARED = TopicSettings(erasable=False)  # nothing is removed from a topic that a node does not know
@@ -22,6 +24,11 @@ PROMISED = {
     ARCHIVE_URL: "not every host can read archived messages",
     MIN_IN_SYNC: "some hosts acknowledge fewer copies",
     TOKENS: "some hosts let anyone read and write",
+}
+# If one of these differs, the status warns with the consequence. A rolling restart changes them, so it stays safe.
+FILTERED = {
+    DROP: "whether a record is stored depends on the host that receives it",
+    MASKS: "some hosts store values that others mask",
 }
 # If one of these differs, the status warns.
 ADVISED = {
@@ -61,9 +68,25 @@ def shared_settings(config: Config) -> dict[str, str]:
         "[sso] secret_sha256": config.sso.secret_sha256,
     }
     if config.roles:
-        texts[ROLES] = f"version {hashlib.sha256(msgspec.json.encode(config.roles, order='sorted')).hexdigest()[:8]}"
+        texts[ROLES] = _version(config.roles)
+    filters = config.filters.items()
+    texts[DROP] = _version({topic: sorted(settings.drop) for topic, settings in filters if settings.drop})
+    texts[MASKS] = _version(
+        {
+            topic: [sorted(settings.mask_fields), sorted(settings.mask_patterns)]
+            for topic, settings in filters
+            if settings.has_masks
+        }
+    )
     texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
-    return texts | {key: "set" if value else "not set" for key, value in switches.items()}
+    return texts | {key: "set" if value else NOT_SET for key, value in switches.items()}
+
+
+def _version(tables: Mapping[str, object]) -> str:
+    """A digest of some tables."""
+    if not tables:
+        return NOT_SET
+    return f"version {hashlib.sha256(msgspec.json.encode(tables, order='sorted')).hexdigest()[:8]}"
 
 
 def as_written(value: object) -> str:

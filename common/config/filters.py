@@ -1,18 +1,56 @@
 """Validates what topics drop and mask. Only a configuration with such a setting imports this module, and so RE2."""
 
+import re
+from collections.abc import Callable
+from functools import partial
+
 from common.config.schema import Config
 from common.errors import ConfigError, RequestError
+from common.protocol.search import NAME_CHARACTERS
+from common.query import sources
 from common.query.dropping import parse_drop
+from common.query.tree import PATTERN_INSTRUCTIONS, compiled
 
 SHOWN_CHARACTERS = 80  # of a wrong value
+VALUE_GROUP = "value"  # of a pattern; if it has this group, the rest of a match stays
 
 
 def check_filters(config: Config) -> None:
     """Raise ConfigError for a query or a mask that is not valid."""
+    checks: dict[str, Callable[[str], object]] = {
+        "drop": partial(parse_drop, has_topics=bool(config.topics)),
+        "mask_fields": _check_name,
+        "mask_patterns": _check_pattern,
+    }
     for topic, settings in config.filters.items():
         table = f"[topics.{topic}]" if topic else "[storage]"
-        for query in settings.drop:
-            try:
-                parse_drop(query, has_topics=bool(config.topics))
-            except RequestError as error:
-                raise ConfigError(f"{table} drop has {query[:SHOWN_CHARACTERS]!r}: {error}") from error
+        for key, check in checks.items():
+            for value in getattr(settings, key):
+                try:
+                    check(value)
+                except (RequestError, ValueError) as error:
+                    raise ConfigError(f"{table} {key} has {value[:SHOWN_CHARACTERS]!r}: {error}") from error
+
+
+def _check_name(name: str) -> None:
+    if name in sources.DERIVED:
+        raise ValueError("this name is derived from other fields; name those, such as host")
+    has_letters = all(re.search(r"[^\W_]", part) for part in name.split("."))
+    if not has_letters or name != name.strip() or len(name) > NAME_CHARACTERS or name.count("*") > len("**"):
+        raise ValueError("it must be the name of a field, with at most two stars, such as user.email or *token*")
+    if re.search(r"[,=\\^$|()\[\]]", name):
+        raise ValueError('it must be one name, as in ["password", "token"]; put expressions into mask_patterns')
+
+
+def _check_pattern(pattern: str) -> None:
+    example = "Example: 'Bearer (?P<value>[A-Za-z0-9._-]+)'"
+    if "\b" in pattern:
+        raise ValueError("in double quotes, TOML reads \\b as a backspace; write the expression in single quotes")
+    try:
+        expression = compiled(pattern, captures=True)
+    except ValueError as error:
+        raise ValueError(f"RE2 does not accept this regular expression ({error}). {example}") from error
+    if expression.programsize > PATTERN_INSTRUCTIONS:
+        raise ValueError("this regular expression is too large; write + instead of a long repetition such as {1,999}")
+    if expression.search(""):
+        raise ValueError(f"this regular expression matches the empty text. {example}")

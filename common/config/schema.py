@@ -14,6 +14,8 @@ from common.topics import (
     DeclaredTopic,
     DropQueries,
     FilterSettings,
+    MaskFields,
+    MaskPatterns,
     RetentionDays,
     RetentionGb,
     TopicSettings,
@@ -182,6 +184,8 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
     drop: Annotated[DropQueries, Meta(description="queries; a record of `default` that one finds is not stored")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="names whose values are replaced in `default`")] = ()
+    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are replaced in it")] = ()
     seal: Annotated[
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),

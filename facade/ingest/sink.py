@@ -2,9 +2,10 @@
 
     sink.store(table.DETECTED, Body.of(b"ERROR disk full"), Producer(), FormatOptions())
 
-The body is read and decompressed, its format yields records, their `lines` are read, and they become messages, unless
-the `filters` drop them. These are sent only when the whole body has proved to be within the limits, so a refused upload
-stores nothing. Meanwhile the upload holds a reservation (`memory`), and lets other requests run (`turns`).
+The body is read and decompressed, its format yields records, their `lines` are read, and they become messages. On the
+way, the `filters` of their topic mask or drop them. Messages are sent only when the whole body has proved to be within
+the limits, so a refused upload stores nothing. Meanwhile the upload holds a reservation (`memory`), and lets other
+requests run (`turns`).
 """
 
 import io
@@ -183,6 +184,8 @@ class Upload:
     ) -> Acknowledgement | Dropped:
         """Store a single message verbatim; `reconcile` is tried if its key is taken. Raises as `Posts.append`."""
         producer = self._producer
+        if masker := self.filter.masker:
+            record = masker.masked_one(record)
         message = self._maker.message(record, producer.token, producer.topic_of(""))
         if self.filter.drops(message.msg, message.fields):
             return Dropped(message.id)
@@ -250,6 +253,8 @@ class Upload:
             )
             records = reader.read_all(items) if options.reads_lines else items
             of_topic = self._filter_in(topic)
+            if of_topic.masker and not options.is_divided:
+                records = of_topic.masker.masked_items(records)
             runs = maker.runs(records, self._producer.token, of_topic.defaults, topic)
             for run in of_topic.sifted(runs, keeps_parts=options.is_divided):
                 batch.add(run)
@@ -262,13 +267,8 @@ class Upload:
 
     def _filter_in(self, topic: str) -> UploadFilter:
         if topic not in self._filter_of:
-            self._filter_of[topic] = self._filters.of_upload(
-                topic,
-                self._maker.limits,
-                drop=self._options.drop,
-                defaults=self._options.default_fields,
-                offload=partial(offloaded, self._client.scheduler),
-            )
+            offload = partial(offloaded, self._client.scheduler)
+            self._filter_of[topic] = self._filters.of_upload(topic, self._maker.limits, self._options, offload)
         return self._filter_of[topic]
 
     def _send(self, batch: PreparedBatch) -> BatchOutcome:

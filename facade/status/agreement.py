@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from common.cluster.releases import is_outdated
-from common.cluster.settings import PROMISED, Difference, differences
+from common.cluster.settings import FILTERED, PROMISED, Difference, differences
 from common.cluster.token_digest import UNREADABLE
 from common.errors import ForeignError, OutdatedError
 from common.protocol.admin import Report
@@ -43,14 +43,18 @@ def agreement_warnings(
     outdated.update(report.profile.address for report in reports if report.profile and is_outdated(report.version))
     if outdated:
         yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
-    yield from (describe_difference(difference, PROMISED) for difference in _differences(nodes))
+    yield from (describe_difference(difference, PROMISED | FILTERED) for difference in _differences(nodes))
     yield from (f"{address} is not used: {foreign[address].reason}" for address in sorted(foreign.keys() - outdated))
     yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)
 
 
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
     """The settings that differ, except for those of topics, which `facade.status.topics` compares."""
-    settings = {address: report.profile.settings for address, report in nodes.items() if report.profile}
+    settings = {
+        address: previous_release.with_filters(report.profile.settings)
+        for address, report in nodes.items()
+        if report.profile
+    }
     return filter(previous_release.is_compared, differences(settings))
 
 

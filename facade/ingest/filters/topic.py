@@ -1,18 +1,20 @@
 """The filters of all topics, and their use in one upload."""
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
 from common.config import Limits
 from common.errors import RequestError
 from common.formats.wrappers import as_unicode
 from common.query.dropping import parse_drop
-from common.query.tree import Condition
 from common.topics import FilterSettings
 from facade.ingest.fields import FieldEncoder
 from facade.ingest.filters.dropping import Dropped, Dropper, Offload
+from facade.ingest.filters.masking import Masker
+from facade.ingest.filters.secrets import Masks
+from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import MessageRun
-from facade.ingest.records import NO_FIELDS, LogRecord
+from facade.ingest.records import LogRecord
 
 
 class Filters:
@@ -31,33 +33,43 @@ class Filters:
             topic: [parse_drop(query, has_topics=has_topics) for query in of_topic.drop]
             for topic, of_topic in (settings or {}).items()
         }
+        self._masks = {
+            topic: Masks(of_topic.mask_fields, of_topic.mask_patterns)
+            for topic, of_topic in (settings or {}).items()
+            if of_topic.has_masks
+        }
         self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})
 
     def of_upload(
-        self,
-        topic: str,
-        limits: Limits,
-        *,
-        drop: Sequence[Condition] = (),
-        defaults: Mapping[str, object] = NO_FIELDS,
-        offload: Offload = lambda _, call: call(),
+        self, topic: str, limits: Limits, options: FormatOptions, offload: Offload = lambda _, call: call()
     ) -> "UploadFilter":
-        """The filter for the records of one upload in a topic, given its own drop queries and its default fields."""
-        conditions = [*self._conditions.get(topic, ()), *drop]
-        return UploadFilter(Dropper(conditions, topic, offload) if conditions else None, limits, defaults)
+        """The filter for the records of one upload in a topic."""
+        conditions = [*self._conditions.get(topic, ()), *options.drop]
+        dropper = Dropper(conditions, topic, offload) if conditions else None
+        masker = None
+        if masks := self._masks.get(topic):
+            key_field = options.shape.key_field if options.shape else ""
+            masker = Masker(masks, options.default_fields, are_read=options.reads_lines, key_field=key_field)
+        return UploadFilter(masker, dropper, limits, options.default_fields)
 
 
 class UploadFilter:
     """Filters the records of one upload in one topic. Without settings, it passes everything on as it is.
 
+    Records are masked first. So a drop query sees what a search would see, and cannot be used to guess a masked value.
+
     Attributes:
-        defaults: the fields for the records that lack them.
+        masker: None if nothing is masked.
+        defaults: the fields for the records that lack them, masked.
     """
 
-    def __init__(self, dropper: Dropper | None, limits: Limits, defaults: Mapping[str, object]) -> None:
+    def __init__(
+        self, masker: Masker | None, dropper: Dropper | None, limits: Limits, defaults: Mapping[str, object]
+    ) -> None:
         self._dropper = dropper
         self._limits = limits
-        self.defaults = defaults
+        self.masker = masker
+        self.defaults = masker.defaults if masker else defaults
 
     @property
     def dropped(self) -> int:

@@ -14,6 +14,7 @@ import math
 import re
 from bisect import bisect, bisect_left
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from itertools import accumulate, chain
 from typing import Annotated, Any, Literal
 
@@ -27,6 +28,7 @@ from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
 from facade.ingest.arrivals import ChunkDater
+from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.topic import UploadFilter
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
@@ -43,6 +45,7 @@ BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # are parsed between two checkpoints
 LAST_LINES = 8  # the last entry usually starts among these
 CUTS = 8  # limit on the places that are tried as the start of the last entry
+LOOKAHEAD_BYTES = 16_384  # after the cut of a line, in which a pattern may match the rest of a masked value
 KEY_TIME = 12  # characters at the start of a key, which make keys ascend
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
@@ -166,11 +169,17 @@ class ChunkReader:
         reader = LineReader(self._inference.timestamps, storable, self._limits.fields, self._defaults)
         if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
             reader.hosts.names |= {own_host, own_host.partition(".")[0]}
-        divider = Divider(self._limits, chunk.fields, filters.defaults, filters.drops_whole)
+        divider = Divider(
+            self._limits,
+            filters.masker.masked_shared(chunk.fields) if filters.masker else chunk.fields,
+            filters.defaults,
+            filters.drops_whole,
+        )
 
         def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
             dater = ChunkDater(storable, backlog, is_history=chunk.is_history)
-            yield from dater.dated(self._read(items, reader, chunk.fields))
+            records = dater.dated(self._read(items, reader, chunk.fields))
+            yield from map(partial(filters.masker.masked, has_random_key=True), records) if filters.masker else records
             if chunk.backlog and backlog and chunk.is_history and not dater.is_history:
                 result.ends_history = True
 
@@ -182,7 +191,7 @@ class ChunkReader:
             except RequestError as error:
                 result.refused = str(error)
                 return
-            result.taken = file.complete_bytes()
+            result.taken = file.complete_bytes(filters.masker)
             file.show_hosts(reader.hosts)
             backlog_end = file.backlog_end(result.taken)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
@@ -244,6 +253,7 @@ class _GrowingFile:
         self._earlier = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
         # `complete_bytes` may end within an entry that fills the chunk, or even within a line.
         self._is_cut = self._is_cut_in_line = False
+        self._is_cut_in_value = False  # a masked one that fills the chunk, so the rest of its record is not stored
 
     def show_hosts(self, hosts: Hosts) -> None:
         """Add what the name and the first lines of the file tell about its prefixes."""
@@ -267,7 +277,7 @@ class _GrowingFile:
         items = self.records(self._chunk.data[:end]) if end else ()
         return sum(len(item.texts) if isinstance(item, RecordRun) else item is not None for item in items)
 
-    def complete_bytes(self) -> int:
+    def complete_bytes(self, masker: Masker | None) -> int:
         """The length of the part that can be stored now."""
         data, end = self._chunk.data, self._chunk.end
         if end == "close":
@@ -283,10 +293,7 @@ class _GrowingFile:
             return cut
         if not count:
             self._is_cut = self._is_cut_in_line = True
-            if self._utf_16:
-                return len(data) // 2 * 2
-            # Some text is left over, so that the record gets a last part even if its line ends here.
-            return word_end(data[: max(len(data.rstrip()) - 1, len(data) // 2)])
+            return self._cut_in_line(masker)
         last_lines = offsets[-3:]  # the unfinished one, and the two before it
         if any(data[offset : offset + 1] in (b" ", b"\t") for offset in last_lines):
             starts_entry = self._last_entry([*offsets, len(data)], 0, count)  # the unfinished line
@@ -328,8 +335,25 @@ class _GrowingFile:
             parts = list(divider.parts(record, before, is_cut=is_last))
             if is_last:
                 result.cut = divider.cut_record(record, before + len(parts), is_in_line=self._is_cut_in_line)
+                if self._is_cut_in_value:
+                    result.cut = msgspec.structs.replace(result.cut, is_dropped=True)
             before = 0
             yield from parts
+
+    def _cut_in_line(self, masker: Masker | None) -> int:
+        """Where to cut a line that fills the chunk. A masked value stays in one piece, so that it is recognised."""
+        data, encoding = self._chunk.data, self._utf_16 or "utf-8"
+        end = max(len(data) - LOOKAHEAD_BYTES, len(data) // 2) if masker else len(data)
+        # Some text is left over, so that the record gets a last part even if its line ends here.
+        cut = end // 2 * 2 if self._utf_16 else word_end(data[: max(len(data[:end].rstrip()) - 1, len(data) // 2)])
+        if not masker:
+            return cut
+        errors = "surrogatepass" if self._utf_16 else "surrogateescape"  # they keep the number of bytes
+        before = data[:cut].decode(encoding, errors)
+        after = data[cut : len(data) // 2 * 2 if self._utf_16 else None].decode(encoding, errors)
+        safe = before[: masker.safe_cut(before + after, len(before))].encode(encoding, errors)
+        self._is_cut_in_value = not safe
+        return len(safe) or cut
 
     def _after_dropped(self, cut: CutRecord, records: Iterator[LogRecord], result: ChunkResult) -> Iterator[LogRecord]:
         """The records without the first, which is the rest of a dropped one, and may go on in the next chunk."""

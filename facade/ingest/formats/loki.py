@@ -110,11 +110,13 @@ def _labels(text: str) -> dict[str, str]:
     if len(text) > LABELS_CHARACTERS:
         raise TooLargeError(f"the labels of a stream are over the limit of {LABELS_CHARACTERS} characters")
     pairs = text.strip().removeprefix("{").removesuffix("}").strip()
-    labels, position = [], 0
+    labels: list[tuple[str, str]] = []
+    position = 0
     while position < len(pairs):
         checkpoint()
         if not (match := _LABEL.match(pairs, position)):
-            raise RequestError(f'expected labels like {{app="web", env="prod"}}, not {text[:100]!r}')
+            # The error is logged, so it does not repeat the labels, whose values may be masked.
+            raise RequestError(f'expected labels like {{app="web", env="prod"}}, but label {len(labels) + 1} is not')
         labels.append((match[1].strip('"'), _unquoted(match[2])))
         position = match.end()
     return object_of(labels)

@@ -1,0 +1,96 @@
+"""Undoes what may hide a value in a text, one layer at a time: colours, backslash escapes, and the encoding of URLs."""
+
+import json
+from bisect import bisect_right
+from collections.abc import Callable, Iterator
+from re import Match, Pattern
+from typing import NamedTuple
+
+from common.formats import colours
+from common.regex import lazy_regex
+
+MOST_LAYERS = 12  # a shipper's JSON around Docker's, an application's and a URL in a URL are six
+
+_SIMPLE = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
+_UTF_8 = "{0}(?i:[cd].{0}[89ab].|e.(?:{0}[89ab].){{2}}|f.(?:{0}[89ab].){{3}}|..)".replace(".", "[0-9a-f]")
+
+
+class Escaping(NamedTuple):
+    """A way to escape characters.
+
+    Attributes:
+        mark: every escape has it.
+        escape: finds one escape, which stands for one character or none.
+        unescape: returns that character.
+    """
+
+    mark: str
+    escape: Pattern[str]
+    unescape: Callable[[Match[str]], str]
+
+    def decode(self, text: str) -> str:
+        return self.escape.sub(self.unescape, text)
+
+
+def _of_bytes(digits: str) -> str:
+    data = bytes.fromhex(digits)
+    return data.decode("latin-1") if len(data) == 1 else data.decode(errors="replace")[0]
+
+
+def _of_backslash(escape: Match[str]) -> str:
+    letter = escape[0][1]
+    if letter == "u":
+        return str(json.loads(f'"{escape[0]}"'))
+    return _of_bytes(escape[0].replace("\\x", "")) if letter == "x" else _SIMPLE.get(letter, letter)
+
+
+COLOURS = Escaping(colours.ESCAPE, colours.CODE, lambda _: "")
+BACKSLASHES = Escaping(  # of JSON, logfmt, Python and nginx
+    "\\",
+    lazy_regex(
+        r"""\\[ntrbf"'/\\]|\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})|\\u[0-9a-fA-F]{4}|"""
+        + _UTF_8.format(r"(?-i:\\x)")
+    ),
+    _of_backslash,
+)
+PERCENTS = Escaping("%", lazy_regex(_UTF_8.format("%")), lambda escape: _of_bytes(escape[0].replace("%", "")))
+PLUSES = Escaping(
+    "+", lazy_regex(r"\+(?<=\S\+)(?!\d\d:?[03]0\b)"), lambda _: " "
+)  # in a form; not the offset of a time
+
+
+def outer_layer(text: str) -> Escaping | None:
+    """The layer of a text that is to be decoded next; None for a text without escapes."""
+    for layer in (COLOURS, BACKSLASHES, PERCENTS, PLUSES):
+        if layer.mark in text and layer.escape.search(text):
+            return layer
+    return None
+
+
+def readings(text: str) -> Iterator[str]:
+    """The text, and what it is after each of its layers is decoded."""
+    yield text
+    for _ in range(MOST_LAYERS):
+        if not (layer := outer_layer(text)):
+            return
+        yield (text := layer.decode(text))
+
+
+class Locator:
+    """Finds the parts of a decoded text in the text that had the escapes."""
+
+    def __init__(self, layer: Escaping, text: str) -> None:
+        self._starts = [0]  # of the escapes, in the decoded text; an empty one stands before the others
+        self._escapes = [(0, 0, 0)]  # the end of each in the decoded text, and its start and end in the other
+        for escape in layer.escape.finditer(text):
+            decoded_end, _, end = self._escapes[-1]
+            start = decoded_end + escape.start() - end
+            self._starts.append(start)
+            self._escapes.append((start + len(layer.unescape(escape)), *escape.span()))
+
+    def span(self, index: int) -> tuple[int, int]:
+        """The start and the end of what a character of the decoded text was."""
+        decoded_end, start, end = self._escapes[bisect_right(self._starts, index) - 1]
+        if index < decoded_end:
+            return start, end
+        return end + index - decoded_end, end + index - decoded_end + 1

@@ -1,0 +1,254 @@
+"""Masks records: after their lines are read, and before anything is truncated, divided or encoded.
+
+A value may stand in several parts of a record: in its text, in a field that was parsed from it, in a label, in the line
+that Loki's shipper has pushed, in a time that cannot be stored, and in its key. So a record is masked in two passes.
+The first finds values by names and patterns (`secrets`). The second replaces them, and also each copy of them.
+"""
+
+import hashlib
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from msgspec.structs import replace
+
+from common.formats.plain import LINE_CHARACTERS
+from common.formats.values import unique
+from common.protocol.spellings import as_sent
+from common.query.text import SPELLINGS
+from facade.ingest.fields import json_of
+from facade.ingest.filters.escapes import readings
+from facade.ingest.filters.secrets import MASK, Edit, Masks, copies, edited, merged, places
+from facade.ingest.jsontext import json_in
+from facade.ingest.lines import LineReader
+from facade.ingest.maker import FUTURE_MS, ns_of
+from facade.ingest.members import leaves_of
+from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, Push, RecordRun
+from facade.ingest.turns import checkpoint
+
+MOST_COPIED = 200  # limit on the values of one record whose copies are searched, which takes a pass for each
+SHORTEST_COPIED = 2  # characters
+FIELDS_PER_CHECKPOINT = 32
+
+_COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", MASK))  # their copies reveal nothing
+# The fields that a line has at a position instead of behind their names: those of access logs and of prefixes.
+_UNNAMED = (
+    *("vhost", "client", "user", "method", "path", "referer", "agent", "request_id", "upstream"),
+    *("host", "program", "pid", "container"),
+)
+
+
+class Masker:
+    """Masks the records of one upload.
+
+    Args:
+        masks: those of its topic.
+        defaults: the fields for the records that lack them.
+        are_read: the records have the fields that their lines hold.
+        key_field: the member from which they have their keys.
+
+    Attributes:
+        defaults: the same, masked.
+    """
+
+    def __init__(self, masks: Masks, defaults: Mapping[str, Any], *, are_read: bool, key_field: str = "") -> None:
+        self._masks = masks
+        self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
+        self._has_masked_keys = masks.names.has(key_field)
+        self.defaults, self._of_defaults = self._masked_common(defaults, ())
+        self._shared: Mapping[str, Any] = NO_FIELDS  # of the previous record
+        self._masked_shared, self._of_shared = NO_FIELDS, self._of_defaults
+
+    def masked_items(self, items: Iterable[Item]) -> Iterator[Item]:
+        for item in items:
+            if isinstance(item, LogRecord | ExactRecord):
+                yield self.masked_one(item)
+            elif isinstance(item, RecordRun):
+                yield RecordRun.of(list(map(self.masked, item.records())))
+            elif isinstance(item, ExactRun):
+                yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
+            else:
+                yield item
+
+    def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
+        """The same record if it has nothing to mask. Else it may have grown, so it is no ExactRecord any more."""
+        if isinstance(record, LogRecord):
+            return self.masked(record)
+        if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
+            return record
+        fields = json_in(record.fields) or {}
+        if fields.pop(SPELLINGS, None):
+            fields |= json_in(as_sent(record.fields))
+            fields.pop(SPELLINGS, None)
+        given = LogRecord(record.text, fields, key=record.key)
+        masked = self.masked(given)
+        return record if masked == given else masked
+
+    def masked(self, record: LogRecord, *, has_random_key: bool = False) -> LogRecord:
+        """The masked record. Its key is replaced by its hash if it has a masked value."""
+        shared = self.masked_shared(record.shared)
+        text, push, key = record.text, record.push, "" if has_random_key else record.key
+        of_time = {record.time_field or "time": record.time} if _becomes_field(record.time) else NO_FIELDS
+        of_line = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
+        texts = [text, push.line] if push and push.line != text else [text]
+        objects = [members for members in (record.fields, of_time, of_line, push and push.metadata) if members]
+        everything = "\n".join([*texts, key, *(json_of(dict(members)) for members in objects)])
+        if not (self._masks.may_match(everything) or self._has_masked_keys or copies(self._of_shared, everything)):
+            if shared is record.shared:
+                return record
+            return replace(record, shared=shared, push=push and replace(push, labels=shared))
+        checkpoint()
+        search = _Search(self._masks, objects, texts, self._of_shared)
+        if key and (self._has_masked_keys or search.masked_text(key) != key):
+            key = hashlib.sha256(key.encode()).hexdigest()
+        masked_time = search.masked_fields(of_time)
+        return replace(
+            record,
+            text=search.masked_text(text),
+            fields=search.masked_fields(record.fields),
+            time=record.time if masked_time is of_time else MASK,
+            key=key or record.key,
+            shared=shared,
+            push=push and Push(search.masked_text(push.line), shared, search.masked_fields(push.metadata)),
+        )
+
+    def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The masked fields of the next records. For the same object it is the same, so that it is encoded once."""
+        if shared is not self._shared:
+            self._shared = shared
+            self._masked_shared, self._of_shared = self._masked_common(shared, self._of_defaults)
+        return self._masked_shared
+
+    def safe_cut(self, text: str, cut: int) -> int:
+        """The last position up to `cut` that separates no masked value from its name or its rest; it may be 0."""
+        for edit in reversed(merged(self._masks.edits(text, []))):
+            if edit.origin < cut < edit.end:
+                cut = edit.origin
+        return cut
+
+    def _masked_common(
+        self, fields: Mapping[str, Any], known: Sequence[str]
+    ) -> tuple[Mapping[str, Any], Sequence[str]]:
+        """Some fields of many records, and the masked values among them, beside the `known` ones."""
+        if not fields or not (known or self._masks.may_match(json_of(dict(fields)))):
+            return fields, known
+        search = _Search(self._masks, [fields], [], known)
+        return search.masked_fields(fields), search.values
+
+
+class _Search:
+    """Finds the masked values in the objects and the texts of one record, and replaces them in any part of it.
+
+    Attributes:
+        values: those whose copies are replaced, including the `known` ones.
+    """
+
+    def __init__(
+        self, masks: Masks, objects: Sequence[Mapping[str, Any]], texts: Sequence[str], known: Sequence[str]
+    ) -> None:
+        self._masks, self._texts = masks, texts
+        self._found: list[str] = []
+        self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
+        self._results: dict[str, str] = {}  # of `masked_text`
+        for members in objects:
+            for name, value in _paced(leaves_of(members)):
+                self._edits_of_field(name, value)
+        for text in texts:
+            self._edits_of("", text)
+        self.values = _spellings([*known, *self._found])
+
+    def masked_text(self, text: str) -> str:
+        if text not in self._results:
+            self._results[text] = edited(text, merged(self._edits_of("", text) + copies(self.values, text)))
+        return self._results[text]
+
+    def masked_fields(self, members: Mapping[str, Any]) -> Mapping[str, Any]:
+        """The same object if it has nothing to mask; else its flattened fields."""
+        leaves = list(leaves_of(members))
+        masked = [(self._masked_name(name), self._masked_value(name, value)) for name, value in _paced(leaves)]
+        return members if masked == leaves else unique(masked)
+
+    def _masked_name(self, name: str) -> str:
+        return edited(name, merged(self._edits_of("", name)))
+
+    def _masked_value(self, name: str, value: object) -> object:
+        text = _as_text(value)
+        own = self._edits_of_field(name, value)
+        edits = own + copies(self.values, text) + self._edits_from_line(text, own)
+        return edited(text, merged(edits)) if edits else value
+
+    def _edits_of(self, name: str, text: str) -> list[Edit]:
+        if (name, text) not in self._edits:
+            may_match = self._masks.may_match(text)
+            self._edits[name, text] = self._masks.edits(text, self._found, name) if may_match else []
+        return self._edits[name, text]
+
+    def _edits_of_field(self, name: str, value: object) -> list[Edit]:
+        masks, text = self._masks, _as_text(value)
+        if (name, text) in self._edits:
+            return self._edits[name, text]
+        if not text or not (masks.names.has(name) or masks.match_member(name, value)):
+            return self._edits_of(name, text)
+        self._found.append(text)
+        if text.startswith(("[", "{")):
+            masks.edits(text, self._found, name)  # finds its elements
+        self._edits[name, text] = [Edit(0, len(text), 0)]
+        return self._edits[name, text]
+
+    def _edits_from_line(self, value: str, own: list[Edit]) -> list[Edit]:
+        """The edits of a field that was parsed from a masked place, as `pin` is where a pattern covers `pin=1234`."""
+        for before, after, edits in self._edited_lines:
+            if value and _has(before, value) and not _has(after, _blanked(value, own)):
+                if (start := next(places(value, before[0]), None)) is None:  # the line has it with escapes
+                    return [Edit(0, len(value), 0)]
+                inside = (edit for edit in edits if edit.start < start + len(value) and start < edit.end)
+                return [Edit(max(edit.start - start, 0), min(edit.end - start, len(value)), 0) for edit in inside]
+        return []
+
+    @cached_property
+    def _edited_lines(self) -> list[tuple[list[str], list[str], list[Edit]]]:
+        """For each edited text: the readings of the part that gives fields, before and after, and the edits."""
+        lines = []
+        for text in self._texts:
+            if edits := [edit for edit in merged(self._edits_of("", text)) if edit.start < LINE_CHARACTERS]:
+                line = text[:LINE_CHARACTERS]
+                lines.append((list(readings(line)), list(readings(_blanked(line, edits))), edits))
+        return lines
+
+
+def _blanked(text: str, edits: Iterable[Edit]) -> str:
+    """The text with a mark for each edit that is the same at any depth of escapes, and is no word."""
+    return edited(text, (edit._replace(replacement="\0") for edit in merged(edits)))
+
+
+def _has(texts: Sequence[str], value: str) -> bool:
+    return any(value in text and next(places(value, text), None) is not None for text in texts)
+
+
+def _spellings(found: Iterable[str]) -> list[str]:
+    """The values whose copies are replaced: each as it was found, decoded, and as in a cell of CSV."""
+    values: dict[str, None] = {}
+    for value in dict.fromkeys(found):
+        for spelling in (*readings(value), value.replace('"', '""')):
+            if len(spelling.strip()) >= SHORTEST_COPIED and spelling.lower() not in _COMMON_WORDS:
+                values[spelling] = None
+        if len(values) >= MOST_COPIED:
+            break
+    return list(values)
+
+
+def _paced(leaves: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
+    for count, leaf in enumerate(leaves, 1):
+        yield leaf
+        if not count % FIELDS_PER_CHECKPOINT:
+            checkpoint()
+
+
+def _as_text(value: object) -> str:
+    return value if isinstance(value, str) else json_of(value)
+
+
+def _becomes_field(given: object) -> bool:
+    """True for a time that is unreadable or in the future."""
+    return bool(given) and not 0 <= ns_of(given) < time.time_ns() + FUTURE_MS * 1_000_000

@@ -1,0 +1,278 @@
+"""Finds the places of a text that are to be masked: the values of some names, and the matches of some patterns.
+
+A text is searched as it is, and again after each layer of escapes is decoded. Each string of JSON is searched as a text
+of its own, so that a pattern means the same for it as for the field that is parsed from it, and the JSON stays valid.
+The result is a list of edits of the original text, whose other characters stay as they are.
+"""
+
+import re
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from common.config.filters import VALUE_GROUP
+from common.query.tree import NUMBER, compiled
+from common.regex import lazy_regex
+from facade.ingest.fields import json_of
+from facade.ingest.filters.escapes import BACKSLASHES, COLOURS, MOST_LAYERS, Escaping, Locator, outer_layer, readings
+from facade.ingest.filters.pairs import Names, name_expression
+from facade.ingest.turns import SLICE_ITEMS, checkpoint
+
+MASK = "[masked]"
+PATH_CHARACTERS = 256  # of the dotted name of a member; a masked name is shorter
+WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
+
+_QUOTED_MASK = f'"{MASK}"'  # in place of a number of JSON
+_SURROGATE = lazy_regex("[\ud800-\udfff]")
+_JSON_START = lazy_regex(r'\{\s*+"|\[\s*+["{]|\A\[(?=[-\d\[])')
+_NAME_BEFORE = lazy_regex(r'([\w.-]++)"? ?[:=] ?\Z')
+_JSON_TOKEN = lazy_regex(
+    r'\s*+(?:"(?P<string>(?>(?:[^"\\]++|\\.?)*))(?:"\s*+(?P<colon>:)|"(?=\s*+(?:[,\]}]|\Z))|\Z)'
+    r'|(?P<open>[\[{])|(?P<close>[\]}])|,|(?P<scalar>[^\s,"\[\]{}]++))',
+    re.DOTALL,
+)
+_NUMBER = lazy_regex(NUMBER)
+_BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')
+_WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[.:])")  # 12 is no word of 10.0.0.12
+_WORD_END = lazy_regex(r"(?![^\W_]|[.:]\d)")
+# The parts of an RE2 expression that have a `^` or a `$` without being anchors, or else an anchor.
+_ANCHOR = lazy_regex(
+    r"(\\Q.*?(?:\\E|\Z)|\\[pP]\{[^}]*\}|\\[^Az]|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]])*\])|\\[Az]|[$^]", re.DOTALL
+)
+
+
+class Edit(NamedTuple):
+    """Replaces the characters from `start` to before `end`. They are recognised by the text from `origin` on."""
+
+    start: int
+    end: int
+    origin: int
+    replacement: str = MASK
+
+
+class _Member(NamedTuple):
+    """A member of JSON. `origin` is the position of its name, or of an outer one, if that is masked; else None."""
+
+    path: str
+    origin: int | None
+
+
+class Masks:
+    """The names and the patterns of a topic, which have been validated."""
+
+    def __init__(self, names: Sequence[str], patterns: Sequence[str]) -> None:
+        self.names = Names(names)
+        self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
+        self._of_members = [found for found in self._patterns if '"' in found.pattern and ":" in found.pattern]
+        # Without anchors, a pattern also matches where a value is only a part of the text.
+        clues = [_ANCHOR.sub(lambda part: part[1] or "(?:)", pattern) for pattern in patterns]
+        clues += ['":'] if self._of_members else []  # the line may have had blanks that its decoded fields lack
+        clues += [f"(?i){name_expression(name.rpartition('.')[2].strip('*'))}" for name in names]
+        try:
+            self._clues = [compiled("|".join(f"(?:{clue})" for clue in clues))]
+        except ValueError:  # together they are too large
+            self._clues = list(map(compiled, clues))
+
+    def may_match(self, text: str) -> bool:
+        """False if neither a text nor any part of it has something to mask. This is much faster than `edits`."""
+        for reading in readings(text):
+            data = reading.encode(errors="replace")
+            for clue in self._clues:
+                if clue.search(data):
+                    return True
+        return False
+
+    def match_member(self, path: str, value: object) -> bool:
+        """True if a pattern for a member of JSON, such as `"pin":"[0-9]+"`, covers a field that was decoded."""
+        if not self._of_members:
+            return False
+        name, encoded = json_of(path.rpartition(".")[2]), json_of(value)
+        for start in (f"{name}:", f"{name}: "):
+            if any(
+                edit.origin < len(name) and edit.end > len(start)
+                for edit in _matches(self._of_members, start + encoded)
+            ):
+                return True
+        return False
+
+    def edits(self, text: str, found: list[str], path: str = "", depth: int = 0) -> list[Edit]:
+        """The edits of a text, in any order. They may overlap.
+
+        Args:
+            text: a line, or the value of a field.
+            found: gets the values that the edits replace.
+            path: the name of that field.
+            depth: the number of layers that have been decoded.
+        """
+        if depth > MOST_LAYERS:
+            return [Edit(0, len(text), 0)]
+        if outer_layer(text) is COLOURS:  # they may stand anywhere in a name, a value or the syntax of JSON
+            return _in_source(COLOURS, text, self.edits(COLOURS.decode(text), found, path, depth + 1))
+        json = _JsonScan(self, text, found, depth)
+        json.run(path)
+        named = (Edit(start, end, origin) for origin, start, end in self.names.values_in(text))
+        plain = [edit for edit in named if not json.has_string_at(edit.origin + 1)]
+        plain += [edit for edit in _matches(self._patterns, text) if not json.has_value_at(edit.origin)]
+        found += (text[edit.start : edit.end] for edit in plain)
+        edits = json.edits + plain
+        rest = json.without_strings()
+        if (layer := outer_layer(rest)) and self.may_match(decoded := layer.decode(rest)):
+            edits += _in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
+        return edits
+
+
+class _JsonScan:
+    """Searches the JSON in a text. It may stand anywhere, and may be truncated.
+
+    Attributes:
+        edits: the result.
+    """
+
+    def __init__(self, masks: Masks, text: str, found: list[str], depth: int) -> None:
+        self._masks, self._text, self._found, self._depth = masks, text, found, depth
+        self._starts: list[int] = []  # of the content of each string
+        self._strings: list[tuple[int, bool]] = []  # its end, and whether it is a value instead of a name
+        self.edits: list[Edit] = []
+
+    def run(self, path: str) -> None:
+        position = 0
+        while start := _JSON_START.search(self._text, position):
+            outer = _Member(path, 0 if self._masks.names.has(path) else None)
+            if name := _NAME_BEFORE.search(self._text, max(position, start.start() - 64), start.start()):
+                outer = self._member(outer, name[1], name.start())
+            position = self._scan(start.start(), outer)
+
+    def has_string_at(self, position: int) -> bool:
+        index = bisect_right(self._starts, position) - 1
+        return index >= 0 and position <= self._strings[index][0]
+
+    def has_value_at(self, position: int) -> bool:
+        """True if a position is inside a string that is a value."""
+        index = bisect_right(self._starts, position) - 1
+        return index >= 0 and position < self._strings[index][0] and self._strings[index][1]
+
+    def without_strings(self) -> str:
+        """The text with blanks in place of the strings that have been searched."""
+        blanks = (
+            Edit(start, end, 0, " " * (end - start))
+            for start, (end, _) in zip(self._starts, self._strings, strict=True)
+        )
+        return edited(self._text, blanks)
+
+    def _scan(self, position: int, member: _Member) -> int:
+        """Search one object or array, and return the position at which it ends, or stops being JSON."""
+        parents: list[_Member] = []
+        count = 0
+        while token := _JSON_TOKEN.match(self._text, position):
+            position = token.end()
+            if token["open"]:
+                parents.append(member)
+            elif token["close"]:
+                parents.pop()
+                if not parents:
+                    break
+                member = parents[-1]
+            elif token["string"] is not None:
+                self._starts.append(token.start("string"))
+                self._strings.append((token.end("string"), not token["colon"]))
+                self._search(token, "string", _Member("", None) if token["colon"] else member)
+                if token["colon"]:
+                    member = self._member(parents[-1], BACKSLASHES.decode(token["string"]), token.start("string") - 1)
+            elif token["scalar"] not in (None, "null"):
+                self._search(token, "scalar", member)
+            if not (count := count + 1) % SLICE_ITEMS:
+                checkpoint()
+        return position
+
+    def _member(self, parent: _Member, name: str, position: int) -> _Member:
+        path = (f"{parent.path}.{name}" if parent.path else name)[-PATH_CHARACTERS:]
+        is_masked_here = parent.origin is None and self._masks.names.has(path)
+        return _Member(path, position if is_masked_here else parent.origin)
+
+    def _search(self, token: re.Match[str], group: str, member: _Member) -> None:
+        source, (start, end) = token[group], token.span(group)
+        if not source:
+            return
+        is_escaped = group == "string" and "\\" in source
+        value = BACKSLASHES.decode(source) if is_escaped else source
+        is_literal = group == "scalar" and (value in ("true", "false") or _NUMBER.fullmatch(value))
+        if member.origin is not None:
+            self._found.append(value)
+            self.edits.append(Edit(start, end, member.origin, _QUOTED_MASK if is_literal else MASK))
+        elif self._masks.may_match(value):
+            edits = self._masks.edits(value, self._found, member.path, self._depth + 1)
+            if edits and is_literal:
+                edits = [Edit(0, len(value), 0, f'"{edited(value, merged(edits))}"')]
+            elif is_escaped:
+                edits = _in_source(BACKSLASHES, source, edits)
+            self.edits += (Edit(start + a, start + b, start + origin, new) for a, b, origin, new in edits)
+
+
+def copies(values: Sequence[str], text: str, depth: int = 0) -> list[Edit]:
+    """The edits that replace some values wherever a text has them, also behind escapes."""
+    edits = [_copy_edit(text, start, start + len(value)) for value in values for start in places(value, text)]
+    if depth < MOST_LAYERS and (layer := outer_layer(text)):
+        edits += _in_source(layer, text, copies(values, layer.decode(text), depth + 1))
+    return edits
+
+
+def places(value: str, text: str) -> Iterator[int]:
+    """The positions at which a text has a value, which is not empty."""
+    start = text.find(value)
+    while start >= 0:
+        end = start + len(value)
+        if len(value) >= WORD_CHARACTERS or (_WORD_START.match(text, start) and _WORD_END.match(text, end)):
+            yield start
+        start = text.find(value, end)
+
+
+def merged(edits: Iterable[Edit]) -> list[Edit]:
+    """The same edits in order, with one in place of those that overlap."""
+    result: list[Edit] = []
+    for edit in sorted(edits, key=lambda edit: (edit.start, -edit.end)):
+        if result and edit.start < result[-1].end:
+            last = result[-1]
+            result[-1] = Edit(last.start, max(last.end, edit.end), min(last.origin, edit.origin), last.replacement)
+        else:
+            result.append(edit)
+    return result
+
+
+def edited(text: str, edits: Iterable[Edit]) -> str:
+    """The text after some `merged` edits."""
+    pieces: list[str] = []
+    position = 0
+    for edit in edits:
+        pieces += text[position : edit.start], edit.replacement
+        position = edit.end
+    return "".join(pieces) + text[position:]
+
+
+def _matches(patterns: Sequence[Any], text: str) -> Iterator[Edit]:
+    # With bytes, RE2's wrapper converts no positions. It cannot encode a lone surrogate.
+    searched = text.encode() if text.isascii() else _SURROGATE.sub("?", text)
+    for pattern in patterns:
+        group = pattern.groupindex.get(VALUE_GROUP, 0)
+        for count, match in enumerate(pattern.finditer(searched), 1):
+            start, end = match.span(group if match.start(group) >= 0 else 0)
+            if start < end:
+                yield Edit(start, end, match.start())
+            if not count % SLICE_ITEMS:
+                checkpoint()
+
+
+def _copy_edit(text: str, start: int, end: int) -> Edit:
+    is_member = text[end : end + 1] in ",}" and _BEFORE_MEMBER.search(text, max(start - 4, 0), start)
+    return Edit(start, end, start, _QUOTED_MASK if is_member else MASK)
+
+
+def _in_source(layer: Escaping, source: str, edits: list[Edit]) -> list[Edit]:
+    """Convert the edits of a decoded text to those of the text that had the escapes."""
+    if not edits:
+        return edits
+    span = Locator(layer, source).span
+
+    def escaped(replacement: str) -> str:
+        return replacement.replace("\\", "\\\\").replace('"', '\\"') if layer is BACKSLASHES else replacement
+
+    return [Edit(span(start)[0], span(end - 1)[1], span(origin)[0], escaped(new)) for start, end, origin, new in edits]

@@ -1,0 +1,156 @@
+"""Tests of facade.ingest.filters.masking: a masked value is in nothing that a facade sends to a node."""
+
+import json
+import time
+
+import pytest
+
+from common import config
+from common.cluster.settings import MASKS, differences, shared_settings
+from common.errors import ConfigError
+from common.topics import FilterSettings
+from facade.ingest.filters.masking import Masker
+from facade.ingest.filters.secrets import Masks
+from facade.ingest.filters.topic import Filters
+from facade.ingest.records import LogRecord
+from facade.previous_release import with_filters
+from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
+
+NAMES = ("password", "authorization", "user.email", "*token*", "client")
+PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
+MASKS_OF_TEST = Masks(NAMES, PATTERNS)
+HIDING_PLACES = (  # of s3cr3t and 4111…
+    'time=2025-12-30T04:00:00Z msg="wrong Zs3cr3t" token=Zs3cr3t PassWord="a \\"s3cr3t\\" b" n=1',
+    json.dumps({"log": json.dumps({"msg": "hi", "user": {"email": "s3cr3t"}, "cards": [4111111111111111]}) + "\n"}),
+    '{"msg":"hi","password":{"old":["s3cr3t"]},"password":"\\u0073\\u0033cr3t","s3cr3t@corp.example":4111111111111111.50}',
+    '2025-12-30T04:00:00Z stdout F {"msg":"paid","body":"{\\"access_token\\": \\"s3cr3t\\"}"}',
+    's3cr3t - - [30/Dec/2025:04:00:00 +0000] "GET /reset/Xs3cr3t?to=Ys3cr3t%40corp.example HTTP/1.1" 200 2',
+    "\x1b[36mpassword\x1b[0m=\x1b[1ms3c\x1b[0mr3t card 4111 \x1b[1m1111 1111 1111",
+    "login failed pin=s3cr3t",
+    '{"time":"s3cr3t@corp.example","key":"sk_s3cr3t","password":"x"}',
+)
+
+
+@pytest.fixture
+def http(system):
+    return system.http(filters=Filters({"": FilterSettings(mask_fields=NAMES, mask_patterns=PATTERNS)}))
+
+
+def assert_nothing_is_revealed(system, *answers):
+    assert [answer.status_code // 100 for answer in answers] == [2] * len(answers), answers[0].text
+    sent = repr(system.transport.called)
+    assert "masked" in sent
+    for part in ("cr3t", "1111 1111", "11111111"):
+        assert part not in sent
+        assert all(part not in answer.text for answer in answers)
+
+
+def stored(http):
+    return http.simulate_get("/v1/messages").json["messages"]
+
+
+@pytest.mark.parametrize(
+    ("text", "masked"),
+    [
+        ("a Password=x,y n=1 passwords=2", "a Password=# n=1 passwords=2"),
+        ("GET /?user[password]=a%20b&n=1 (x-api-token=c)", "GET /?user[password]=#&n=1 (x-api-token=#)"),
+        ("next=%2Fin%3Fpassword%3Dab%26n%3D1 4111+1111+1111+1111", "next=%2Fin%3Fpassword%3D#%26n%3D1 #"),
+        ("Authorization: Bearer a b\nHost: c", "Authorization: #\nHost: c"),
+        ("{'password': 'a b', 'token': 7, 'n': 1}", "{'password': '#', 'token': #, 'n': 1}"),
+        ("run --password ab -v <token>c d</token>", "run --password # -v <token>#</token>"),
+        ('{"user":{"email":"ab"},"shop":{"email":"cd"}}', '{"user":{"email":"#"},"shop":{"email":"cd"}}'),
+        ('{"a":"pin=1","token":[7,true,null],"n":1}', '{"a":"#","token":["#","#",null],"n":1}'),
+        (r'{"log":"{\"token\":7,\"k\":\"sk_1\"}\n"}', r'{"log":"{\"token\":\"#\",\"k\":\"#\"}\n"}'),
+        ('body="{\\"token\\":\\"a b\\"}" password="open', 'body="{\\"token\\":\\"#\\"}" password="#'),
+        ("token=12 took 12 ms at 10.0.0.12 of 120", "token=# took # ms at 10.0.0.12 of 120"),
+        ("é \ud800 GET /reset/ab, not sk_1", "é \ud800 GET /reset/#, not sk_1"),
+        ('password="" token= n=1', 'password="" token= n=1'),
+    ],
+)
+def test_only_the_value_is_replaced(text, masked):
+    record = Masker(MASKS_OF_TEST, {}, are_read=True).masked(LogRecord(text, {}))
+    assert record.text == masked.replace("#", "[masked]")
+
+
+@pytest.mark.parametrize("route", ROUTES)
+def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
+    requests = [writes(line)[route] for line in HIDING_PLACES]
+    answers = [http.simulate_post(path, body=encoded(body), headers=JSON) for path, body in requests]
+    assert_nothing_is_revealed(system, *answers)
+    assert len(stored(http)) == len(HIDING_PLACES)
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/v1/ingest", "\n".join(HIDING_PLACES)),
+        ("/v1/ingest", f"{HIDING_PLACES[4]}\n" * 30),
+        ("/v1/ingest", 'time,level,password\n2025-12-30 04:00:00,info,"a""s3cr3t"\n'),
+        ("/v1/ingest?field.password=s3cr3t", "wrong s3cr3t"),
+        ("/v1/ingest", {"token": "s3cr3t", "logs": [{"msg": "wrong s3cr3t"}]}),
+        ("/v1/ingest", {"msg": "a" * 70_000, **dict.fromkeys(map(str, range(200)), 1), "password": "s3cr3t"}),
+        ("/v1/messages", [{"msg": "a", "key": "of-s3cr3t", "fields": {"Password": "s3cr3t"}}] * 30),
+        ("/v1/messages?msg_field=m&time_field=t&key_field=token", {"m": "a", "t": 4111111111111111, "token": "s3cr3t"}),
+        ("/v1/collect", collect_body(b"a\n", fields={"log.file.path": "/home/s3cr3t@corp.example/a.log"})),
+        ("/v1/collect", collect_body(b"word " * 13_105 + b"4111 1111 1111 1111 and more\n")),
+        ("/loki/api/v1/push", {"streams": [{"stream": {"token": "s3cr3t"}, "values": [["", "a"], ["", "s3cr3t"]]}]}),
+        ("/loki/api/v1/push", {"streams": [{"stream": {}, "values": [["", "", {"user_email": "s3cr3t"}]]}]}),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_no_other_part_of_a_request_keeps_a_value(system, http, path, body):
+    answer = http.simulate_post(path, body=encoded(body), headers={} if isinstance(body, str) else JSON)
+    assert_nothing_is_revealed(system, answer)
+
+
+def test_the_rest_of_a_record_stays_and_loki_gets_the_masked_line(http):
+    line = '{"level":"warn","msg":"paid pin=12","card":4111111111111111,"took":1.50,"user":{"email":"ab","id":7}}'
+    path, body = writes(line)["loki"]
+    http.simulate_post(path, json=body)
+    (message,) = stored(http)
+    assert message["msg"] == "paid [masked]"
+    assert message["fields"] == {"level": "warn", "took": 1.5, "user.id": 7, "app": "a"} | dict.fromkeys(
+        ("card", "user.email", "pin"), "[masked]"
+    )
+    params = {"query": '{app="a"}', "end": time.time_ns() + 10**9}
+    (stream,) = http.simulate_get("/loki/api/v1/query_range", params=params).json["data"]["result"]
+    assert stream["values"][0][1] == (
+        '{"level":"warn","msg":"paid [masked]","card":"[masked]","took":1.50,"user":{"email":"[masked]","id":7}}'
+    )
+
+
+def test_a_retry_of_a_masked_message_is_a_replay(http):
+    message = {"msg": "a", "key": "ab@corp.example", "fields": {"token": 1}}
+    first, second = (http.simulate_post("/v1/messages", json=message).json for _ in range(2))
+    assert first == second
+
+
+@pytest.mark.parametrize("secret", [b"4111 1111 1111 1111", b'password="a s3cr3t b s3cr3t"', b'"token": [1, "s3cr3t"]'])
+def test_the_collector_cuts_no_value_in_two(system, http, secret):
+    data = b"word " * 6 + secret + b" word" * 30 + b"\n"
+    answers = []
+    for size in range(60, 120, 6):  # such a short chunk is cut in its middle
+        first = http.simulate_post("/v1/collect", json=collect_body(data[:size], end="limit"))
+        (result,) = first.json["chunks"]
+        rest = collect_body(data[result["taken"] :], is_first=False, cut=result["cut"])
+        answers += first, http.simulate_post("/v1/collect", json=rest)
+    assert_nothing_is_revealed(system, *answers)
+    assert sum(message["msg"].split().count("word") for message in stored(http)) == 36 * 10
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [("mask_fields", name) for name in ("", "*", "a,b", "@host")]
+    + [("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab")],
+)
+def test_a_wrong_mask_is_refused(key, value):
+    with pytest.raises(ConfigError, match=rf"\[storage\] {key} has"):
+        config.check({"storage": {key: [value]}})
+
+
+def test_a_host_without_the_masks_differs_also_if_it_runs_the_previous_release():
+    masked = shared_settings(config.check({"topics": {"web": {"mask_fields": ["password"]}}}))
+    plain = shared_settings(config.check({"topics": {"web": {}}}))
+    (difference,) = differences({"a": masked, "b": plain, "c": with_filters({})})
+    assert difference.key == MASKS
+    assert difference.addresses["not set"] == ["b", "c"]
