@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, AnyStr
+from typing import Any, AnyStr, Protocol
 
 from common import batches, files
 from common.errors import FatalError
@@ -24,6 +24,15 @@ Message = dict[str, Any]  # id, time, msg, and perhaps fields and node
 
 class ApiError(FatalError):
     """Raised when no server can be reached, or one refuses a request; the text is the reason."""
+
+
+class Destination(Protocol):
+    """Where lines of JSON are sent: a Client, or a dry run."""
+
+    def store(
+        self, lines: Iterable[bytes], *, are_records: bool = False, may_repeat: bool = True
+    ) -> Iterator[dict[str, Any]]:
+        """See `Client.store`."""
 
 
 class Api:
@@ -143,7 +152,7 @@ def batched(lines: Iterable[AnyStr] = (), *, texts: Iterable[AnyStr] | None = No
 
 
 def stored(
-    client: Client, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
+    client: Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
 ) -> Iterator[dict[str, Any]]:
     """Store messages, each a line in UTF-8; yield the id and time of each, or a `message` if it is not stored.
 

@@ -76,6 +76,8 @@ def import_command(path: Path, name: str = DEFAULT) -> None:
     settings = config.load(path, os.environ)
     if (topic := stored_name(name)) not in settings.all_topics or not name:
         raise click.UsageError(_undeclared(name, settings.all_topics))
+    if settings.filters:
+        click.echo("note: an import stores messages as they are; it neither drops nor masks any", err=True)
     with (
         connected(settings, path.parent) as client,
         output.copy_progress(sys.stdin, visible=sys.stderr.isatty() and not sys.stdin.isatty()) as progress,

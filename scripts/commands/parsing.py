@@ -16,8 +16,7 @@ from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import FUTURE_MS, ns_of
 from facade.ingest.records import Dated, Item, LogRecord, RecordRun
-from scripts.api import ApiError
-from scripts.client import Client
+from scripts.api import ApiError, Destination
 from scripts.client.keys import new_key
 from scripts.client.records import KEY, MSG, TIME
 
@@ -37,7 +36,7 @@ class ParsingSender:
         counts: the lines of all inputs that could not be read fully.
     """
 
-    def __init__(self, client: Client, fields: Mapping[str, str], zone: times.Zone, *, may_repeat: bool) -> None:
+    def __init__(self, client: Destination, fields: Mapping[str, str], zone: times.Zone, *, may_repeat: bool) -> None:
         self._client = client
         self._fields = fields
         self._inference = Inference(Timestamps(zone))

@@ -14,7 +14,8 @@ import click
 
 from common import files, times
 from common.times import zone_of
-from scripts.api import LINE_BYTES, ApiError, field_options, stored
+from common.topics import DEFAULT
+from scripts.api import LINE_BYTES, ApiError, Destination, field_options, stored
 from scripts.client.client import BATCH_MESSAGES
 from scripts.commands.terminal import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load, output
@@ -47,6 +48,12 @@ Store = Callable[[Iterable[bytes], Callable[[], bool]], Results]  # takes chunks
     metavar="ZONE",
     help="With --parse: the zone of times without an offset, such as UTC or Europe/Berlin; by default local.",
 )
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Send nothing; show what the topic would drop, mask and store, by config.toml or --config FILE.",
+)
+@click.option("--drop", metavar="QUERY", multiple=True, help="With --dry-run: also try this drop query.")
 @write_topic_option
 @form_option
 @click.pass_obj
@@ -58,34 +65,51 @@ def send(
     *,
     parse: bool = False,
     tz: times.Zone | None = None,
+    dry_run: bool = False,
+    drop: tuple[str, ...] = (),
 ) -> None:
     """Store each of TEXTS as a message. Without TEXTS, or with `-`, store each line of stdin as it arrives."""
     if tz and not parse:
         raise click.UsageError("--tz needs --parse")
-    of_each, client = field_options(fields), terminal.client(retry_s)
+    if drop and not dry_run:
+        raise click.UsageError("--drop needs --dry-run; a topic or `threefold collect --drop` drops records")
+    of_each, report = field_options(fields), _Report(terminal.form)
+    client: Destination
+    if dry_run:
+        from scripts.commands.dry_run import DryRun  # noqa: PLC0415 (slow to import)
+
+        client = DryRun(terminal.topics[0] if terminal.topics else DEFAULT, drop)
+        show = partial(client.print, form=terminal.form)
+    else:
+        client, show = terminal.client(retry_s), partial(report.print)
     store_texts = partial(stored, client, fields=of_each, may_repeat=retry_s > 0)
 
     def store_lines(chunks: Iterable[bytes], _has_paused: object) -> Results:
         for lines in files.arriving_lines(chunks, longest=LINE_BYTES):
             yield from store_texts([line for line in lines if line.strip()])
 
-    report = _Report(terminal.form)
     if parse:
         from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
 
         sender = ParsingSender(client, of_each, tz or "local", may_repeat=retry_s > 0)
         try:
-            report.print(_parsed(texts, sender.send, report))
+            show(_parsed(texts, sender.send, report))
         finally:
             for note in sender.notes():
                 click.echo(f"note: {note}", err=True)
     elif texts in ((), ("-",)):
-        report.print(report.of_file(sys.stdin, store_lines))
+        show(report.of_file(sys.stdin, store_lines))
     else:
         if all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
-            hint = f"to store the lines of the file: {NAME} send < {shlex.quote(texts[0])}"
-            click.echo(f"note: the text {texts[0]!r} is stored; {hint}", err=True)
-        report.print(store_texts([os.fsencode(text) for text in texts]))
+            _warn_of_file_name(texts[0], dry_run=dry_run)
+        show(store_texts([os.fsencode(text) for text in texts]))
+
+
+def _warn_of_file_name(text: str, *, dry_run: bool) -> None:
+    if dry_run:
+        raise click.UsageError(f"to try the lines of the file: {NAME} send --dry-run --parse {shlex.quote(text)}")
+    hint = f"to store the lines of the file: {NAME} send < {shlex.quote(text)}"
+    click.echo(f"note: the text {text!r} is stored; {hint}", err=True)
 
 
 class _Report:

@@ -2,7 +2,7 @@
 
 import math
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,11 +19,15 @@ class Terminal:
     """What the commands of the client need: a function that makes a client of the servers, and the output format.
 
     The function takes the seconds for which a request is sent again.
+
+    Attributes:
+        topics: the names that `--topic` has given.
     """
 
     def __init__(self, new_client: Callable[[float], Client], form: output.Format) -> None:
         self.new_client = new_client
         self.form = form
+        self.topics: Sequence[str] = ()
 
     def client(self, retry_s: float = 0.0) -> Client:
         """A client. It is made when a command needs it: others run without a server, and whatever its URL is."""
@@ -93,6 +97,7 @@ def _set_topics(context: click.Context, _parameter: click.Parameter, given: str 
         return
     if not all(names):  # such as a variable that is not set; a write must not go into another topic
         raise click.BadParameter("a topic needs a name, such as audit or default")
+    terminal.topics = names
     new_client = terminal.new_client
     terminal.new_client = lambda retry_s: new_client(retry_s).in_topic(names)
 

@@ -50,6 +50,16 @@ def messages(found: Iterable[dict[str, Any]], form: Format, *, with_context: boo
         click.echo(mark + _line(message), color=True)  # else click strips escape sequences in a pipe
 
 
+def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
+    """Print the records of a dry run: messages with an `outcome`, or the `message` of why one is rejected."""
+    if form != "table":
+        messages(records, form)
+        return
+    for record in records:
+        text = printable(record["message"], sys.stdout) if "message" in record else _line(record)
+        click.echo(f"{record['outcome']:<8} {text}", color=True)
+
+
 def has_colour() -> bool:
     """True if stdout is a terminal, and the user has not turned colours off."""
     return sys.stdout.isatty() and not os.environ.get("NO_COLOR")

@@ -10,7 +10,16 @@ from common import ids
 from common.topics import DEFAULT
 from scripts.launcher import processes
 from tests.chaos.checker import WORDS, Query, word_of
-from tests.chaos.mixed.stage import AUDIT, DEBUG, DEBUG_BYTES, LIMIT_BYTES, SCRATCH, SCRATCH_BYTES, SEGMENT_RECORDS
+from tests.chaos.mixed.stage import (
+    AUDIT,
+    DEBUG,
+    DEBUG_BYTES,
+    LIMIT_BYTES,
+    NOISE,
+    SCRATCH,
+    SCRATCH_BYTES,
+    SEGMENT_RECORDS,
+)
 from tests.support.http_client import CLIENT_ERRORS
 
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000
@@ -388,12 +397,14 @@ class Client:
             {"log": entry.text, "t": ids.text_of_ms(entry.time_ms), **entry.fields, "key": entry.key}
             for entry in entries
         ]
+        has_noise = self._stage.has_filters and not _topic_of(entries[0])
+        body = [{"log": NOISE}] * has_noise + body
         path = f"/v1/messages?{urlencode(SHIP | _topic_of(entries[0]))}"
         for attempt in range(TRIES if entries[0].is_keyed else 1):
             statuses = (HTTPStatus.OK, HTTPStatus.BAD_REQUEST)
             if reply := self._call("POST", path, statuses, body, is_new=is_new and not attempt):
-                results = reply.document.get("results") or [reply.document] * len(entries)
-                for entry, result in zip(entries, results, strict=True):
+                results = reply.document.get("results") or [reply.document] * len(body)
+                for entry, result in zip(entries, results[has_noise:], strict=True):
                     self._judge_result(entry, result)
                 return True
             time.sleep(RETRY_S)

@@ -26,6 +26,9 @@ LIMITS = {DEFAULT: LIMIT_BYTES, AUDIT: math.inf, DEBUG: DEBUG_BYTES, SCRATCH: SC
 TOPICS = f"[topics.{AUDIT}]\nerasable = false\n" + "".join(
     f"[topics.{topic}]\nretention_gb = {LIMITS[topic] / 1e9}\n" for topic in (DEBUG, SCRATCH)
 )
+# Of `default`. NOISE is dropped only if it is masked first; else the checker reads a message that it has never sent.
+FILTERS = """mask_fields = ["password"]\ndrop = ['"password=[masked]"']\n"""
+NOISE = "probe password=hunter2"
 DESTINATION, DELIVERY_TIMEOUT_S = "ops", 60  # of alerts
 LOCAL_BYTES = 300_000  # local_gb
 SEGMENT_RECORDS = 500
@@ -60,6 +63,7 @@ class Stage:
 
     Attributes:
         topics: those that all clients use.
+        has_filters: the checkout knows FILTERS.
         overrides: NAME=VALUE for the environment of the processes that start.
         outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
         uploader: the number of the node that last wrote to the bucket.
@@ -74,6 +78,7 @@ class Stage:
         notify = f'[notify.{DESTINATION}]\nkind = "webhook"\nurl = "{receiver.url}"\ntimeout_s = {DELIVERY_TIMEOUT_S}\n'
         self.bucket, self._checkout, self.overrides = bucket, checkout, ()
         self.topics = (DEFAULT, AUDIT, DEBUG) if has_topics else (DEFAULT,)
+        self.has_filters = (checkout / "facade/ingest/filters").is_dir()
         own_python = checkout / ".venv/bin/python"
         self._python = str(own_python if own_python.exists() else Path(sys.executable))
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "THREEFOLD_"))}
@@ -81,7 +86,7 @@ class Stage:
         write_config(
             path := folder / "config.toml",
             more=f'[storage]\nengine = "embedded"\nretention_gb = {LIMIT_BYTES / 1e9}\n'
-            f"segment_records = {SEGMENT_RECORDS}\nmin_in_sync = {min_in_sync}\n"
+            f"segment_records = {SEGMENT_RECORDS}\nmin_in_sync = {min_in_sync}\n{FILTERS * self.has_filters}"
             f'[archive]\nurl = "{bucket.url}"\nlocal_gb = {LOCAL_BYTES / 1e9}\ninterval_minutes = 0.2\n'
             + (TOPICS + notify)
             * has_topics,

@@ -14,6 +14,7 @@ from facade.ingest.filters.secrets import Masks
 from facade.ingest.filters.topic import Filters
 from facade.ingest.records import LogRecord
 from facade.previous_release import with_filters
+from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
@@ -154,3 +155,13 @@ def test_a_host_without_the_masks_differs_also_if_it_runs_the_previous_release()
     (difference,) = differences({"a": masked, "b": plain, "c": with_filters({})})
     assert difference.key == MASKS
     assert difference.addresses["not set"] == ["b", "c"]
+
+
+def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_path):
+    (settings := tmp_path / "new.toml").write_text('[topics.web]\ndrop = ["level=debug"]\nmask_fields = ["password"]')
+    lines = "level=debug msg=noise\nlevel=info msg=login password=hunter2\nlevel=info msg=probe\nlevel=info msg=bye\n"
+    arguments = ("send", "--dry-run", "--parse", "--topic", "web", "--drop", "probe")
+    ended = threefold(*arguments, stdin=lines, THREEFOLD_CONFIG=str(settings))
+    assert [line.split()[0] for line in ended.stdout.splitlines()] == ["dropped", "masked", "dropped", "stored"]
+    assert "hunter2" not in ended.stdout
+    assert "2 stored (1 of them masked), 2 dropped" in ended.stderr

@@ -1,0 +1,107 @@
+"""`threefold send --dry-run`: shows what a server would store, by the server's own code and a configuration file."""
+
+import json
+import os
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from common import config, ids
+from common.errors import RequestError
+from common.formats.values import number
+from common.protocol.spellings import as_sent
+from common.query.dropping import parse_drop
+from common.topics import shown_name, stored_name
+from facade.coding import JSON
+from facade.ingest.filters.topic import Filters
+from facade.ingest.formats import native
+from facade.ingest.formats.table import FormatOptions
+from facade.ingest.maker import MessageMaker
+from facade.ingest.records import ExactRecord, LogRecord, RecordShape
+from scripts.client.records import KEY, MSG, TIME
+from scripts.shared import output
+
+OUTCOMES = ("stored", "masked", "dropped", "rejected")  # a masked record is stored, too
+
+
+class DryRun:
+    """Takes the place of a client, and sends nothing.
+
+    Args:
+        topic: the name of the topic whose settings apply.
+        drop: further drop queries.
+
+    Raises:
+        ConfigError, click.UsageError: the configuration, the topic or a query is not valid.
+    """
+
+    def __init__(self, topic: str, drop: Sequence[str]) -> None:
+        path = config.expanded(os.environ.get(config.CONFIG_FILE) or config.default_path(os.environ))
+        settings = config.load(path, os.environ)
+        self._file, self._topic = config.readable(path, os.environ), stored_name(topic)
+        if self._topic not in settings.all_topics:
+            raise click.UsageError(f"{self._file} has no [topics.{topic}]; choose another file with --config FILE")
+        try:
+            conditions = tuple(parse_drop(query, has_topics=bool(settings.topics)) for query in drop)
+        except RequestError as error:
+            raise click.UsageError(f"--drop: {error}") from error
+        self._has_filters = bool(drop) or self._topic in settings.filters
+        self._maker = MessageMaker(
+            settings.limits, retention_days=settings.storage.retention_days, topics=settings.topics
+        )
+        filters = Filters(settings.filters, has_topics=bool(settings.topics))
+        self._filter = filters.of_upload(
+            self._topic, settings.limits, FormatOptions(reads_lines=False, drop=conditions)
+        )
+        self._counts = Counter[str]()
+
+    def store(
+        self, lines: Iterable[bytes], *, are_records: bool = False, **_retries: object
+    ) -> Iterator[dict[str, Any]]:
+        """As `Client.store`, but a result also has its `outcome`, and the message as it would be stored."""
+        shape = RecordShape(MSG, TIME, KEY) if are_records else None
+        for line in lines:
+            try:
+                record = native.parse(JSON, line, self._maker.limits, shape)
+                yield (
+                    self._result(record)
+                    if isinstance(record, LogRecord | ExactRecord)
+                    else {"message": "an empty line is not stored"}
+                )
+            except RequestError as error:
+                yield {"message": str(error)}
+
+    def print(self, results: Iterable[dict[str, Any]], form: output.Format) -> None:
+        """Print each record with its outcome, and then their numbers on stderr."""
+        output.outcomes(map(self._counted, results), form)
+        stored, masked, dropped, rejected = (self._counts[outcome] for outcome in OUTCOMES)
+        summary = f"{stored + masked} stored ({masked} of them masked), {dropped} dropped, {rejected} rejected"
+        click.echo(f"dry run, nothing is sent: {summary}", err=True)
+        what = "has these settings for" if self._has_filters else "drops and masks nothing in"
+        click.echo(f"note: {self._file} {what} the topic {shown_name(self._topic)}", err=True)
+
+    def _result(self, record: LogRecord | ExactRecord) -> dict[str, Any]:
+        record = replace(record, key="")
+        masked = self._filter.masker.masked_one(record) if self._filter.masker else record
+        message = self._maker.message(masked, topic=self._topic)
+        outcome = "stored" if masked == record else "masked"
+        if self._filter.drops(message.msg, message.fields):
+            outcome = "dropped"
+        result: dict[str, Any] = {
+            "outcome": outcome,
+            "id": message.id,
+            "time": ids.time_text(message.id),
+            "msg": message.msg,
+        }
+        if message.fields:
+            result["fields"] = json.loads(as_sent(message.fields), parse_float=number)
+        return result
+
+    def _counted(self, result: dict[str, Any]) -> dict[str, Any]:
+        result = {"outcome": "rejected"} | result
+        result.pop("id", None)  # no message will have it
+        self._counts[result["outcome"]] += 1
+        return result
