@@ -89,17 +89,20 @@ class Masker:
         """The masked record. Its key is replaced by its hash if it has a masked value."""
         shared = self.masked_shared(record.shared)
         text, push, key = record.text, record.push, "" if has_random_key else record.key
-        of_time = {record.time_field or "time": record.time} if _becomes_field(record.time) else NO_FIELDS
+        may_become_field = isinstance(record.time, str) or _becomes_field(record.time)  # parsing a text can wait
+        of_time = {record.time_field or "time": record.time} if may_become_field else NO_FIELDS
         of_line = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
         texts = [text, push.line] if push and push.line != text else [text]
-        objects = [members for members in (record.fields, of_time, of_line, push and push.metadata) if members]
-        everything = "\n".join([*texts, key, *(json_of(dict(members)) for members in objects)])
-        if not (self._masks.may_match(everything) or self._has_masked_keys or copies(self._of_shared, everything)):
+        objects = [dict(members) for members in (record.fields, of_line, push and push.metadata) if members]
+        everything = "\n".join([*texts, key, json_of([*objects, dict(of_time)])])
+        has_copy = self._of_shared and copies(self._of_shared, everything)
+        if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             if shared is record.shared:
                 return record
             return replace(record, shared=shared, push=push and replace(push, labels=shared))
         checkpoint()
-        search = _Search(self._masks, objects, texts, self._of_shared)
+        of_time = of_time if _becomes_field(record.time) else NO_FIELDS
+        search = _Search(self._masks, [*objects, of_time], texts, self._of_shared)
         if key and (self._has_masked_keys or search.masked_text(key) != key):
             key = hashlib.sha256(key.encode()).hexdigest()
         masked_time = search.masked_fields(of_time)
@@ -150,18 +153,17 @@ class _Search:
         self._masks, self._texts = masks, texts
         self._found: list[str] = []
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
-        self._results: dict[str, str] = {}  # of `masked_text`
+        self._of_texts: dict[str, list[Edit]] = {}  # the results of `_all_edits`
         for members in objects:
             for name, value in _paced(leaves_of(members)):
                 self._edits_of_field(name, value)
+        self._with_pairs = "\0".join(value for value in (*known, *self._found) if "=" in value)[:LINE_CHARACTERS]
         for text in texts:
             self._edits_of("", text)
         self.values = _spellings([*known, *self._found])
 
     def masked_text(self, text: str) -> str:
-        if text not in self._results:
-            self._results[text] = edited(text, merged(self._edits_of("", text) + copies(self.values, text)))
-        return self._results[text]
+        return edited(text, self._all_edits(text))
 
     def masked_fields(self, members: Mapping[str, Any]) -> Mapping[str, Any]:
         """The same object if it has nothing to mask; else its flattened fields."""
@@ -169,13 +171,20 @@ class _Search:
         masked = [(self._masked_name(name), self._masked_value(name, value)) for name, value in _paced(leaves)]
         return members if masked == leaves else unique(masked)
 
+    def _all_edits(self, text: str) -> list[Edit]:
+        if text not in self._of_texts:
+            self._of_texts[text] = merged(self._edits_of("", text) + copies(self.values, text))
+        return self._of_texts[text]
+
     def _masked_name(self, name: str) -> str:
+        if f"{name}=" in self._with_pairs and self._edits_from_line(name, []):
+            return MASK  # a value such as `ab=cd` has been parsed as a pair of the text
         return edited(name, merged(self._edits_of("", name)))
 
     def _masked_value(self, name: str, value: object) -> object:
         text = _as_text(value)
-        own = self._edits_of_field(name, value)
-        edits = own + copies(self.values, text) + self._edits_from_line(text, own)
+        own = self._edits_of_field(name, value) + copies(self.values, text)
+        edits = own + self._edits_from_line(text, own)
         return edited(text, merged(edits)) if edits else value
 
     def _edits_of(self, name: str, text: str) -> list[Edit]:
@@ -211,7 +220,7 @@ class _Search:
         """For each edited text: the readings of the part that gives fields, before and after, and the edits."""
         lines = []
         for text in self._texts:
-            if edits := [edit for edit in merged(self._edits_of("", text)) if edit.start < LINE_CHARACTERS]:
+            if edits := [edit for edit in self._all_edits(text) if edit.start < LINE_CHARACTERS]:
                 line = text[:LINE_CHARACTERS]
                 lines.append((list(readings(line)), list(readings(_blanked(line, edits))), edits))
         return lines

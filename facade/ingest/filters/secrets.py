@@ -8,6 +8,7 @@ The result is a list of edits of the original text, whose other characters stay 
 import re
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from common.config.filters import VALUE_GROUP
@@ -20,6 +21,7 @@ from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 MASK = "[masked]"
 PATH_CHARACTERS = 256  # of the dotted name of a member; a masked name is shorter
+CACHED_CHARACTERS = 40  # names and short values repeat, and a call of RE2 takes microseconds
 WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
 
 _QUOTED_MASK = f'"{MASK}"'  # in place of a number of JSON
@@ -28,7 +30,7 @@ _JSON_START = lazy_regex(r'\{\s*+"|\[\s*+["{]|\A\[(?=[-\d\[])')
 _NAME_BEFORE = lazy_regex(r'([\w.-]++)"? ?[:=] ?\Z')
 _JSON_TOKEN = lazy_regex(
     r'\s*+(?:"(?P<string>(?>(?:[^"\\]++|\\.?)*))(?:"\s*+(?P<colon>:)|"(?=\s*+(?:[,\]}]|\Z))|\Z)'
-    r'|(?P<open>[\[{])|(?P<close>[\]}])|,|(?P<scalar>[^\s,"\[\]{}]++))',
+    r'|(?P<open>[\[{])|(?P<close>[\]}])|,|(?P<scalar>[^\s,"\\\[\]{}]++))',
     re.DOTALL,
 )
 _NUMBER = lazy_regex(NUMBER)
@@ -72,9 +74,13 @@ class Masks:
             self._clues = [compiled("|".join(f"(?:{clue})" for clue in clues))]
         except ValueError:  # together they are too large
             self._clues = list(map(compiled, clues))
+        self._has_clue_cached = lru_cache(maxsize=2_048)(self._has_clue)
 
     def may_match(self, text: str) -> bool:
         """False if neither a text nor any part of it has something to mask. This is much faster than `edits`."""
+        return self._has_clue_cached(text) if len(text) <= CACHED_CHARACTERS else self._has_clue(text)
+
+    def _has_clue(self, text: str) -> bool:
         for reading in readings(text):
             data = reading.encode(errors="replace")
             for clue in self._clues:
@@ -162,7 +168,7 @@ class _JsonScan:
     def _scan(self, position: int, member: _Member) -> int:
         """Search one object or array, and return the position at which it ends, or stops being JSON."""
         parents: list[_Member] = []
-        count = 0
+        count, earlier_strings = 0, len(self._starts)
         while token := _JSON_TOKEN.match(self._text, position):
             position = token.end()
             if token["open"]:
@@ -170,7 +176,7 @@ class _JsonScan:
             elif token["close"]:
                 parents.pop()
                 if not parents:
-                    break
+                    return position
                 member = parents[-1]
             elif token["string"] is not None:
                 self._starts.append(token.start("string"))
@@ -182,6 +188,8 @@ class _JsonScan:
                 self._search(token, "scalar", member)
             if not (count := count + 1) % SLICE_ITEMS:
                 checkpoint()
+        if position < len(self._text):  # it only resembles JSON, so its strings must also be searched as plain text
+            del self._starts[earlier_strings:], self._strings[earlier_strings:]
         return position
 
     def _member(self, parent: _Member, name: str, position: int) -> _Member:
@@ -210,7 +218,8 @@ class _JsonScan:
 
 def copies(values: Sequence[str], text: str, depth: int = 0) -> list[Edit]:
     """The edits that replace some values wherever a text has them, also behind escapes."""
-    edits = [_copy_edit(text, start, start + len(value)) for value in values for start in places(value, text)]
+    present = filter(text.__contains__, values)
+    edits = [_copy_edit(text, start, start + len(value)) for value in present for start in places(value, text)]
     if depth < MOST_LAYERS and (layer := outer_layer(text)):
         edits += _in_source(layer, text, copies(values, layer.decode(text), depth + 1))
     return edits

@@ -28,6 +28,8 @@ HIDING_PLACES = (  # of s3cr3t and 4111…
     's3cr3t - - [30/Dec/2025:04:00:00 +0000] "GET /reset/Xs3cr3t?to=Ys3cr3t%40corp.example HTTP/1.1" 200 2',
     "\x1b[36mpassword\x1b[0m=\x1b[1ms3c\x1b[0mr3t card 4111 \x1b[1m1111 1111 1111",
     "login failed pin=s3cr3t",
+    '{"msg":"wrong s3cr3t=Zs3cr3t","password":"s3cr3t=Zs3cr3t"}',
+    "got " + repr(json.dumps({"user": {"email": 'a"s3cr3t'}})),
     '{"time":"s3cr3t@corp.example","key":"sk_s3cr3t","password":"x"}',
 )
 
