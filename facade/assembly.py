@@ -15,6 +15,7 @@ from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
 from common.cluster.releases import ReleaseCheckingTransport
 from common.cluster.roster import FOLLOW_S, Roster, RosterFile
+from common.cluster.settings import shared_settings
 from common.config.live import DestinationKinds, LiveConfig
 from common.rpc.client import PooledTransport, WaitingTransport
 from common.security import keyring
@@ -97,6 +98,7 @@ class Assembly:
         collector = StatusCollector(
             client,
             own=name,
+            settings=shared_settings(settings),
             warnings=warnings,
             auth_warnings=cluster_tokens.warnings if cluster_tokens else list,
             command_of=partial(cluster_command, settings, path) if path else plain_command,

@@ -48,6 +48,17 @@ def agreement_warnings(
     yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)
 
 
+def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iterator[str]:
+    """The filters of this facade, among its `own` shared settings, that no logging node has in its configuration.
+
+    Facades apply filters, but only nodes report settings. So a facade with a file of its own compares itself.
+    """
+    of_nodes = [previous_release.with_filters(report.profile.settings) for report in nodes.values() if report.profile]
+    for key, effect in FILTERED.items():
+        if key in own and of_nodes and all(settings[key] != own[key] for settings in of_nodes):
+            yield f"{key} is {own[key]} at this server, unlike at every logging node: {effect}"
+
+
 def _differences(nodes: Mapping[str, Report]) -> Iterator[Difference]:
     """The settings that differ, except for those of topics, which `facade.status.topics` compares."""
     settings = {

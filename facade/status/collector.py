@@ -23,7 +23,7 @@ from common.telemetry.metrics import quantile
 from facade.client.client import Client
 from facade.scheduler import SingleFlight
 from facade.status import topics
-from facade.status.agreement import agreement_warnings, disagreements, listed_elsewhere, token_warnings
+from facade.status.agreement import agreement_warnings, disagreements, filter_warnings, listed_elsewhere, token_warnings
 from facade.status.alerts import AlertInquiry, AlertStatus, alert_warnings, why_unevaluated
 from facade.status.inquiry import Inquiry, TimedReply
 from facade.status.judgement import (
@@ -115,6 +115,7 @@ class StatusCollector:
     Args:
         client: has the registries, and knows what this facade observed of each node.
         own: host:port of this facade.
+        settings: its `shared_settings`.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
@@ -133,6 +134,7 @@ class StatusCollector:
         client: Client,
         *,
         own: str = "",
+        settings: Mapping[str, str] | None = None,
         warnings: Sequence[str] = (),
         auth_warnings: Callable[[], Sequence[str]] = list,
         is_single_host: Callable[[], bool] = lambda: False,
@@ -148,6 +150,7 @@ class StatusCollector:
         self.client = client
         self._scheduler = client.scheduler
         self._own = own
+        self._settings = settings or {}
         self._warnings = warnings  # not copied: under waitress the first request may add one
         self._auth_warnings = auth_warnings
         self.request_rate = RequestRate()
@@ -264,6 +267,7 @@ class StatusCollector:
             warnings=[
                 *self._warnings,
                 *agreement_warnings(reports, [answer.reply for answer in answers.values()], self._foreign),
+                *filter_warnings(reports, self._settings),
                 *topics.topic_warnings(opened, self._command_of),
                 *self._check_tokens(profiles, nodes),
                 *clock_warnings(nodes, self._own),

@@ -37,7 +37,9 @@ def main(records):
     bodies = {
         "NDJSON": b"".join(lines),
         "access lines": b"".join(plain_lines(ACCESS, RECORDS)),
-        "NDJSON, each with a password": b"".join(b'{"password":"pw-%d",%s' % (n, line[1:]) for n, line in enumerate(lines)),
+        "NDJSON, each with a password": b"".join(
+            b'{"password":"pw-%d",%s' % (n, line[1:]) for n, line in enumerate(lines)
+        ),
     }
     for workload, body in bodies.items():
         rounds = [{name: cpu_s(body, settings) for name, settings in SETTINGS.items()} for _ in range(ROUNDS)]

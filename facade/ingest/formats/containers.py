@@ -17,6 +17,7 @@ STREAMS = 16  # limit on the streams with an unfinished line
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
 DOCKER_PIECE = 16_384  # bytes, after which Docker splits a line
 CUT_CHARACTER_BYTES = 12  # by which a piece may be longer: each byte of a character that is cut becomes U+FFFD
+WORD_CHARACTERS = 4_096  # limit on the word that moves where a long line is split
 INTERLEAVED_LINES = 20  # limit on the lines of stdout between two of an entry of stderr
 INTERLEAVED_CHARACTERS = 1_048_576  # the same for the whole entry; each line counts for 100 more
 TRACE_GAP_NS = 10**9  # a crash or a stack trace is printed at once, so a later line is not part of it
@@ -71,8 +72,14 @@ class ContainerLines:
         first, texts, length = self._pieces.get(key) or (value, [], 0)
         size = len(text.encode(errors="replace"))
         if texts and length + size > (JSON_BYTES if texts[0].startswith("{") else self._entry_bytes):
+            # A word that the runtime has cut moves to the next record, so that searches and masks find it.
+            before, blank, word = texts[-1].rpartition(" ")
+            moves_word = bool(before) and len(word) <= WORD_CHARACTERS
+            if moves_word:
+                texts[-1] = before + blank
             yield from self._finish(key)
-            first, texts, length = value, [], 0
+            first, texts = value, [word] if moves_word and word else []
+            length = len("".join(texts).encode(errors="replace"))
         texts.append(text)
         self._pieces[key] = first, texts, length + size + 1
         if not is_piece:

@@ -2,24 +2,27 @@
 
 import json
 import time
+from types import SimpleNamespace
 
 import pytest
 
 from common import config
-from common.cluster.settings import MASKS, differences, shared_settings
+from common.cluster.settings import shared_settings
 from common.errors import ConfigError
+from common.protocol.identity import Profile
 from common.topics import FilterSettings
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import Masks
 from facade.ingest.filters.topic import Filters
 from facade.ingest.records import LogRecord
-from facade.previous_release import with_filters
+from facade.status.agreement import agreement_warnings, filter_warnings
 from tests.support.commands import threefold
 from tests.support.filtering import JSON, ROUTES, collect_body, encoded, writes
 
 NAMES = ("password", "authorization", "user.email", "*token*", "client")
 PATTERNS = (r"\b\d{4}( ?\d{4}){3}\b", r"[\w.+-]+@corp\.example", r"pin=\S+", r"^sk_\w+$", r"/reset/(?P<value>\w+)")
 MASKS_OF_TEST = Masks(NAMES, PATTERNS)
+CRI = "2025-12-30T04:00:00Z stdout"
 HIDING_PLACES = (  # of s3cr3t and 4111…
     'time=2025-12-30T04:00:00Z msg="wrong Zs3cr3t" token=Zs3cr3t PassWord="a \\"s3cr3t\\" b" n=1',
     json.dumps({"log": json.dumps({"msg": "hi", "user": {"email": "s3cr3t"}, "cards": [4111111111111111]}) + "\n"}),
@@ -89,6 +92,7 @@ def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
         ("/v1/ingest", "\n".join(HIDING_PLACES)),
         ("/v1/ingest", f"{HIDING_PLACES[4]}\n" * 30),
         ("/v1/ingest", 'time,level,password\n2025-12-30 04:00:00,info,"a""s3cr3t"\n'),
+        ("/v1/ingest", f"{CRI} P {'word ' * 10_000}password=s3\n{CRI} F cr3t{' word' * 3_000}\n"),
         ("/v1/ingest?field.password=s3cr3t", "wrong s3cr3t"),
         ("/v1/ingest", {"token": "s3cr3t", "logs": [{"msg": "wrong s3cr3t"}]}),
         ("/v1/ingest", {"msg": "a" * 70_000, **dict.fromkeys(map(str, range(200)), 1), "password": "s3cr3t"}),
@@ -154,9 +158,12 @@ def test_a_wrong_mask_is_refused(key, value):
 def test_a_host_without_the_masks_differs_also_if_it_runs_the_previous_release():
     masked = shared_settings(config.check({"topics": {"web": {"mask_fields": ["password"]}}}))
     plain = shared_settings(config.check({"topics": {"web": {}}}))
-    (difference,) = differences({"a": masked, "b": plain, "c": with_filters({})})
-    assert difference.key == MASKS
-    assert difference.addresses["not set"] == ["b", "c"]
+    hosts = {"a:1": masked, "b:1": plain, "c:1": {}}
+    nodes = {address: SimpleNamespace(profile=Profile(name="x", settings=hosts[address])) for address in hosts}
+    (warning,) = agreement_warnings(nodes, [], {})
+    assert "not set at b:1 and c:1: some hosts store values that others mask" in warning
+    (warning,) = filter_warnings({"a:1": nodes["a:1"]}, plain)
+    assert "not set at this server" in warning
 
 
 def test_a_dry_run_shows_the_effect_of_a_file_of_settings_without_a_server(tmp_path):
