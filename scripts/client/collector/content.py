@@ -20,12 +20,15 @@ from .listing import Name
 
 SAMPLE_BYTES = 1_024  # of each place at which contents are compared
 BLOCK_BYTES = 65_536
+COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it
+SETTLED_S = 60.0  # idle time after which a copy counts as complete, and an archive that ends early as damaged
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
 _GET_GENERATION = 0x80087601  # Linux's FS_IOC_GETVERSION, which tells a reused inode from its predecessor
 _AT_EMPTY_PATH, _STATX_BTIME = 0x1000, 0x800
 _STATX = struct.Struct("=I76xqI164x")  # Linux's struct statx: its mask, and the seconds and nanoseconds of creation
 _LIBC = ctypes.CDLL(None)
 _COMPRESSED = re.compile(rb"(?P<gz>\x1f\x8b)|(?P<bz2>BZh\d[1\x17])|(?P<xz>\xfd7zXZ)|(?P<zst>\x28\xb5\x2f\xfd)")
+_SIGNATURES = (b"\x1f\x8b", b"BZh91", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd")
 _OPENERS: dict[str, Callable[..., Any]] = {"gz": gzip.open, "bz2": bz2.open, "xz": lzma.open}
 
 
@@ -35,11 +38,13 @@ class OpenFile:
     Attributes:
         name: under which it was last listed.
         identity: its inode and the generation of that. Device numbers may change at a reboot.
-        version: its size on disk and its modification time in nanoseconds, at the last `refresh`.
+        size, mtime_ns: its bytes on disk and its modification time, at the last `refresh`.
         birth_ns: when its inode was created, which no program can backdate; 0 if the file system does not tell.
         created_ns: the same, or when it was last modified if that is earlier.
         old_bytes: how many of its bytes on disk were there when it was opened.
         changed_s: when it was last written, on the clock of `refresh`.
+        touched_s: the same, but no program can backdate it, and a rename counts.
+        empty_s: for how long it was last seen to be empty.
         damage: why decompression ended early, or "".
     """
 
@@ -49,23 +54,35 @@ class OpenFile:
         with suppress(OSError):
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
-        self.version = [status.st_size, status.st_mtime_ns]
+        self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
         self.old_bytes = status.st_size
         self.birth_ns = _created_ns(descriptor)
         self.created_ns = min(self.birth_ns, status.st_mtime_ns)
         self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
-        self.key, self.is_listed = (status.st_dev, status.st_ino), True
+        self.touched_s = now_s - max(0.0, time.time() - status.st_ctime)
+        self.empty_s = 0.0
+        self.device, self.key = status.st_dev, (status.st_dev, status.st_ino)
+        self.is_listed, self.is_closed = True, False
         self._blocks: Generator[bytes, None, None] | None = None
         self._length: int | None = None
         self._head: tuple[int, bytes] | None = None
         self._reset()
 
+    @property
+    def version(self) -> list[int]:
+        return [self.size, self.mtime_ns]
+
     def refresh(self, now_s: float) -> bool:
         """True if the file has changed."""
         status = os.fstat(self._descriptor)
-        if (version := [status.st_size, status.st_mtime_ns]) == self.version:
+        if not self.size and not status.st_size:
+            self.empty_s = now_s - self.touched_s
+        if [status.st_size, status.st_mtime_ns] == self.version:
             return False
-        self.version, self.changed_s = version, now_s
+        if status.st_size < self.size:
+            self.empty_s = 0.0
+        self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
+        self.changed_s = self.touched_s = now_s
         self.old_bytes = min(self.old_bytes, status.st_size)
         self._reset()
         return True
@@ -75,10 +92,36 @@ class OpenFile:
             return not os.fstat(self._descriptor).st_nlink
         return True
 
+    def disk_bytes(self) -> int:
+        """The space that it takes, without holes; 0 if the file system does not answer."""
+        with suppress(OSError):
+            return os.fstat(self._descriptor).st_blocks * 512
+        return 0
+
+    def file_system_bytes(self) -> int:
+        """The capacity of its file system; 0 if that is unknown."""
+        with suppress(OSError):
+            status = os.fstatvfs(self._descriptor)
+            return status.f_blocks * status.f_frsize
+        return 0
+
+    def is_being_compressed(self, now_s: float) -> bool:
+        """True if it may be an archive that is not complete yet."""
+        idle_s = now_s - self.changed_s
+        if idle_s >= SETTLED_S:
+            return False
+        if not self.compression:
+            start = os.pread(self._descriptor, 8, 0)
+            return bool(start) and any(signature.startswith(start) for signature in _SIGNATURES)
+        if idle_s < COMPRESSING_S:
+            return True
+        self.length()  # finds any damage
+        return bool(self.damage)
+
     def length(self) -> int:
         """The bytes of its content. A compressed file is read once to count them."""
         if not self.compression:
-            return self.version[0]
+            return self.size
         if self._length is None:
             self.release()
             length, tail = 0, b""
@@ -118,22 +161,13 @@ class OpenFile:
                 return bytes(self._buffer[:count])
             self._buffer += block
 
-    def is_prefix_of(self, other: "OpenFile") -> bool:
-        """True if the other file has the first and the last bytes of this one, at the same offsets."""
-        (start, head), (other_start, other_head) = self.head(), other.head()
-        if start != other_start or not (head.startswith(other_head) or other_head.startswith(head)):
-            return False
-        count = min(self.length(), SAMPLE_BYTES)
+    def has_end_of(self, other: "OpenFile") -> bool:
+        """True if it has the last bytes of another file, at the same offset."""
+        count = min(other.length(), SAMPLE_BYTES)
         try:
-            return self.read(self.length() - count, count) == other.read(self.length() - count, count)
+            return self.read(other.length() - count, count) == other.read(other.length() - count, count)
         finally:
-            other.release()
-
-    def repeats_itself(self) -> bool:
-        """True if most of its first and last lines are repeats, so that a file with the same ones proves nothing."""
-        tail = self.read(max(self.head()[0], self.length() - SAMPLE_BYTES), SAMPLE_BYTES)
-        lines = self.head()[1].split(b"\n")[:-1] + tail.split(b"\n")[1:-1]
-        return 2 * len(set(lines)) < len(lines)
+            self.release()
 
     def release(self) -> None:
         """Free the memory of the decompressor."""
@@ -148,6 +182,7 @@ class OpenFile:
 
     def close(self) -> None:
         self.release()
+        self.is_closed = True
         os.close(self._descriptor)
 
     def _reset(self) -> None:

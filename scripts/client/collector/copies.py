@@ -1,99 +1,141 @@
-"""Tells the copy of a stream from another file with the same lines, by names, contents and times.
+"""Says whether a file that has the bytes of a stream is a copy of it.
 
-Where these leave a doubt, the file is no copy: a line that is stored twice does less harm than a lost one.
+Equal bytes prove that if they are unique, which the times in a log make them. Two programs may well write the same
+banner, or `done`. Such a file is a copy only if it takes over from a file that has lost those bytes, as in a rotation.
+Where a doubt remains, the file is no copy: a line that is stored twice does less harm than a lost one.
 """
 
+import math
 import os
-from collections.abc import Iterable
+import re
+from weakref import WeakKeyDictionary
 
 from .content import SAMPLE_BYTES, OpenFile
-from .listing import uncompressed
+from .listing import has_rotated_name, unrotated
 from .streams import Stream
 
 SECOND_NS = 10**9
+PROOF_BYTES = 65_536  # of a file's start, in which its times are looked for
+PROOF_LINES = 8  # with a time in whole seconds; two jobs that start in the same second may share a few
+ROTATION_S = 5.0  # a rotation truncates or deletes the original within this time after copying it
+SLOW_ROTATION_S = 60.0  # the same on a slow machine; a file waits so long only if it is likely to be a copy
+
+_TIME = re.compile(rb"\d\d:\d\d:\d\d|(?<!\d)[12]\d{9}(?!\d)")  # of the day, or in seconds since 1970
+_PRECISE_TIME = re.compile(rb"\d\d:\d\d:\d\d[.,](?!0+\D)\d{3}|(?<!\d)1[6-9]\d{8}\.?(?!0+\D)\d{3}")
+_LINE = re.compile(rb"[^\r\n]+")
+_unique_lengths = WeakKeyDictionary[OpenFile, tuple[list[int], float]]()  # with the version of the file
 
 
-class Relatives:
-    """Finds streams by the names that their copies may have."""
-
-    def __init__(self, streams: Iterable[Stream]) -> None:
-        self._by_name: dict[str, dict[Stream, None]] = {}
-        for stream in streams:
-            self.add(stream)
-
-    def add(self, stream: Stream) -> None:
-        for name in _names(stream):
-            self._by_name.setdefault(name, {})[stream] = None
-
-    def remove(self, stream: Stream) -> None:
-        for name in _names(stream):
-            del self._by_name[name][stream]
-            if not self._by_name[name]:
-                del self._by_name[name]
-
-    def of(self, file: OpenFile) -> list[Stream]:
-        """The streams with the name and the start of a file; in any folder if it is in one like `olddir`."""
-        family, head = file.name.family, file.head()[1].decode("latin-1")
-        streams = self._by_name.get(family, {})
-        if not os.path.exists(family):
-            streams = streams | self._by_name.get(os.path.basename(family), {})
-        return [stream for stream in streams if head.startswith(stream.head) or stream.head.startswith(head)]
+def is_unique(file: OpenFile, length: int) -> bool:
+    """True if no two programs would write the first `length` bytes of a file independently."""
+    version, unique_length = _unique_lengths.get(file, ([], math.inf))
+    if version != file.version:
+        unique_length = _unique_length(file)
+        _unique_lengths[file] = file.version, unique_length
+    return unique_length <= length
 
 
 def continues(file: OpenFile, stream: Stream) -> bool:
-    """True if a rotated file may be the new home of a stream."""
-    if not stream.is_all_in(file):
+    """True if a file is the whole copy of a stream whose own file is truncated, deleted or missing."""
+    if file.length() < stream.length:
         return False
-    if has_same_time(file, stream):
+    is_proven = is_unique(file, stream.length) or has_same_time(file, stream)
+    return (is_proven or _takes_over(file, stream)) and stream.agrees_with(file)
+
+
+def is_short_copy(file: OpenFile, stream: Stream) -> bool:
+    """True if a file is a copy of a missing stream that was made before the last bytes were written."""
+    if file.length() >= stream.length or file.name.path == stream.path or not stream.agrees_with(file):
+        return False
+    sampled_length = stream.sampled_length(file)
+    if is_unique(file, sampled_length):
         return True
-    if stream.gone_at and (stream.offset < SAMPLE_BYTES or file.repeats_itself()):
-        return False  # a later file may start in the same way
-    if not stream.identity or stream.path in (stream.family, file.name.family, file.name.path):
-        return True
-    # It was rotated before, and only a compression makes another copy of such a file.
-    return bool(file.compression) and not stream.path.endswith(f".{file.compression}")
+    # Another log that has only got as far as the banner looks the same, so the name must say that this is a copy.
+    return sampled_length == file.length() and _is_where_copies_go(file) and _takes_over(file, stream)
 
 
-def replaces(file: OpenFile, stream: Stream) -> bool:
-    """True if a file is a new version of a stream's own, as rsync and editors write it."""
-    if stream.path != file.name.path or not stream.identity or not stream.is_all_in(file):
-        return False
-    is_conclusive = stream.length >= SAMPLE_BYTES or (file.length() > stream.length and not stream.gone_at)
-    return stream.version == file.version or (is_conclusive and not file.repeats_itself())
+def rank(file: OpenFile, stream: Stream) -> tuple[int, ...]:
+    """Orders the pairs of a file and a stream that it `continues`, the likeliest first.
+
+    A deleted file leads, because it hands the stream on to the next copy. A longer stream fits fewer files, so it
+    chooses earlier. Of files that are proven copies, the longest has the most. Of others, one with the
+    stream's length wins, and then the one with the nearest name.
+    """
+    is_proven = is_unique(file, stream.length)
+    return (
+        not file.is_deleted(),
+        not (is_proven or has_same_time(file, stream)),
+        -stream.length,
+        -file.length() if is_proven else file.length() != stream.length,
+        file.name.path == stream.path,
+        -len(os.path.commonprefix([file.name.path, stream.path])),  # noqa: RUF071 (a part of a name counts)
+    )
 
 
-def may_be_copy(file: OpenFile, original: OpenFile, stream: Stream) -> bool:
-    """True if a rotated file may have been copied from the file of a stream."""
-    if is_older(file, stream):
-        return False
-    if original.is_listed and original.name.path not in (file.name.family, uncompressed(file.name.path)):
-        is_backup = file.version[1] <= original.version[1] and SAMPLE_BYTES <= file.length() < original.length()
-        if original.name.is_rotated and not is_backup:
-            return False
-    return file.is_prefix_of(original)
+def patience_s(file: OpenFile) -> float:
+    """How long a file that repeats another, without proof, waits for the rotation that would show it to be a copy."""
+    if _repeats_itself(file):
+        return ROTATION_S
+    is_unfinished = b"\n" not in file.read(max(0, file.length() - 2), 2)
+    if is_unfinished or is_long(file) or _is_where_copies_go(file):
+        return SLOW_ROTATION_S
+    return ROTATION_S
 
 
-def may_be_written_again(file: OpenFile, original: OpenFile) -> bool:
-    """True if the original may have been truncated after this copy, and have got the same lines once more."""
-    if not original.is_listed or original.name.path == uncompressed(file.name.path):
-        return False
-    return file.repeats_itself() or (file.length() == original.length() and _written_ns(file) < original.version[1])
+def is_long(file: OpenFile) -> bool:
+    """True if a file has so many different lines that another with the same ones is remarkable."""
+    return file.length() - file.head()[0] >= SAMPLE_BYTES and not _repeats_itself(file)
 
 
-def is_older(file: OpenFile, stream: Stream) -> bool:
-    """True if a file was complete before a stream began. Within one tick of the clock, its creation decides."""
-    return (_written_ns(file), file.created_ns) < (stream.created_ns, stream.created_ns)
+def has_waited_for_lines(file: OpenFile) -> bool:
+    """True if a plain file was empty for longer than a copy is, like an error log, whose lines are in the full log."""
+    return not file.compression and file.empty_s >= ROTATION_S
 
 
 def has_same_time(file: OpenFile, stream: Stream) -> bool:
-    return file.version[1] <= stream.version[1] <= _written_ns(file)
+    """Compressors and `cp -p` keep the time of the last write, but bzip2 only its seconds."""
+    whole_seconds_ns = stream.mtime_ns // SECOND_NS * SECOND_NS
+    return file.mtime_ns in (stream.mtime_ns, whole_seconds_ns) and file.length() == stream.length
 
 
-def _written_ns(file: OpenFile) -> int:
-    """The latest possible time of its last write. A compressor copies that time, but bzip2 only the seconds."""
-    modified_ns = file.version[1]
-    return modified_ns if modified_ns % SECOND_NS else modified_ns + SECOND_NS - 1
+def _takes_over(file: OpenFile, stream: Stream) -> bool:
+    """True if a rotation, or a program like rsync, may just have put a stream into this file."""
+    # A file that no pattern lists may be anything with the same header, so it must be new, and not just written to.
+    made_ns = file.mtime_ns if file.name.pattern else file.created_ns or file.mtime_ns
+    if stream.gone_at or made_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
+        return False
+    was_truncated = not stream.identity
+    if file.name.path == stream.path:
+        return not was_truncated and file.length() > stream.length and not _repeats_itself(file)
+    if file.compression or not file.name.is_matched or unrotated(file.name.path) == stream.path:
+        return True
+    # Any other file that appears while one is deleted is more likely the next run of a daily job.
+    return was_truncated and not has_waited_for_lines(file)
 
 
-def _names(stream: Stream) -> set[str]:
-    return {stream.path, stream.family, os.path.basename(stream.family)}
+def _is_where_copies_go(file: OpenFile) -> bool:
+    return bool(file.compression) or not file.name.is_matched or has_rotated_name(file.name.path)
+
+
+def _unique_length(file: OpenFile) -> float:
+    """The length at which the start of a file has a time with a fraction, or enough different lines with a time."""
+    start = file.head()[0]
+    data = file.read(start, PROOF_BYTES)
+    file.release()
+    timed_lines = set()
+    for match in _LINE.finditer(data):
+        line = match[0].replace(b"\0", b"")  # UTF-16
+        if _TIME.search(line):
+            timed_lines.add(line)
+        if _PRECISE_TIME.search(line) or len(timed_lines) >= PROOF_LINES:
+            return start + match.end()
+    return math.inf
+
+
+def _repeats_itself(file: OpenFile) -> bool:
+    """True if most of its first and last lines are repeats, as in a log of `ok`."""
+    start, head = file.head()
+    tail_start = max(start + len(head), file.length() - SAMPLE_BYTES)
+    lines = head.split(b"\n")[:-1] + file.read(tail_start, SAMPLE_BYTES).split(b"\n")[1:-1]
+    file.release()
+    return 2 * len(set(lines)) < len(lines)

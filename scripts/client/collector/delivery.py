@@ -8,6 +8,7 @@ import json
 import time
 from collections import deque
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Any
 
@@ -15,7 +16,7 @@ from ..errors import RefusedError, UnavailableError
 from ..keys import new_key
 from .reports import Reports
 from .source import Batch, Source
-from .state import State
+from .state import State, StateError
 
 REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
 FEWEST_BYTES = 256
@@ -51,6 +52,9 @@ class Delivery:
     def poll(self) -> None:
         for source in self._sources.values():
             source.poll(is_sending=self.is_sending)
+        if self.is_sending:  # otherwise the next step commits
+            with suppress(StateError):
+                self._state.commit()
 
     def is_drained(self) -> bool:
         return not self.is_sending and all(source.is_drained() for source in self._sources.values())

@@ -5,10 +5,11 @@ from collections.abc import Callable, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from .assignments import DELETED_S
 from .content import OpenFile
 from .labels import fields_of
 from .reports import Reports
-from .rotation import DELETED_S, Tracker
+from .rotation import Tracker
 from .source import Batch, Chunk, Source, encoded
 from .streams import Stream
 from .workloads import with_workload
@@ -43,26 +44,23 @@ class Files(Source):
         self._goals = WeakKeyDictionary[Stream, int]()  # its length when `is_drained` first saw it
         self._offered = WeakKeyDictionary[Stream, list[Any]]()  # the end of its last chunk: offset and kind
         self._heads = WeakKeyDictionary[OpenFile, bytes]()  # of compressed files, which cannot seek back
-        self._turns: dict[str, int] = {}  # when each family with a backlog was last read
+        self._turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
         self._updated_s = clock()
 
     def poll(self, *, is_sending: bool) -> None:
-        if is_sending:
-            self._tracker.watch()
-        else:
-            self._updated_s = self._clock()
-            self._tracker.update()
+        self._updated_s = self._clock()
+        self._tracker.update(is_sending=is_sending)
 
     def read(self, most_bytes: int) -> Batch | None:
         unread = self._unread()
-        turns = self._turns = {stream.family: self._turns.get(stream.family, 0) for stream in unread.values()}
+        turns = self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
         batch, room, turn = Batch([], []), most_bytes, max(turns.values(), default=0) + 1
-        for file in sorted(unread, key=lambda file: (turns[unread[file].family], file.version[1])):
+        for file in sorted(unread, key=lambda file: (turns[unread[file].label], file.mtime_ns)):
             stream = unread[file]
             if file.compression and self._decompressing in unread and self._decompressing is not file:
                 continue
-            query = self._queries.get(file.name.pattern, "")
+            query = self._queries.get(stream.pattern, "")
             if batch.chunks and query != batch.query:
                 continue
             if batch.chunks and stream.length - stream.offset > room:
@@ -78,23 +76,27 @@ class Files(Source):
                 batch.chunks.append(chunk)
                 batch.position.append(stream.id)
                 room -= _cost(data) + len(chunk["head"]) + CHUNK_COST
-                turns[stream.family] = turn
+                turns[stream.label] = turn
         return batch if batch.chunks else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         for stream_id, chunk, result in zip(batch.position, batch.chunks, results, strict=True):
-            stream, data = self._tracker.streams[stream_id], base64.b64decode(chunk["data"])
-            self._offered[stream] = [stream.offset + len(data), chunk["end"]]
-            stream.advance(data[: result["taken"]])
-            context = self._tracker.contexts[stream_id]
+            if not (stream := self._tracker.streams.get(stream_id)):
+                continue  # its file is long gone
+            self._offered[stream] = [stream.offset + len(base64.b64decode(chunk["data"])), chunk["end"]]
+            stream.offset += result["taken"]
             if result["taken"]:
-                context.cut, context.cut_offset = result.get("cut"), stream.offset
+                stream.cut, stream.cut_offset = result.get("cut"), stream.offset
             if result.get("ends_history"):
-                context.is_history = False
+                stream.is_history = False
             if "refused" in result:
                 stream.is_refused = True
                 self._reports.unreadable(stream.path, result["refused"])
-            self._tracker.save(stream)
+            self._tracker.streams.save(stream)
+
+    def query_for(self, batch: Batch) -> str:
+        stream = self._tracker.streams.get(batch.position[0])
+        return self._queries.get(stream.pattern, "") if stream else ""
 
     def is_drained(self) -> bool:
         """Later writes do not count, or a busy file would never be drained."""
@@ -102,14 +104,16 @@ class Files(Source):
         return max(missing, default=0) <= 0 and self._tracker.is_settled()
 
     def backlog_bytes(self) -> int:
-        return sum(stream.length - stream.offset for stream in self._unread().values())
+        return sum(stream.unsent_bytes for stream in self._unread().values())
 
     def close(self) -> None:
         self._tracker.close()
 
     def _unread(self) -> dict[OpenFile, Stream]:
-        homes = self._tracker.homes.items()
-        return {file: stream for file, stream in homes if stream.offset < stream.length and not stream.is_refused}
+        """A stream that was shortened waits for the next update, which corrects its offset."""
+        return {
+            file: stream for file, stream in self._tracker.stream_of.items() if stream.unsent_bytes and not stream.gap
+        }
 
     def _chunk(self, file: OpenFile, stream: Stream, most_bytes: int) -> tuple[bytes, Chunk]:
         """The next bytes of a stream and their chunk; no bytes if a server would take none."""
@@ -129,18 +133,17 @@ class Files(Source):
             data = data[: len(data) // 2]
         if "container_id" in stream.fields:  # it may have been renamed
             stream.fields |= fields_of(stream.label)
-        context = self._tracker.contexts[stream.id]
         chunk: Chunk = {
             "data": encoded(data),
             "head": encoded(b"".join(head.splitlines(keepends=True)[:HEAD_LINES])),
             "is_first": stream.offset == stream.start,
             "end": "limit" if stream.offset + len(data) < stream.length else end,
             "fields": with_workload(stream.fields, self._node) if self._node else stream.fields,
-            "backlog": max(0, (context.backlog_end or 0) - stream.offset),
-            "is_history": context.is_history,
+            "backlog": max(0, (stream.backlog_end or 0) - stream.offset),
+            "is_history": stream.is_history,
         }
-        if context.cut and context.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
-            chunk["cut"] = context.cut
+        if stream.cut and stream.cut_offset == stream.offset:  # 0.4.0 or a short copy may have moved the offset
+            chunk["cut"] = stream.cut
         return data, chunk
 
     def _end(self, file: OpenFile, stream: Stream) -> str:

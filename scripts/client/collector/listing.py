@@ -1,19 +1,24 @@
-"""Finds the files that match patterns, and their rotated copies."""
+"""Says where to look for logs and for their rotated copies. What a file holds is decided by its content."""
 
 import fnmatch
 import glob
+import heapq
+import itertools
 import os
 import re
 import time
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import NamedTuple
 
 from .reports import Reports
 
 RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within the same tick of its clock
+MAX_ENTRIES = 100_000  # limit on the files in and below a folder that the search for a copy looks at
+MAX_NEIGHBOURS = 1_000  # limit on those among them that it reads; the ones that changed last
 
-_Families = dict[str, list[os.DirEntry[str]]]
+_Entries = list[os.DirEntry[str]]
 _COMPRESSION = re.compile(r"\.(?:gz|bz2|xz|zst)$")
 _DATE = r"[-_.]\d{4}-?\d\d-?\d\d[-_.T:\d]*"
 _INFIX = re.compile(rf"(?<=.)(?:\.\d+|{_DATE})(?=\.[a-z]+$)")
@@ -25,29 +30,23 @@ class Name(NamedTuple):
 
     Attributes:
         path: without symbolic links.
-        family: its path before any rotation, such as app.log for app.log.2.gz.
-        label: the path that its records get.
-        pattern: matches the path or the family.
+        label: the path that its records get, unless it holds a stream that began elsewhere.
+        pattern: matches the path, or the name that the file had before a rotation; "" for a mere neighbour.
         is_matched: the pattern matches the path itself.
     """
 
     path: str
-    family: str
-    label: str
-    pattern: str
-    is_matched: bool
-
-    @property
-    def is_rotated(self) -> bool:
-        return self.path != self.family
+    label: str = ""
+    pattern: str = ""
+    is_matched: bool = False
 
 
 class Listing:
     """Lists the files of absolute `patterns`, without those whose path or name matches one of `excluded`."""
 
     def __init__(self, patterns: Sequence[str], excluded: Sequence[str], reports: Reports) -> None:
-        self._patterns, self._reports = patterns, reports
-        self._is_excluded = re.compile("|".join(map(fnmatch.translate, excluded)) or "(?!)").match
+        self._patterns, self._reports = dict.fromkeys(patterns), reports
+        self._matches_excluded = re.compile("|".join(map(fnmatch.translate, excluded)) or "(?!)").match
         self._folders: dict[str, int | None] = {}  # their modification times; None if that proves nothing
         self._is_first = True
 
@@ -56,65 +55,119 @@ class Listing:
         return any(_modified_ns(folder) != modified_ns for folder, modified_ns in self._folders.items())
 
     def names(self) -> list[Name]:
-        self._folders, names = {}, list[Name]()
-        scanned: dict[str, _Families] = {}
+        """The files that match a pattern, or whose name says that they did before a rotation."""
+        self._folders = {}
+        names: list[Name] = []
+        scanned: dict[str, _Entries] = {}
         for pattern in self._patterns:
             count = len(names)
             folders, wanted = os.path.split(f"{pattern}/*" if pattern.endswith("/**") else pattern)
-            self._families(os.path.dirname(re.split(r"[*?[]", pattern)[0]), scanned)
+            self._scan(os.path.dirname(re.split(r"[*?[]", pattern)[0]), scanned)  # to notice new folders in it
             for folder in glob.glob(os.path.join(folders, ""), recursive=True):
                 names += self._in_folder(os.path.normpath(folder), wanted, pattern, scanned)
             if self._is_first and count == len(names):
                 self._reports.warn(f"no file matches {pattern} yet")
         self._is_first = False
-        return [name for name in names if not any(map(self._is_excluded, _spellings(name)))]
+        return [name for name in names if not self._is_excluded(name.path, name.label)]
 
-    def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Families]) -> Iterator[Name]:
+    def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:
+        """The files in a folder and its direct subfolders that were written or renamed lately, whatever their name."""
+        changed: list[tuple[int, str]] = []
+        for entry in itertools.islice(_files_in_and_below(folder), MAX_ENTRIES):
+            with suppress(OSError):
+                changed_ns = entry.stat().st_ctime_ns
+                if changed_ns >= changed_after_ns and not self._is_excluded(entry.path):
+                    changed.append((changed_ns, entry.path))
+        return [path for _, path in heapq.nlargest(MAX_NEIGHBOURS, changed)]
+
+    def pattern_of(self, label: str, earlier: str) -> str:
+        """The pattern that asks for the lines of a label, even if they have moved; "" if none does any more."""
+        if self._is_excluded(label):
+            return ""
+        if earlier in self._patterns:
+            return earlier
+        return next((pattern for pattern in self._patterns if _matches_path(pattern, label)), "")
+
+    def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
         real, shown = os.path.join(os.path.realpath(folder), ""), os.path.join(folder, "")
         matches = re.compile(("" if wanted.startswith(".") else r"(?!\.)") + fnmatch.translate(wanted)).match
-        for family, entries in self._families(folder, scanned).items():
-            is_family_matched = matches(family)
-            for entry in entries:
-                is_matched = bool(matches(entry.name))
-                if is_matched and entry.is_symlink():  # its target is rotated in another folder, as in Kubernetes
-                    parent, name = os.path.split(target := os.path.realpath(entry.path))
-                    yield Name(target, os.path.join(parent, unrotated(name)), entry.path, pattern, is_matched=True)
-                    for copy in self._families(parent, scanned).get(name, ()):
-                        yield Name(copy.path, target, entry.path, pattern, is_matched=copy.name == name)
-                elif is_matched or is_family_matched or matches(uncompressed(entry.name)):
-                    label = uncompressed(entry.name) if is_matched or not is_family_matched else family
-                    yield Name(real + entry.name, real + family, shown + label, pattern, is_matched)
+        for entry in self._scan(folder, scanned):
+            if not matches(entry.name):
+                earlier_name = next(filter(matches, (unrotated(entry.name), uncompressed(entry.name))), None)
+                if earlier_name:
+                    yield Name(real + entry.name, shown + earlier_name, pattern)
+            elif entry.is_symlink():
+                yield from self._behind_link(entry.path, pattern, scanned)
+            else:
+                yield Name(real + entry.name, shown + uncompressed(entry.name), pattern, is_matched=True)
 
-    def _families(self, folder: str, scanned: dict[str, _Families]) -> _Families:
-        """The entries of a folder by their names before rotation. Each folder is scanned once for a listing."""
+    def _behind_link(self, link: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
+        """The target of a link and its rotated copies, which may be in another folder, as in Kubernetes."""
+        target = os.path.realpath(link)
+        yield Name(target, link, pattern, is_matched=True)
+        folder, name = os.path.split(target)
+        for entry in self._scan(folder, scanned):
+            if entry.name != name and unrotated(entry.name) == name:
+                yield Name(entry.path, link, pattern)
+
+    def _scan(self, folder: str, scanned: dict[str, _Entries]) -> _Entries:
+        """The entries of a folder, which is read once for a listing."""
         if folder not in scanned:
-            families = scanned[folder] = {}
+            scanned[folder] = []
             modified_ns = _modified_ns(folder)
             self._folders[folder] = modified_ns if abs(time.time_ns() - modified_ns) > RECENT_NS else None
             try:
                 with os.scandir(folder) as entries:
-                    for entry in entries:
-                        families.setdefault(unrotated(entry.name), []).append(entry)
+                    scanned[folder] = list(entries)
             except FileNotFoundError:
                 pass
             except OSError as error:
                 self._reports.unreadable(folder, error)
         return scanned[folder]
 
+    def _is_excluded(self, path: str, label: str = "") -> bool:
+        """The rotated copies of an excluded file are excluded, too."""
+        folder, _, name = path.rpartition("/")
+        spellings = (path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}")
+        return any(map(self._matches_excluded, spellings))
+
 
 @lru_cache(maxsize=16_384)
 def unrotated(name: str) -> str:
     """`app.log` for `app.log.1`, `app.log-20261124.gz`, `app.1.log` and `app-2026-11-24.log`."""
-    family, count = _SUFFIX.subn("", uncompressed(name), count=1)
-    return family if count else _INFIX.sub("", family, count=1)
+    earlier_name, count = _SUFFIX.subn("", uncompressed(name), count=1)
+    return earlier_name if count else _INFIX.sub("", earlier_name, count=1)
 
 
 def uncompressed(name: str) -> str:
     return _COMPRESSION.sub("", name)
 
 
-def _spellings(name: Name) -> tuple[str, ...]:
-    return name.path, name.label, name.family, name.path.rpartition("/")[2], name.family.rpartition("/")[2]
+def has_rotated_name(path: str) -> bool:
+    name = os.path.basename(path)
+    return unrotated(name) != name
+
+
+def differ_only_in_numbers(path: str, other: str) -> bool:
+    return re.sub(r"\d+", "0", uncompressed(path)) == re.sub(r"\d+", "0", uncompressed(other))
+
+
+def _matches_path(pattern: str, path: str) -> bool:
+    if "/**" in pattern:
+        return fnmatch.fnmatchcase(path, pattern.replace("/**/", "/*"))
+    return pattern.count("/") == path.count("/") and fnmatch.fnmatchcase(path, pattern)
+
+
+def _files_in_and_below(folder: str, depth: int = 1) -> Iterator[os.DirEntry[str]]:
+    subfolders = []
+    with suppress(OSError), os.scandir(folder) as entries:
+        for entry in entries:
+            if entry.is_file(follow_symlinks=False):
+                yield entry
+            elif depth and entry.is_dir(follow_symlinks=False):
+                subfolders.append(entry.path)
+    for subfolder in subfolders:
+        yield from _files_in_and_below(subfolder, depth - 1)
 
 
 def _modified_ns(folder: str) -> int:

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
+from .recent import FLUSH_S
 from .source import SERVICE, Batch, Source, entries_chunk
 from .state import State
 
@@ -36,6 +37,8 @@ class Reports(Source):
         self._stored = _Throttle(STORE_AGAIN_S, clock)
         self._lock = threading.Lock()
         self.has_failures = False
+        if state.may_lack_commits:
+            self.doubt(f"the machine went down while the collector ran, so its last {FLUSH_S:g} s may be stored twice")
 
     def loss(self, text: str) -> None:
         """Print and store an error: something is known to be missing."""

@@ -40,7 +40,7 @@ def collect(connection: Connection, settings: Settings) -> int:
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with ExitStack() as stack:
         state = stack.enter_context(closing(State(settings.state_folder())))
-        stack.callback(state.commit)
+        stack.callback(state.finish)
         reports = Reports(state)
         syslog = stack.enter_context(closing(Syslog(settings.addresses(), reports)))
         tracker = Tracker(settings.file_patterns(), settings.excluded(), state, reports, time.monotonic)

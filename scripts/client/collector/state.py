@@ -1,14 +1,23 @@
-"""The state folder: JSON values by name, which are committed together."""
+"""The state folder: JSON values by name, which are committed together.
+
+The values are in SQLite. Small commits go to `RecentChanges` instead, until a checkpoint moves them there.
+"""
 
 import json
+import secrets
 import sqlite3
+import threading
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from ..errors import Error
+from .recent import RecentChanges
 
 VERSION = 1
 LOCK_S = 2.0  # wait for a collector that is just ending
+SMALL_BYTES = 32_768  # a larger commit is worth a flush of its own
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 class StateError(Error):
@@ -16,32 +25,33 @@ class StateError(Error):
 
 
 class State:
-    """An SQLite file, which stays locked until it is closed. Raises StateError."""
+    """It stays locked until it is closed. Any thread may `set`. Raises StateError.
+
+    Attributes:
+        may_lack_commits: the machine went down while a collector ran, so its last commits may not have been flushed.
+    """
 
     def __init__(self, folder: Path, lock_s: float = LOCK_S) -> None:
         self.folder = folder
+        self._lock = threading.Lock()
         self._changes: dict[str, Any] = {}
-        path = folder / "state.sqlite"
+        self._not_in_sqlite: dict[str, str] = {}  # as JSON; "null" deletes
+        self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
+        self._db, self._saved = _open_sqlite(folder, lock_s)
         try:
-            folder.mkdir(0o700, parents=True, exist_ok=True)
-            path.touch(0o600)  # it holds lines of the logs
-            self._db = sqlite3.connect(path, timeout=lock_s)
-        except (OSError, sqlite3.Error) as error:
+            self._recent = RecentChanges(folder / "state.recent", self.load("seed", 0))
+        except OSError as error:
+            self._db.close()
             raise StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state") from error
-        try:
-            self._db.executescript(
-                "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;"
-                "CREATE TABLE IF NOT EXISTS state (name TEXT PRIMARY KEY, value TEXT)"
-            )
-            self._saved = {name: json.loads(value) for name, value in self._db.execute("SELECT * FROM state")}
-        except (sqlite3.Error, ValueError) as error:
-            self.close()
-            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
-                raise StateError(f"another collector uses {folder}; give each its own --state") from error
-            raise StateError(f"cannot use {path}: {error}; without this file, all logs are sent again") from error
-        if self.load("version", VERSION) != VERSION:
-            self.close()
-            raise StateError(f"{path} is that of a newer release; upgrade this collector")
+        for entry in self._recent.loaded:
+            changes = json.loads(entry)
+            self._saved |= changes
+            self._not_in_sqlite |= {name: json.dumps(value) for name, value in changes.items()}
+        self._recent.loaded.clear()
+        self._saved = {name: value for name, value in self._saved.items() if value is not None}
+        boot_id = _boot_id()
+        self.may_lack_commits = self.load("running in boot", boot_id) != boot_id
+        self.set("running in boot", boot_id)
         self.set("version", VERSION)
 
     def load(self, name: str, default: Any = None) -> Any:
@@ -53,21 +63,87 @@ class State:
 
     def set(self, name: str, value: Any) -> None:
         """Save a value as it is at the next commit; None deletes it."""
-        self._changes[name] = value
+        with self._lock:
+            self._changes[name] = value
 
     def commit(self) -> None:
-        """Flush all changes or none. After a StateError, the next commit includes them."""
-        changes, self._changes = self._changes, {}
-        try:
-            with self._db:
-                for name, value in changes.items():
-                    if value is None:
-                        self._db.execute("DELETE FROM state WHERE name = ?", (name,))
-                    else:
-                        self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, json.dumps(value)))
-        except sqlite3.Error as error:
-            self._changes = changes | self._changes
-            raise StateError(f"cannot save the state in {self.folder}: {error}") from error
+        """Save all changes or none, so that they outlast a kill. After a StateError, the next commit includes them."""
+        with self._lock:
+            texts = {name: json.dumps(value, separators=(",", ":")) for name, value in self._changes.items()}
+            try:
+                if texts:
+                    self._save(texts)
+                    self._changes.clear()
+                self._recent.flush_if_due()
+            except (OSError, sqlite3.Error) as error:
+                raise StateError(f"cannot save the state in {self.folder}: {error}") from error
+
+    def finish(self) -> None:
+        """The last commit of a run. It leaves everything in SQLite, where release 0.4.0 can read it."""
+        self.set("running in boot", None)
+        self._needs_checkpoint = True
+        self.commit()
 
     def close(self) -> None:
+        self._recent.close()
         self._db.close()
+
+    def _save(self, texts: dict[str, str]) -> None:
+        is_small = sum(map(len, texts.values())) <= SMALL_BYTES
+        if is_small and not self._needs_checkpoint and self._append(texts):
+            return
+        try:
+            self._checkpoint(self._not_in_sqlite | texts)
+        except sqlite3.Error:
+            if not self._append(texts):  # its space is allocated, so this may work while the disk is full
+                raise
+
+    def _append(self, texts: dict[str, str]) -> bool:
+        members = ",".join(f"{json.dumps(name)}:{text}" for name, text in texts.items())
+        if not self._recent.append(f"{{{members}}}".encode()):
+            return False
+        self._not_in_sqlite |= texts
+        return True
+
+    def _checkpoint(self, texts: dict[str, str]) -> None:
+        seed = secrets.randbits(32)
+        with self._db:
+            for name, text in (texts | {"seed": str(seed)}).items():
+                if text == "null":
+                    self._db.execute("DELETE FROM state WHERE name = ?", (name,))
+                else:
+                    self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, text))
+        self._not_in_sqlite, self._needs_checkpoint = {}, False
+        self._recent.clear(seed)
+
+
+def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any]]:
+    """The locked database and its values."""
+    path = folder / "state.sqlite"
+    try:
+        folder.mkdir(0o700, parents=True, exist_ok=True)
+        path.touch(0o600)  # it holds lines of the logs
+        db = sqlite3.connect(path, timeout=lock_s)
+    except (OSError, sqlite3.Error) as error:
+        raise StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state") from error
+    try:
+        db.executescript(
+            "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;"
+            "CREATE TABLE IF NOT EXISTS state (name TEXT PRIMARY KEY, value TEXT)"
+        )
+        values = {name: json.loads(value) for name, value in db.execute("SELECT * FROM state")}
+    except (sqlite3.Error, ValueError) as error:
+        db.close()
+        if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
+            raise StateError(f"another collector uses {folder}; give each its own --state") from error
+        raise StateError(f"cannot use {path}: {error}; without this file, all logs are sent again") from error
+    if values.pop("version", VERSION) != VERSION:
+        db.close()
+        raise StateError(f"{path} was written by a newer release; upgrade this collector")
+    return db, values
+
+
+def _boot_id() -> str:
+    with suppress(OSError):
+        return BOOT_ID.read_text().strip()
+    return ""

@@ -1,94 +1,134 @@
-"""A stream is what a program wrote into one file between two rotations. It may move on to a copy of that file."""
+"""A stream is what a program wrote into one file between two rotations. It is known by samples of its content."""
 
 import secrets
 import zlib
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from .content import SAMPLE_BYTES, OpenFile
 
 RECENT_MARKS = 4
 
 
-@dataclass
-class Context:
-    """What a server must know about a stream besides its bytes. It is no part of Stream, so 0.4.0 can read the state.
+class Mark(NamedTuple):
+    """The CRC-32 of the bytes from `start` to `end`."""
+
+    start: int
+    end: int
+    checksum: int
+
+
+class Gap(NamedTuple):
+    """The end of a stream that no file has any more. How much is lost is known once no request is under way.
 
     Attributes:
-        id: the stream's id.
-        backlog_end: the bytes before this offset were not seen arriving. None until a stream of 0.4.0 has a file.
-        is_history: no server has found a recent record in the backlog yet.
-        cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
+        start: the length of the copy to which the stream was shortened; 0 if it has no file at all.
+        end: the length that the stream was seen to have.
+        cause: a sentence about what happened to its file.
+        may_be_longer: the file was in use, so it may have had further lines that were never seen.
     """
 
-    id: str
-    backlog_end: int | None = None
-    is_history: bool = False
-    cut: object = None
-    cut_offset: int = 0
+    start: int
+    end: int
+    cause: str
+    may_be_longer: bool = False
 
 
 @dataclass(eq=False)
 class Stream:
-    """The saved position in a stream, and what recognises its content.
+    """The saved position in a stream, and the fingerprint that recognises it in any file.
 
     Attributes:
         label: the path that its records get.
         start, head: the offset of its first text, and a sample of that in Latin-1.
         offset: all bytes before it are stored.
-        created_ns: the creation time of its first file.
-        marks: [start, end, CRC-32] of samples of the stored bytes: at each power of two, and the latest ones.
         length: the bytes that it had when it was last seen.
-        path, family, identity, version, is_compressed: of its file then. A truncation clears the identity.
+        marks: samples of the bytes that were seen: at each power of two, and the latest ones.
+        pattern: decides its topic and its further fields.
+        path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
+        is_moved: it has left the file or the name at which it was written.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
         gone_at: when the search for its file was given up, in seconds since 1970; else 0.
+        gap: a loss or a doubt that is not reported yet.
+        backlog_end: the bytes before this offset were not seen arriving. None until a stream of 0.4.0 has a file.
+        is_history: no server has found a recent record in the backlog yet.
+        cut, cut_offset: what a server needs for the rest of a record, and where that rest starts.
     """
 
     label: str
     start: int
     head: str
     offset: int
-    created_ns: int = 0
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     fields: dict[str, str] = field(default_factory=dict)
-    marks: list[list[int]] = field(default_factory=list)
     length: int = 0
+    marks: list[Mark] = field(default_factory=list)
+    pattern: str = ""
     path: str = ""
-    family: str = ""
     identity: list[int] = field(default_factory=list)
     version: list[int] = field(default_factory=list)
     is_compressed: bool = False
+    is_moved: bool = False
     is_refused: bool = False
     is_finished: bool = False
     gone_at: float = 0.0
+    gap: Gap | None = None
+    backlog_end: int | None = None
+    is_history: bool = False
+    cut: object = None
+    cut_offset: int = 0
 
-    def advance(self, data: bytes) -> None:
-        """Move the offset past stored bytes."""
-        start, self.offset = self.offset, self.offset + len(data)
-        powers = (1 << bits for bits in range(max(start, SAMPLE_BYTES).bit_length(), self.offset.bit_length()))
-        for end in (*powers, self.offset) if data else ():
-            sample = data[max(0, end - start - SAMPLE_BYTES) : end - start]
-            self.marks.append([end - len(sample), end, zlib.crc32(sample)])
-        self.marks[:-RECENT_MARKS] = [mark for mark in self.marks[:-RECENT_MARKS] if mark[1].bit_count() == 1]
+    @property
+    def mtime_ns(self) -> int:
+        return self.version[1]
 
-    def end_with(self, file: OpenFile) -> None:
-        """Shorten the stream to a copy that lacks its last bytes."""
-        if self.offset > file.length():
-            self.offset = max(0, file.length() - SAMPLE_BYTES)
-            self.marks = [mark for mark in self.marks if mark[1] <= self.offset]
-            self.advance(file.read(self.offset, file.length() - self.offset))
-        self.head = file.head()[1].decode("latin-1")
+    @property
+    def unsent_bytes(self) -> int:
+        return 0 if self.is_refused else max(0, self.length - self.offset)
+
+    def grow_with(self, file: OpenFile) -> bool:
+        """Sample the bytes that its file has gained. False, with no change, if the file no longer holds the stream."""
+        length = file.length()
+        if length < self.length:
+            return False
+        head = file.head()[1].decode("latin-1") if len(self.head) < SAMPLE_BYTES else self.head
+        powers = (1 << bits for bits in range(max(self.length, SAMPLE_BYTES).bit_length(), length.bit_length()))
+        ends = sorted({*powers, length}) if length > self.length else []
+        new_marks = _marks_of(file, ends)
+        # This check comes last, so that it vouches for the samples.
+        if len(new_marks) < len(ends) or not self.is_still_in(file):
+            return False
+        self.length = length
+        self.head = max(self.head, head, key=len)
+        marks = self.marks + new_marks
+        older = [mark for mark in marks[:-RECENT_MARKS] if mark.end.bit_count() == 1]
+        self.marks = older + marks[-RECENT_MARKS:]
+        return True
+
+    def shorten_to(self, file: OpenFile) -> None:
+        """Forget the last bytes, which a copy lacks."""
+        self.length = file.length()
+        self.head = self.head[: self.length - self.start]
+        self.marks = [mark for mark in self.marks if mark.end < self.length] + _marks_of(file, [self.length])
+
+    def starts_like(self, file: OpenFile) -> bool:
+        start, head = file.head()
+        own_head = self.head.encode("latin-1")
+        return start == self.start and bool(head) and (head.startswith(own_head) or own_head.startswith(head))
 
     def agrees_with(self, file: OpenFile) -> bool:
         """True if a file has the content of this stream, as far as both reach."""
-        (start, head), own = file.head(), self.head.encode("latin-1")
-        if start != self.start or not head or not (head.startswith(own) or own.startswith(head)):
-            return False
-        return _has_marks(file, [mark for mark in self.marks if mark[1] <= file.length()])
+        return self.starts_like(file) and _has_marks(file, [mark for mark in self.marks if mark.end <= file.length()])
 
-    def is_all_in(self, file: OpenFile) -> bool:
-        """True if a file has all that is known of this stream."""
-        return self.agrees_with(file) and file.length() >= self.length
+    def sampled_length(self, file: OpenFile) -> int:
+        """How far `agrees_with` compares a file. The bytes after the last sample that it reaches may differ."""
+        head_end = min(self.start + len(self.head), file.length())
+        return max([head_end, *(mark.end for mark in self.marks if mark.end <= file.length())])
+
+    def is_archived_in(self, file: OpenFile) -> bool:
+        """True if its own compressed file is unchanged, which spares a start from decompressing every archive."""
+        return self.is_compressed and (self.identity, self.version) == (file.identity, file.version)
 
     def is_still_in(self, file: OpenFile) -> bool:
         """False if its own file was truncated or overwritten. It reads the disk, so it vouches for earlier reads."""
@@ -96,8 +136,20 @@ class Stream:
         return file.read(self.start, len(head)) == head and _has_marks(file, self.marks[-RECENT_MARKS:])
 
 
-def _has_marks(file: OpenFile, marks: list[list[int]]) -> bool:
+def _marks_of(file: OpenFile, ends: list[int]) -> list[Mark]:
+    """A mark for each of the ends that the file still reaches."""
+    marks = []
+    for end in ends:
+        start = max(0, end - SAMPLE_BYTES)
+        sample = file.read(start, end - start)
+        if len(sample) == end - start:
+            marks.append(Mark(start, end, zlib.crc32(sample)))
+    file.release()
+    return marks
+
+
+def _has_marks(file: OpenFile, marks: list[Mark]) -> bool:
     try:
-        return all(zlib.crc32(file.read(start, end - start)) == checksum for start, end, checksum in marks)
+        return all(zlib.crc32(file.read(mark.start, mark.end - mark.start)) == mark.checksum for mark in marks)
     finally:
         file.release()

@@ -11,12 +11,19 @@ from scripts.client.collector.files import Files
 from scripts.client.collector.options import Settings
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.rotation import Tracker
-from scripts.client.collector.state import State
+from scripts.client.collector.state import State, StateError
 from tests.support.facade import MemorySystem
 
 
+class _State(State):
+    def commit(self):
+        if self.is_disk_full():
+            raise StateError("the disk is full")
+        super().commit()
+
+
 class Machine:
-    """Its `fault` is "outage", "lost answer", or None."""
+    """Its `fault` is "outage", "lost answer", or None. While `is_disk_full`, the state cannot be saved."""
 
     def __init__(self, folder):
         self.logs, self._folder = folder / "logs", folder
@@ -25,6 +32,7 @@ class Machine:
         self.system = MemorySystem()
         self.http = self.system.http()
         self.now_s, self.fault, self.state = 0.0, None, None
+        self.is_disk_full = False
 
     def write(self, data, name="app.log"):
         (path := self.logs / name).parent.mkdir(parents=True, exist_ok=True)
@@ -32,16 +40,23 @@ class Machine:
             file.write(data if isinstance(data, bytes) else data.encode())
         return path
 
-    def start(self, *patterns, **options):
-        """Start a collector, after killing the previous one."""
+    def start(self, *patterns, tracking=(), **options):
+        """Start a collector, after killing the previous one. `tracking` has further arguments of its tracker."""
         self.kill()
         settings = Settings([str(self.logs / pattern) for pattern in patterns or ["*.log"]], **options)
-        self.state = State(self._folder / "state")
+        self.state = _State(self._folder / "state")
+        self.state.is_disk_full = lambda: self.is_disk_full
         reports = Reports(self.state, self.clock)
-        tracker = Tracker(settings.file_patterns(), settings.excluded(), self.state, reports, self.clock)
+        tracker = Tracker(
+            settings.file_patterns(), settings.excluded(), self.state, reports, self.clock, **dict(tracking)
+        )
         self._files = Files(tracker, reports, self.clock, node=settings.node())
         sources = {"files": self._files, "reports": reports}
         self.delivery = Delivery(sources, self.state, reports, settings.query(), self.clock)
+
+    def stop(self):
+        self.state.finish()
+        self.kill()
 
     def kill(self):
         if self.state:
@@ -56,7 +71,7 @@ class Machine:
         for _ in range(polls if self.state else 0):
             self.now_s += each_s
             self.delivery.poll()
-            with suppress(UnavailableError):
+            with suppress(UnavailableError, StateError):
                 while self.delivery.step(self.post):
                     pass
 
@@ -80,6 +95,9 @@ class Machine:
 
     def losses(self):
         return self.texts("@service=threefold-collect level=error")
+
+    def reports(self):
+        return self.texts("@service=threefold-collect")
 
     def doubts(self):
         return self.texts("@service=threefold-collect level=warn")

@@ -315,8 +315,7 @@ def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine)
     machine.write(f"{OLD_ROW}\n{days_ago(100).isoformat()} INFO kept\n")
     machine.start()
     machine.delivery.poll()
-    machine.state.commit()
-    machine.kill()
+    machine.stop()
     with closing(sqlite3.connect(machine.state_file)) as db, db:
         assert db.execute("DELETE FROM state WHERE name LIKE 'context %'").rowcount
     machine.start()
@@ -363,7 +362,7 @@ def test_a_cut_is_not_used_after_0_4_0_has_moved_the_offset(machine):
     machine.write(f"{TIME} INFO up\n")
     machine.start()
     machine.run()
-    machine.kill()
+    machine.stop()
     cut = json.dumps({"parts": 1, "time_ns": 0, "fields": '{"level":"error"}', "is_in_line": True})
     with closing(sqlite3.connect(machine.state_file)) as db, db:
         update = "UPDATE state SET value = json_set(value, '$.cut', json(?), '$.cut_offset', 5) WHERE name LIKE ?"

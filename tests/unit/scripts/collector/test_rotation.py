@@ -267,7 +267,7 @@ def test_positions_outlast_other_patterns_and_unusual_names(machine):
 
 
 @pytest.mark.parametrize("remove", [os.unlink, lambda path: os.truncate(path, 0)])
-def test_a_loss_is_reported_once(machine, remove, capsys):
+def test_a_log_that_vanishes_while_no_collector_runs_is_one_warning(machine, remove, capsys):
     machine.write("a\n")
     machine.start()
     machine.run()
@@ -278,10 +278,10 @@ def test_a_loss_is_reported_once(machine, remove, capsys):
         machine.start()
         machine.run()
 
-    (loss,) = machine.losses()
-    assert ["a", "b"] == machine.texts()
-    assert "app.log" in loss
-    assert loss in capsys.readouterr().err
+    (doubt,) = machine.doubts()
+    assert (["a", "b"], []) == (machine.texts(), machine.losses())
+    assert "app.log" in doubt
+    assert doubt in capsys.readouterr().err
 
 
 def test_a_backdated_file_that_is_rotated_unseen_is_stored(machine):

@@ -1,0 +1,188 @@
+"""Which stream is read from which file, and the ways in which that changes.
+
+Each open file is in one of three states: it has a stream, it is skipped until it changes, or it is undecided. Each
+stream has a file, is being searched for, or is gone. A stream whose file is deleted may have it and be searched for.
+"""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+
+from .catalog import Catalog
+from .content import OpenFile
+from .open_files import OpenFiles
+from .reports import Reports
+from .streams import Gap, Stream
+
+DELETED_S, MOVED_S = 5.0, 300.0  # idle time after which nobody is expected to write to a file that no pattern lists
+IN_USE_S = 1.0  # a file that was written so shortly before its truncation may have had lines that were never seen
+
+
+@dataclass
+class Search:
+    """The search for the next file of a stream.
+
+    Attributes:
+        seen_ns: when the stream was last known to be in its file.
+        ends_s: None until the search has started.
+    """
+
+    seen_ns: int
+    ends_s: float | None = None
+
+
+class Assignments:
+    """The state that the parts of `Tracker` share. Methods that take a file may raise OSError, except `each`.
+
+    Attributes:
+        stream_of, file_of: the pairs of a file and its stream.
+        deleted: the pairs whose file is deleted, idle and unsent. Their streams move on to any whole copy.
+        skipped: files that need no stream, each with the stream that it repeats, if any.
+        undecided: the other files without a stream.
+        searches: the streams that are being searched for.
+        unreported: the streams that have a gap.
+        updated_s, updated_ns: when all files were last looked at, on the clock and since 1970.
+    """
+
+    def __init__(self, files: OpenFiles, streams: Catalog, reports: Reports, clock: Callable[[], float]) -> None:
+        self.files, self.streams, self.reports, self.clock = files, streams, reports, clock
+        self.stream_of: dict[OpenFile, Stream] = {}
+        self.file_of: dict[Stream, OpenFile] = {}
+        self.deleted: dict[OpenFile, Stream] = {}
+        self.skipped: dict[OpenFile, Stream | None] = {}
+        self.undecided: set[OpenFile] = set()
+        self.searches: dict[Stream, Search] = {}
+        self.unreported = {stream for stream in streams if stream.gap}
+        self.updated_s = clock()
+        self.updated_ns = 0
+
+    def each(self, step: Callable[[OpenFile], object], files: Iterable[OpenFile]) -> list[OpenFile]:
+        """Apply a step to each open file, and return those for which it is true. An unreadable file stops no other."""
+        chosen = []
+        for file in list(files):
+            try:
+                if not file.is_closed and step(file):
+                    chosen.append(file)
+            except OSError as error:
+                self._set_aside(file, error)
+        return chosen
+
+    def assign(self, file: OpenFile, stream: Stream) -> bool:
+        """Read a stream from a file from now on; False if the file turns out not to have all of it."""
+        if not stream.is_archived_in(file) and not stream.grow_with(file):
+            return False
+        if deleted_file := self.file_of.get(stream):
+            del self.stream_of[deleted_file]
+            self.close(deleted_file)
+        self.stream_of[file], self.file_of[stream] = stream, file
+        self.searches.pop(stream, None)
+        self.undecided.discard(file)
+        stream.gone_at, stream.is_finished = 0.0, False
+        if stream.gap and not stream.gap.start:  # the stream was not shortened, so this file has all of it
+            self.set_gap(stream, None)
+        if stream.backlog_end is None:
+            stream.backlog_end = stream.length if file.compression else file.old_bytes
+        self._save(file, stream)
+        if file.damage:
+            self.reports.loss(f"{file.name.path} is damaged, and lost after byte {stream.length}: {file.damage}")
+        return True
+
+    def follow(self, file: OpenFile) -> bool:
+        """Note what a file with a stream has gained; False if it has lost the stream."""
+        stream, written_s = self.stream_of[file], file.changed_s
+        file.refresh(self.clock())
+        if file.version != stream.version and not stream.grow_with(file):
+            self.lose_to_truncation(file, written_s)
+            return False
+        if file.version != stream.version or file.name.path != stream.path:
+            self._save(file, stream)
+        return True
+
+    def release(self, file: OpenFile) -> None:
+        """Close a file that no pattern lists any more, once it is idle and stored."""
+        stream = self.stream_of[file]
+        if not stream.is_moved and not file.is_deleted():
+            stream.is_moved = True
+            self.streams.save(stream)
+        if not self.follow(file) or not self.is_abandoned(file):
+            self.deleted.pop(file, None)
+        elif not stream.unsent_bytes:
+            stream.is_finished = True
+            self.lose_file(file, stream.gap)
+            self.close(file)
+        elif file.is_deleted() and file not in self.deleted:
+            self.deleted[file] = stream
+            self._search(stream)
+
+    def is_abandoned(self, file: OpenFile) -> bool:
+        """True if no pattern lists a file, and it has been idle for long enough."""
+        idle_s = self.clock() - file.changed_s
+        return not file.is_listed and idle_s >= (DELETED_S if file.is_deleted() else MOVED_S)
+
+    def needs_file(self, stream: Stream) -> bool:
+        return stream not in self.file_of or self.file_of[stream] in self.deleted
+
+    def lose_to_truncation(self, file: OpenFile, written_s: float) -> None:
+        """`written_s` is the last write that was seen before it."""
+        stream = self.stream_of[file]
+        idle_s, unseen_s = self.updated_s - written_s, self.clock() - self.updated_s
+        was_in_use = not stream.is_moved and idle_s < max(unseen_s, IN_USE_S)
+        stream.identity = []
+        file.old_bytes = 0  # what it holds now was not there when it was opened
+        cause = f"{stream.path} was truncated, and no copy was found"
+        self.lose_file(file, Gap(0, stream.length, cause, may_be_longer=was_in_use))
+
+    def lose_file(self, file: OpenFile, gap: Gap | None) -> None:
+        """Take its stream from a file, and search for another. The gap is reported if none is found."""
+        stream = self.stream_of.pop(file)
+        del self.file_of[stream]
+        self.deleted.pop(file, None)
+        self.set_gap(stream, gap)
+        self._search(stream)
+
+    def set_gap(self, stream: Stream, gap: Gap | None) -> None:
+        stream.gap = gap
+        self.streams.save(stream)
+        if gap:
+            self.unreported.add(stream)
+        else:
+            self.unreported.discard(stream)
+
+    def skip(self, file: OpenFile, repeated: Stream | None = None) -> None:
+        self.undecided.discard(file)
+        self.skipped[file] = repeated
+
+    def reconsider(self, file: OpenFile) -> None:
+        self.skipped.pop(file, None)
+        self.undecided.add(file)
+
+    def close(self, file: OpenFile) -> None:
+        """Close a file that has no stream."""
+        self.undecided.discard(file)
+        self.skipped.pop(file, None)
+        self.deleted.pop(file, None)
+        self.files.close(file)
+
+    def _search(self, stream: Stream) -> None:
+        self.searches[stream] = Search(self.updated_ns)
+        for file in self.each(stream.starts_like, self.skipped):
+            self.reconsider(file)
+
+    def _save(self, file: OpenFile, stream: Stream) -> None:
+        if stream.path and stream.path != file.name.path:
+            stream.is_moved = True
+        if file.name.label == stream.label or not stream.pattern:
+            stream.pattern = file.name.pattern
+        stream.path, stream.identity, stream.version = file.name.path, file.identity, file.version
+        stream.is_compressed = bool(file.compression)
+        file.forget_head()
+        self.streams.save(stream)
+
+    def _set_aside(self, file: OpenFile, error: OSError) -> None:
+        """A listed file is tried again at the next update. Another may be a stale handle of NFS, which stays so."""
+        self.reports.unreadable(file.name.path, error)
+        self.undecided.discard(file)
+        self.skipped.pop(file, None)
+        if not file.is_listed and not file.is_closed:
+            if stream := self.stream_of.get(file):
+                self.lose_file(file, Gap(0, stream.length, f"{stream.path} was removed, and no copy was found"))
+            self.close(file)

@@ -1,0 +1,49 @@
+"""Limits the disk space that deleted files keep while their lines wait for a server."""
+
+from collections.abc import Callable, Mapping
+
+from .content import OpenFile
+from .streams import Stream
+
+DEFAULT_BYTES = 1_000_000_000
+DEFAULT_SHARE = 0.1  # of a file system; on a small one this is the default instead
+STALLED_S = 10.0  # a deleted file from which lines were stored so lately is about to be closed anyway
+
+
+class DeletedFiles:
+    """Chooses the files to give up. `budget_bytes` holds for each file system; None is the default."""
+
+    def __init__(self, budget_bytes: int | None, clock: Callable[[], float]) -> None:
+        self._budget_bytes, self._clock = budget_bytes, clock
+        self._progress: dict[OpenFile, tuple[int, float]] = {}  # the offset of each, and when it got there
+
+    def over_budget(self, deleted: Mapping[OpenFile, Stream]) -> list[OpenFile]:
+        """Those of the deleted files that must go: any that exceeds the budget alone, and then the oldest."""
+        self._note_progress(deleted)
+        by_device: dict[int, list[OpenFile]] = {}
+        for file in deleted:
+            by_device.setdefault(file.device, []).append(file)
+        surplus: list[OpenFile] = []
+        for files in by_device.values():
+            budget = self._budget_of(files[0])
+            sizes = {file: file.disk_bytes() for file in files}
+            held = sum(sizes.values())
+            for file in sorted(files, key=lambda file: (sizes[file] <= budget, file.mtime_ns)):
+                if held <= budget:
+                    break
+                held -= sizes[file]  # also if it is spared for now, so that no newer file goes in its place
+                if self._clock() - self._progress[file][1] >= STALLED_S:
+                    surplus.append(file)
+        return surplus
+
+    def _note_progress(self, deleted: Mapping[OpenFile, Stream]) -> None:
+        earlier, self._progress = self._progress, {}
+        for file, stream in deleted.items():
+            is_stalled = file in earlier and earlier[file][0] == stream.offset
+            self._progress[file] = earlier[file] if is_stalled else (stream.offset, self._clock())
+
+    def _budget_of(self, file: OpenFile) -> float:
+        if self._budget_bytes is not None:
+            return self._budget_bytes
+        capacity = file.file_system_bytes()
+        return min(DEFAULT_BYTES, DEFAULT_SHARE * capacity) if capacity else DEFAULT_BYTES

@@ -1,0 +1,65 @@
+"""What the files of a pattern held before the pattern was first used."""
+
+import time
+from collections.abc import Mapping, Sequence
+
+from .content import BLOCK_BYTES, OpenFile
+from .state import State
+
+NOW_NS = 10**9  # a `since` that is so close to the first use means "now"
+
+
+class FirstUse:
+    """Remembers when each pattern was first used, and from which time on its lines were wanted then.
+
+    Attributes:
+        since: for each pattern that had such a time, that time in seconds since 1970.
+    """
+
+    def __init__(self, patterns: Sequence[str], since: Mapping[str, float], state: State) -> None:
+        used_before: dict[str, int] = state.load("patterns", {})
+        self._used_ns = dict.fromkeys(patterns, time.time_ns()) | used_before
+        self._new_patterns = set(patterns) - set(used_before)
+        self.since: dict[str, float] = state.load("since", {})
+        self.since |= {pattern: time_s for pattern, time_s in since.items() if pattern in self._new_patterns}
+        state.set("patterns", self._used_ns)
+        state.set("since", self.since)
+
+    def end_first_listing(self) -> None:
+        self._new_patterns = set()
+
+    def is_unwanted(self, file: OpenFile) -> bool:
+        """True for an old rotated file that no pattern matches, and for an archive from before `since`."""
+        if file.compression and self._is_before_since(file):
+            return True
+        written_ns = max(file.mtime_ns, 0 if file.compression else file.birth_ns)  # it may be compressed later
+        return not file.name.is_matched and written_ns < self._used_ns.get(file.name.pattern, 0)
+
+    def is_backlog(self, file: OpenFile) -> bool:
+        """True if a file is older than the first use of its pattern. It may also have been moved here since."""
+        used_ns = self._used_ns.get(file.name.pattern, 0)
+        if file.compression or not file.birth_ns:
+            return file.mtime_ns < used_ns or file.name.pattern in self._new_patterns
+        return file.created_ns < used_ns
+
+    def first_offset(self, file: OpenFile) -> int:
+        """Where reading starts: after the last whole line of a file from before `since`, else at its first text."""
+        start = file.head()[0]
+        if file.old_bytes <= start or not self._is_before_since(file):
+            return start
+        tail_start = max(start, file.old_bytes - BLOCK_BYTES)
+        tail = file.read(tail_start, file.old_bytes - tail_start)
+        end = tail.rfind(b"\n") + 1
+        if end and tail[end : end + 1] == b"\0" and end % 2:  # the second byte of a line end in UTF-16
+            end += 1
+        return tail_start + end if end or tail_start == start else file.old_bytes
+
+    def _is_before_since(self, file: OpenFile) -> bool:
+        pattern = file.name.pattern
+        if pattern not in self.since or not file.old_bytes:
+            return False
+        since_ns, used_ns = self.since[pattern] * 10**9, self._used_ns[pattern]
+        if pattern in self._new_patterns and since_ns > used_ns - NOW_NS:
+            return True  # a busy file has been written again since "now"
+        # A compressor may give a later archive the old time. A plain file that is so old was put here on purpose.
+        return file.mtime_ns < since_ns and (file.birth_ns < used_ns or bool(file.compression))

@@ -1,0 +1,171 @@
+"""Finds the next file of each stream whose file was truncated or deleted, or is not known because of a restart.
+
+It looks among the listed files without a stream, and then among the neighbours of the last file, whatever their name.
+"""
+
+import os
+import time
+from contextlib import suppress
+from functools import partial
+
+from . import copies
+from .assignments import Assignments, Search
+from .content import OpenFile
+from .copies import SECOND_NS
+from .listing import Name, differ_only_in_numbers
+from .streams import Gap, Stream
+
+SEARCH_S = 2.0  # how long a stream is searched for before it is gone
+IN_USE_NS = 3_600 * SECOND_NS  # a file that was written so shortly before a stop may have got further lines
+CLOCK_STEP_NS = 86_400 * SECOND_NS  # after the clock was corrected, a copy may seem so much older than its stream
+TICK_NS = SECOND_NS // 10  # the times of files lag behind the clock by less than this
+
+
+class MissingStreams:
+    """Searches for all streams at its start, and later for those that lose their file."""
+
+    def __init__(self, assignments: Assignments) -> None:
+        self._assignments = assignments
+        for stream in assignments.streams:
+            if not stream.gone_at:
+                self._search_after_restart(stream)
+
+    def update(self) -> None:
+        searches = self._assignments.searches
+        self._continue_in_undecided_files()
+        now_s = self._assignments.clock()
+        starting = [stream for stream, search in searches.items() if search.ends_s is None]
+        ending = [stream for stream, search in searches.items() if search.ends_s and now_s >= search.ends_s]
+        self._search_neighbours(starting + ending)
+        for stream in searches.keys() & starting:
+            searches[stream].ends_s = self._assignments.clock() + SEARCH_S
+        for stream in ending:
+            if stream in searches:
+                self._end_search(stream)
+        if ending:
+            self._assignments.streams.forget_oldest(needed=set(self._assignments.skipped.values()))
+
+    def _search_after_restart(self, stream: Stream) -> None:
+        seen_ns = max(self._assignments.updated_ns, stream.mtime_ns)
+        self._assignments.searches[stream] = Search(seen_ns)
+        if stream.pattern and not stream.is_finished and not stream.gap:
+            idle_ns, unseen_ns = seen_ns - stream.mtime_ns, time.time_ns() - seen_ns
+            was_in_use = idle_ns < max(unseen_ns, IN_USE_NS) and not stream.is_moved and not stream.is_compressed
+            cause = f"{stream.path} was truncated or removed while no collector ran, and no copy was found"
+            self._assignments.set_gap(stream, Gap(0, stream.length, cause, may_be_longer=was_in_use))
+
+    def _continue_in_undecided_files(self) -> None:
+        assignments = self._assignments
+        if not assignments.undecided:
+            return
+        by_identity = {
+            tuple(stream.identity): stream for stream in assignments.streams if stream not in assignments.file_of
+        }
+        assignments.each(partial(self._resume, by_identity), assignments.undecided)
+
+        pairs: list[tuple[tuple[int, ...], OpenFile, Stream]] = []
+
+        def add_pairs(file: OpenFile) -> None:
+            if file.is_being_compressed(assignments.clock()):
+                return
+            needy = filter(assignments.needs_file, assignments.streams.starting_like(file))
+            pairs.extend(
+                (copies.rank(file, stream), file, stream) for stream in needy if copies.continues(file, stream)
+            )
+
+        assignments.each(add_pairs, assignments.undecided)
+        for _, file, stream in sorted(pairs, key=lambda pair: pair[0]):
+            if file in assignments.undecided and assignments.needs_file(stream):
+                assignments.each(partial(self._move, stream), [file])
+
+    def _resume(self, by_identity: dict[tuple[int, ...], Stream], file: OpenFile) -> None:
+        """Give a file the stream that it had before, if it still has that content."""
+        if stream := by_identity.get(tuple(file.identity)):
+            has_content = stream.is_archived_in(file) or stream.agrees_with(file)
+            if not (has_content and self._assignments.assign(file, stream)):
+                stream.identity = []
+
+    def _move(self, stream: Stream, file: OpenFile) -> None:
+        if self._assignments.assign(file, stream) and not file.is_listed:
+            self._assignments.release(file)  # a deleted copy hands the stream on at once
+
+    def _search_neighbours(self, streams: list[Stream]) -> None:
+        assignments = self._assignments
+        wanted = {
+            stream: assignments.searches[stream] for stream in streams if stream.pattern and not stream.is_finished
+        }
+        if not wanted:
+            return
+        oldest_ns: dict[str, int] = {}  # by folder
+        for stream in wanted:
+            folder = os.path.dirname(stream.path)
+            oldest_ns[folder] = min(oldest_ns.get(folder, time.time_ns()), stream.mtime_ns)
+
+        def may_hold_one(file: OpenFile) -> bool:
+            return any(stream in wanted for stream in assignments.streams.starting_like(file))
+
+        for folder, mtime_ns in oldest_ns.items():
+            assignments.undecided.update(
+                assignments.files.open_neighbours(folder, mtime_ns - CLOCK_STEP_NS, may_hold_one)
+            )
+        last_paths = {stream: stream.path for stream in wanted}
+        self._continue_in_undecided_files()
+        for stream, search in wanted.items():
+            copy = assignments.file_of.get(stream)
+            if copy and not copy.name.pattern and copy.name.path != last_paths[stream]:
+                self._open_later_rotations(stream, copy, os.path.dirname(last_paths[stream]), search.seen_ns)
+
+    def _open_later_rotations(self, stream: Stream, copy: OpenFile, folder: str, seen_ns: int) -> None:
+        """A log was rotated to an unlisted name. If that happened twice, no known content finds the second file."""
+        streams = self._assignments.streams
+        after_ns = seen_ns - TICK_NS
+        unknown_paths = []
+
+        def is_later_rotation(file: OpenFile) -> bool:
+            if file.mtime_ns < after_ns or not file.head()[1]:
+                return False
+            if differ_only_in_numbers(file.name.path, copy.name.path):
+                return True
+            is_new = not file.birth_ns or file.birth_ns >= after_ns
+            if is_new and not any(other.agrees_with(file) for other in streams.starting_like(file)):
+                unknown_paths.append(file.name.path)
+            return False
+
+        for file in self._assignments.files.open_neighbours(folder, after_ns, is_later_rotation):
+            file.name = Name(file.name.path, stream.label, stream.pattern)
+            self._assignments.undecided.add(file)
+        if unknown_paths:
+            self._assignments.reports.doubt(
+                f"{stream.label} was rotated to {copy.name.path}, which no pattern matches. "
+                f"If it was rotated once more, such as to {unknown_paths[0]}, add a pattern to collect those lines"
+            )
+
+    def _end_search(self, stream: Stream) -> None:
+        assignments = self._assignments
+        if stream not in assignments.file_of:
+            short_copies = assignments.each(partial(self._is_useful_short_copy, stream), assignments.undecided)
+            assignments.each(partial(self._shorten, stream), sorted(short_copies, key=OpenFile.length)[-1:])
+        assignments.searches.pop(stream, None)
+        if stream not in assignments.file_of:
+            stream.gone_at = time.time()
+            assignments.set_gap(stream, None if self._is_out_of_reach(stream) else stream.gap)
+
+    def _is_useful_short_copy(self, stream: Stream, file: OpenFile) -> bool:
+        """One that is stored and has unique content needs no stream: it is skipped, and a whole copy may still come."""
+        if not stream.starts_like(file) or file.is_being_compressed(self._assignments.clock()):
+            return False
+        is_skipped_anyway = file.length() <= stream.offset and copies.is_unique(file, stream.sampled_length(file))
+        return not is_skipped_anyway and copies.is_short_copy(file, stream)
+
+    def _shorten(self, stream: Stream, copy: OpenFile) -> None:
+        gap = Gap(copy.length(), stream.length, f"the end of {stream.path} is missing in its copy {copy.name.path}")
+        self._assignments.set_gap(stream, gap)
+        stream.shorten_to(copy)
+        self._assignments.assign(copy, stream)
+
+    def _is_out_of_reach(self, stream: Stream) -> bool:
+        """True if the file of a stream is still there, but could not be opened. That has a report of its own."""
+        with suppress(OSError):
+            status = os.stat(stream.path)
+            return [status.st_ino] == stream.identity[:1] and not self._assignments.files.has(status)
+        return False

@@ -1,0 +1,135 @@
+"""Decides about the files in which no known stream continues.
+
+Such a file is, in this order:
+
+1. skipped, if it is empty, if no pattern asks for it, or if it is an old rotated file that no pattern matches;
+2. skipped, if it provably repeats a stream;
+3. undecided for a while, if it repeats a stream without proof, because a rotation may be under way;
+4. a new stream.
+
+A skipped file is looked at again when it changes, so one that only began like another is stored from its start then.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from weakref import WeakKeyDictionary
+
+from . import copies
+from .assignments import Assignments
+from .content import OpenFile
+from .first_use import FirstUse
+from .labels import fields_of
+from .streams import Stream
+
+
+@dataclass
+class _Wait:
+    """A file that repeats a stream without proof. Until it has `length` bytes, it may be a slow copy."""
+
+    stream: Stream
+    length: int
+    since_s: float
+
+
+class Newcomers:
+    """Skips the undecided files, or gives them new streams. See `Tracker` for `destinations`."""
+
+    def __init__(self, assignments: Assignments, first_use: FirstUse, destinations: Mapping[str, str]) -> None:
+        self._assignments, self._first_use = assignments, first_use
+        self._waits = WeakKeyDictionary[OpenFile, _Wait]()
+        self._destinations = destinations
+
+    def update(self) -> None:
+        self._assignments.each(self._decide, sorted(self._assignments.undecided, key=_originals_first))
+
+    def _decide(self, file: OpenFile) -> None:
+        assignments = self._assignments
+        if file.is_being_compressed(assignments.clock()):
+            return
+        is_wanted = bool(file.name.pattern) and not self._first_use.is_unwanted(file)
+        if not file.head()[1]:
+            if file.damage and is_wanted:
+                assignments.reports.unreadable(file.name.path, file.damage)
+            assignments.skip(file)
+            return
+        similar = assignments.streams.starting_like(file)
+        if any(stream in assignments.searches and stream.agrees_with(file) for stream in similar):
+            return  # it may still become the file of that stream
+        if not is_wanted:
+            assignments.skip(file)
+        elif repeated := self._longest_repeated(file, similar):
+            self._decide_repeat(file, repeated)
+        else:
+            self._begin(file)
+
+    def _longest_repeated(self, file: OpenFile, similar: list[Stream]) -> Stream | None:
+        """The stream that has the most of a file's content. One without a file counts only if the content is unique."""
+        similar.sort(key=lambda stream: (min(stream.length, file.length()), not stream.gone_at), reverse=True)
+        for stream in similar:
+            original = self._assignments.file_of.get(stream)
+            if not original:
+                if copies.is_unique(file, file.length()) and copies.is_short_copy(file, stream):
+                    return stream
+            elif stream.agrees_with(file):
+                # The original was looked at before this file, so it may have grown since, or have been truncated.
+                if not self._assignments.follow(original):
+                    return stream
+                if original.has_end_of(file) if file.length() <= stream.length else stream.agrees_with(file):
+                    return stream
+        return None
+
+    def _decide_repeat(self, file: OpenFile, stream: Stream) -> None:
+        if stream in self._assignments.searches:
+            return
+        original = self._assignments.file_of.get(stream)
+        is_proven = self._is_proven_copy(file, stream)
+        is_longer = file.length() > stream.length
+        is_original_deleted = original is not None and original.is_deleted()
+        if is_proven and not is_longer:
+            self._assignments.skip(file, stream)
+        elif is_original_deleted and self._waited_s(file, stream) < copies.SLOW_ROTATION_S:
+            return  # the stream moves here when the original has been idle for a moment
+        elif is_proven:
+            self._begin(file, offset=stream.length)
+        elif is_longer or not original:
+            self._begin(file)
+        elif self._waited_s(file, stream) >= copies.patience_s(file):
+            if copies.is_long(file) and not copies.is_unique(file, file.length()):
+                self._assignments.reports.doubt(
+                    f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
+                    "so it is stored, too"
+                )
+            self._begin(file)
+
+    def _is_proven_copy(self, file: OpenFile, stream: Stream) -> bool:
+        if not copies.is_unique(file, min(file.length(), stream.length)):
+            return False
+        if file.compression or not file.name.is_matched:
+            return True
+        has_same_destination = self._destinations.get(file.name.pattern) == self._destinations.get(stream.pattern)
+        return has_same_destination and not copies.has_waited_for_lines(file)
+
+    def _waited_s(self, file: OpenFile, stream: Stream) -> float:
+        wait = self._waits.get(file)
+        if not wait or wait.stream is not stream:
+            wait = self._waits[file] = _Wait(stream, stream.length, file.touched_s)
+        elif file.length() < wait.length:
+            wait.since_s = file.touched_s
+        return self._assignments.clock() - wait.since_s
+
+    def _begin(self, file: OpenFile, offset: int = 0) -> None:
+        """Start a new stream. Another stream has the bytes before `offset`."""
+        start, head = file.head()
+        offset = max(offset, self._first_use.first_offset(file))
+        stream = Stream(file.name.label, start, head.decode("latin-1"), offset)
+        stream.fields = fields_of(stream.label)
+        stream.is_moved = not file.name.is_matched
+        stream.is_history = self._first_use.is_backlog(file)
+        stream.backlog_end = None if stream.is_history else 0
+        self._waits.pop(file, None)
+        self._assignments.assign(file, stream)
+
+
+def _originals_first(file: OpenFile) -> tuple[int, ...]:
+    """Of files with the same content, the one that gets the stream should be the one that is still written."""
+    return bool(file.compression), not file.name.is_matched, -file.size, file.birth_ns, file.mtime_ns

@@ -1,0 +1,79 @@
+"""The latest small changes of the state, in a form that costs the disk almost nothing.
+
+A commit of SQLite flushes at least one page, and a line a second needs two. Here a commit is appended to a file, and is
+flushed later, with others. It outlasts a kill at once, and a power failure after FLUSH_S.
+
+The file is allocated in advance, so that it can be written while the disk is full. Each frame has a length, a CRC-32
+and the next piece of one deflate stream, which shrinks a value to its difference from the previous one. Each CRC
+continues the previous one, starting from a seed, so a new seed empties the file.
+"""
+
+import os
+import struct
+import time
+import zlib
+from contextlib import suppress
+from pathlib import Path
+
+CAPACITY = 1_048_576
+FLUSH_S = 30.0
+_HEADER = struct.Struct("<II")
+_RAW_DEFLATE = -zlib.MAX_WBITS  # has no header, so the next run can continue the stream
+
+
+class RecentChanges:
+    """A file of entries, which are bytes. Raises OSError.
+
+    Attributes:
+        loaded: the entries that the previous run has written with this seed.
+    """
+
+    def __init__(self, path: Path, seed: int) -> None:
+        self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+        self._flush_at_s: float | None = None
+        self.clear(seed)
+        self.loaded = self._read()
+
+    def clear(self, seed: int) -> None:
+        self._checksum, self._end = seed, 0
+        self._compressor = zlib.compressobj(wbits=_RAW_DEFLATE)
+        with suppress(OSError):  # while the disk is full, what was allocated before must do
+            os.posix_fallocate(self._descriptor, 0, CAPACITY)
+        self._capacity = os.fstat(self._descriptor).st_size
+
+    def append(self, entry: bytes) -> bool:
+        """False if there is no room for it."""
+        piece = self._compressor.compress(entry) + self._compressor.flush(zlib.Z_SYNC_FLUSH)
+        checksum = zlib.crc32(piece, self._checksum)
+        frame = _HEADER.pack(len(piece), checksum) + piece
+        written = 0
+        if self._end + len(frame) <= self._capacity:
+            with suppress(OSError):  # a file system that copies on write has not kept the space
+                written = os.pwrite(self._descriptor, frame, self._end)
+        if written < len(frame):
+            self._compressor = zlib.compressobj(wbits=_RAW_DEFLATE)  # later pieces must not refer to this one
+            return False
+        self._checksum, self._end = checksum, self._end + written
+        self._flush_at_s = self._flush_at_s or time.monotonic() + FLUSH_S
+        return True
+
+    def flush_if_due(self) -> None:
+        if self._flush_at_s and time.monotonic() >= self._flush_at_s:
+            self._flush_at_s = None
+            os.fsync(self._descriptor)
+
+    def close(self) -> None:
+        os.close(self._descriptor)
+
+    def _read(self) -> list[bytes]:
+        data = os.pread(self._descriptor, CAPACITY, 0)
+        decompressor = zlib.decompressobj(_RAW_DEFLATE)
+        entries = []
+        while (start := self._end + _HEADER.size) <= len(data):
+            length, checksum = _HEADER.unpack_from(data, self._end)
+            piece = data[start : start + length]
+            if not length or zlib.crc32(piece, self._checksum) != checksum:
+                break
+            entries.append(decompressor.decompress(piece))
+            self._checksum, self._end = checksum, start + length
+        return entries

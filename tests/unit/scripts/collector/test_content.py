@@ -1,0 +1,158 @@
+"""A file is known by its content, whatever its name is. An error means a loss, and a warning a doubt."""
+
+import gzip
+import os
+import time
+
+import pytest
+
+
+def lines(*numbers):
+    return "".join(f"2025-11-24T08:00:00.{number + 1:03}Z INFO line {number}\n" for number in numbers)
+
+
+def stored_numbers(machine):
+    return sorted(int(text.split()[-1]) for text in machine.texts())
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    ("name", "compress"), [("app__2026-11-24_00-00-00.log", bytes), ("2026-11/x", gzip.compress), ("kept", bytes)]
+)
+def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, restarts):
+    path = machine.write(lines(0))
+    machine.start()
+    machine.run(2)
+    machine.write(compress(lines(0, 1).encode()), name)
+    path.write_text(lines(2))
+    if restarts:
+        machine.start()
+    machine.run(4)
+
+    assert [0, 1, 2] == stored_numbers(machine)
+    assert [str(path)] * 3 == [message["fields"]["log.file.path"] for message in machine.messages()]
+    assert [] == machine.reports()
+
+
+@pytest.mark.parametrize(("later", "expected", "doubts"), [("app-2.log", [0, 1, 2], 0), ("other", [0, 2], 1)])
+def test_a_second_unseen_rotation_to_an_unlisted_name_is_stored_or_named(machine, later, expected, doubts):
+    path = machine.write(lines(0))
+    machine.start("app.log")
+    machine.run(2)
+    machine.kill()
+    path.rename(machine.logs / "app-1.log")
+    machine.write(lines(1), later)
+    machine.write(lines(2))
+    machine.start("app.log")
+    machine.run(4)
+
+    assert expected == stored_numbers(machine)
+    assert [True] * doubts == [later in text for text in machine.reports()]
+
+
+def test_an_unlisted_file_with_the_same_header_is_not_collected(machine):
+    machine.write("id,name\n1,secret\n", "customers")
+    os.utime(machine.logs / "customers", (1e9, 1e9))
+    path = machine.write("id,name\n")
+    machine.start()
+    machine.run(2)
+    path.write_text("")
+    machine.run(3)
+
+    assert [] == machine.texts("secret")
+
+
+def test_a_file_that_only_began_like_another_is_stored_from_its_start(machine):
+    machine.write(lines(0, 1))
+    machine.write(lines(0), "other.log")
+    machine.start()
+    machine.run(3)
+    assert [0, 1] == stored_numbers(machine)
+    machine.write(lines(2), "other.log")
+    machine.run(2)
+
+    assert [0, 0, 1, 2] == stored_numbers(machine)
+
+
+@pytest.mark.parametrize("reason", ["was empty", "has another topic"])
+def test_an_error_log_is_no_copy_of_the_full_log(machine, reason):
+    machine.write("", "app.log")
+    machine.write("", "error.log")
+    destinations = {str(machine.logs / "error.log"): "audit"} if reason == "has another topic" else {}
+    machine.start("app.log", "error.log", tracking={"destinations": destinations})
+    machine.run(0 if destinations else 3)
+    machine.write(lines(0, 1))
+    machine.write(lines(0), "error.log")
+    machine.run(4)
+
+    assert [0, 0, 1] == stored_numbers(machine)
+
+
+def test_the_equal_output_of_a_daily_job_is_stored_each_day(machine):
+    output = "".join(f"table {number} is saved\n" for number in range(60))
+    for day in (24, 25, 26):
+        os.utime(machine.write(output, f"job-2026-11-{day}.log"), (time.time() - 27 + day,) * 2)
+        (machine.logs / f"job-2026-11-{day - 2}.log").unlink(missing_ok=True)
+        machine.start()
+        machine.run(3, 40)
+
+    assert 180 == len(machine.texts())
+    assert [] == machine.losses()
+
+
+def test_a_clean_up_and_a_job_that_overwrites_its_log_are_not_reported(machine):
+    old = machine.write(lines(0), "shop.log")
+    os.utime(old, (time.time() - 2 * 86_400,) * 2)
+    machine.start()
+    machine.run(2)
+    machine.kill()
+    old.unlink()
+    machine.start()
+    for number in (1, 2):
+        (machine.logs / "job.log").write_text(lines(number))
+        machine.run(3)
+
+    assert [0, 1, 2] == stored_numbers(machine)
+    assert [] == machine.reports()
+
+
+@pytest.mark.parametrize(("copied", "stored"), [((), [0]), ((0, 1, 2), [0, 1, 2])])
+def test_only_the_bytes_that_no_request_and_no_copy_has_are_reported_as_lost(machine, copied, stored):
+    machine.write(lines(0, 1))
+    machine.start()
+    machine.fault = "outage"
+    machine.run(2)
+    path = machine.write(lines(2, 3))
+    machine.run(1)
+    machine.write(lines(*copied), "app.log.1")
+    path.write_text("")
+    machine.run(3)
+    machine.fault = None
+    machine.run(3)
+
+    (loss,) = machine.losses()
+    assert stored == stored_numbers(machine)
+    assert f" {len(lines(0)) * (4 - len(stored))} bytes" in loss
+
+
+def test_an_unreadable_file_is_stored_once_as_a_warning(machine):
+    os.mkfifo(machine.logs / "app.log")
+    machine.start()
+    machine.run(3, 1_000)
+
+    assert [True] == ["app.log" in text for text in machine.doubts()]
+
+
+@pytest.mark.parametrize(("ago_s", "expected"), [(0, [2, 3]), (3_600, [1, 2, 3])])
+def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expected):
+    os.utime(machine.write(lines(0), "old.log"), (1e9, 1e9))
+    machine.write(lines(1))
+    for number in (2, 3):
+        machine.start(tracking={"since": {str(machine.logs / "*.log"): time.time() - ago_s}})
+        machine.run(2)
+        machine.kill()
+        machine.write(lines(number), "old.log")
+    machine.start()
+    machine.run(2)
+
+    assert expected == stored_numbers(machine)

@@ -1,0 +1,126 @@
+"""The collector does not keep a disk full, and hardly writes to it."""
+
+import os
+import sqlite3
+from contextlib import closing, suppress
+from pathlib import Path
+
+from scripts.client.collector import recent, state
+from scripts.client.collector.reports import Reports
+from scripts.client.collector.state import State
+
+
+def held_files(machine):
+    """The names of the deleted logs that are still open."""
+    targets = []
+    for link in Path("/proc/self/fd").iterdir():
+        with suppress(OSError):
+            targets.append(link.readlink())
+    return sorted(path.name.split()[0] for path in targets if path.parent == machine.logs and "(deleted)" in path.name)
+
+
+def test_deleted_files_that_are_stored_or_unwanted_are_closed_in_an_outage(machine):
+    os.utime(history := machine.write("old\n", "app.log.1"), (1e9, 1e9))
+    done = machine.write("done\n", "done.log")
+    machine.start()
+    machine.run(2)
+    machine.fault = "outage"
+    unsent = machine.write("unsent\n")
+    machine.run(1)
+    for path in (history, done, unsent):
+        path.unlink()
+    machine.run(3)
+
+    assert ["app.log"] == held_files(machine)
+
+
+def test_beyond_the_budget_the_oldest_deleted_file_is_given_up_and_reported(machine, capsys):
+    machine.write("first\n")
+    machine.start(tracking={"deleted_bytes": 250_000})
+    machine.fault = "outage"
+    machine.run(1)
+    for age, name in enumerate("cba"):
+        os.utime(path := machine.write(f"{name * 99}\n" * 1_000, f"{name}.log"), (1e9 - age, 1e9 - age))
+        machine.run(1)
+        path.unlink()
+    machine.run(3, 10)
+    assert ["b.log", "c.log"] == held_files(machine)
+    assert "a.log" in capsys.readouterr().err
+    machine.fault = None
+    machine.run(4)
+
+    (loss,) = machine.losses()
+    assert "a.log" in loss
+    assert "100000 bytes" in loss
+    assert 2_001 == len(machine.texts())
+    assert [] == held_files(machine)
+
+
+def test_a_line_a_second_adds_a_few_hundred_bytes_to_the_state(machine):
+    machine.write(
+        "".join(f"2025-11-24T07:00:{number:02}.001Z INFO order {number} was shipped\n" for number in range(50))
+    )
+    machine.start()
+    machine.run(2)
+    files = sorted(machine.state_file.parent.iterdir())
+    before = [path.read_bytes().rstrip(b"\0") for path in files]
+    for second in range(20):
+        machine.write(f"2025-11-24T08:00:{second:02}.001Z INFO order {second} was shipped\n")
+        machine.run(2, 0.5)
+
+    after = [path.read_bytes().rstrip(b"\0") for path in files]
+    changed = [
+        (path.name, len(new) - len(old)) for path, old, new in zip(files, before, after, strict=True) if old != new
+    ]
+    assert ["state.recent"] == [name for name, _ in changed]
+    assert changed[0][1] < 20 * 400
+
+
+def test_every_commit_outlasts_a_kill_also_when_the_recent_changes_are_full(tmp_path, monkeypatch):
+    monkeypatch.setattr(recent, "CAPACITY", 300)
+    for run in range(12):
+        with closing(State(tmp_path)) as saved:
+            assert (run and [run - 1] * 2) == saved.load("run", 0)
+            assert [] == saved.load_all("deleted")
+            for value in range(run + 1):
+                saved.set("deleted", "x" if value < run else None)
+                saved.set("run", [run, value])
+                saved.commit()
+
+
+def test_a_torn_commit_is_left_out(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        for value in range(3):
+            saved.set("value", value)
+            saved.commit()
+    path = tmp_path / "state.recent"
+    path.write_bytes(path.read_bytes().rstrip(b"\0")[:-6])
+
+    with closing(State(tmp_path)) as saved:
+        assert 1 == saved.load("value")
+
+
+def test_commits_go_on_while_sqlite_has_no_room(tmp_path, monkeypatch):
+    def fail(*_):
+        raise sqlite3.OperationalError("database or disk is full")
+
+    with closing(State(tmp_path)) as saved:
+        saved.commit()
+    monkeypatch.setattr(State, "_checkpoint", fail)
+    for run in range(3):
+        with closing(State(tmp_path)) as saved:
+            assert run == saved.load("runs", 0)
+            saved.set("runs", run + 1)
+            saved.commit()
+
+
+def test_only_a_reboot_without_a_stop_is_a_doubt(tmp_path, monkeypatch):
+    monkeypatch.setattr(state, "BOOT_ID", boot_id := tmp_path / "boot_id")
+    has_doubt = []
+    for boot, end in (("a", State.commit), ("a", State.finish), ("b", State.commit), ("c", State.commit)):
+        boot_id.write_text(boot)
+        with closing(State(tmp_path)) as saved:
+            has_doubt.append(not Reports(saved).is_drained())
+            end(saved)
+
+    assert [False, False, False, True] == has_doubt
