@@ -1,5 +1,6 @@
 """Keeps the listed files open, so that they stay readable when they are renamed or deleted."""
 
+import fcntl
 import os
 import resource
 import stat
@@ -90,6 +91,8 @@ class OpenFiles:
         descriptor = os.open(name.path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY)
         file = None
         try:
+            with suppress(OSError):  # only its owner may spare the disk a new access time after each read
+                fcntl.fcntl(descriptor, fcntl.F_SETFL, os.O_NONBLOCK | os.O_NOATIME)
             if os.path.samestat(status, os.fstat(descriptor)):
                 file = OpenFile(descriptor, name, self._clock())
                 self._files[file.key] = file

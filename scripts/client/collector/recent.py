@@ -60,7 +60,7 @@ class RecentChanges:
     def flush_if_due(self) -> None:
         if self._flush_at_s and time.monotonic() >= self._flush_at_s:
             self._flush_at_s = None
-            os.fsync(self._descriptor)
+            os.fdatasync(self._descriptor)
 
     def close(self) -> None:
         os.close(self._descriptor)
