@@ -595,7 +595,7 @@ ROUTES: Mapping[str, Route] = {
             "ingest",
             "Store a log file, JSON records or a form; the format is detected",
             {200: {JSON: ingest.IngestCount}},
-            _WRITE_FAILS,
+            (*_WRITE_FAILS, 414),
             {TEXT: Annotated[Any, Meta(description="Any media type is accepted", examples=["ERROR disk full"])]},
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
@@ -620,7 +620,7 @@ ROUTES: Mapping[str, Route] = {
             "collect",
             "Store chunks of growing files exactly once, for `threefold collect`",
             {200: {JSON: collect.CollectResult}},
-            _WRITE_FAILS,
+            (*_WRITE_FAILS, 414),
             {JSON: CollectRequest},
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
