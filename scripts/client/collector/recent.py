@@ -1,7 +1,7 @@
 """The latest small changes of the state, in a form that costs the disk almost nothing.
 
-A commit of SQLite flushes at least one page, and a line a second needs two. Here a commit is appended to a file, and is
-flushed later, with others. It outlasts a kill at once, and a power failure after FLUSH_S.
+A commit of SQLite flushes at least one page, and a line a second needs two. Here a commit is appended to a file, so it
+outlasts a kill at once. It outlasts a power failure when the kernel has flushed it, by default within 35 s.
 
 The file is allocated in advance, so that it can be written while the disk is full. Each frame has a length, a CRC-32
 and the next piece of one deflate stream, which shrinks a value to its difference from the previous one. Each CRC
@@ -16,23 +16,33 @@ from contextlib import suppress
 from pathlib import Path
 
 CAPACITY = 1_048_576
-FLUSH_S = 30.0
+FLUSH_S = 300.0  # in case the kernel is told to wait longer; a flush at its pace would double the writes
 _HEADER = struct.Struct("<II")
 _RAW_DEFLATE = -zlib.MAX_WBITS  # has no header, so the next run can continue the stream
 
 
 class RecentChanges:
-    """A file of entries, which are bytes. Raises OSError.
-
-    Attributes:
-        loaded: the entries that the previous run has written with this seed.
-    """
+    """A file of entries, which are bytes. Call `read` first. Raises OSError."""
 
     def __init__(self, path: Path, seed: int) -> None:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         self._flush_at_s: float | None = None
+        self._checksum, self._end = seed, 0  # of the last frame
         self.clear(seed)
-        self.loaded = self._read()
+
+    def read(self) -> list[bytes]:
+        """The entries that earlier runs have written with this seed. Further ones are appended after them."""
+        data = os.pread(self._descriptor, CAPACITY, 0)
+        decompressor = zlib.decompressobj(_RAW_DEFLATE)
+        entries = []
+        while (start := self._end + _HEADER.size) <= len(data):
+            length, checksum = _HEADER.unpack_from(data, self._end)
+            piece = data[start : start + length]
+            if not length or zlib.crc32(piece, self._checksum) != checksum:
+                break
+            entries.append(decompressor.decompress(piece))
+            self._checksum, self._end = checksum, start + length
+        return entries
 
     def clear(self, seed: int) -> None:
         self._checksum, self._end = seed, 0
@@ -64,16 +74,3 @@ class RecentChanges:
 
     def close(self) -> None:
         os.close(self._descriptor)
-
-    def _read(self) -> list[bytes]:
-        data = os.pread(self._descriptor, CAPACITY, 0)
-        decompressor = zlib.decompressobj(_RAW_DEFLATE)
-        entries = []
-        while (start := self._end + _HEADER.size) <= len(data):
-            length, checksum = _HEADER.unpack_from(data, self._end)
-            piece = data[start : start + length]
-            if not length or zlib.crc32(piece, self._checksum) != checksum:
-                break
-            entries.append(decompressor.decompress(piece))
-            self._checksum, self._end = checksum, start + length
-        return entries

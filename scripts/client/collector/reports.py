@@ -8,7 +8,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from .recent import FLUSH_S
 from .source import SERVICE, Batch, Source, entries_chunk
 from .state import State
 
@@ -38,7 +37,7 @@ class Reports(Source):
         self._lock = threading.Lock()
         self.has_failures = False
         if state.may_lack_commits:
-            self.doubt(f"the machine went down while the collector ran, so its last {FLUSH_S:g} s may be stored twice")
+            self.doubt("the machine went down while the collector ran, so its last lines may be stored twice")
 
     def loss(self, text: str) -> None:
         """Print and store an error: something is known to be missing."""

@@ -35,20 +35,16 @@ class State:
         self.folder = folder
         self._lock = threading.Lock()
         self._changes: dict[str, Any] = {}
-        self._not_in_sqlite: dict[str, str] = {}  # as JSON; "null" deletes
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
         self._db, self._saved = _open_sqlite(folder, lock_s)
         try:
             self._recent = RecentChanges(folder / "state.recent", self.load("seed", 0))
+            recent_values = _replayed(self._recent.read())
         except OSError as error:
             self._db.close()
             raise StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state") from error
-        for entry in self._recent.loaded:
-            changes = json.loads(entry)
-            self._saved |= changes
-            self._not_in_sqlite |= {name: json.dumps(value) for name, value in changes.items()}
-        self._recent.loaded.clear()
-        self._saved = {name: value for name, value in self._saved.items() if value is not None}
+        self._not_in_sqlite = {name: _as_json(value) for name, value in recent_values.items()}  # "null" deletes
+        self._saved = {name: value for name, value in (self._saved | recent_values).items() if value is not None}
         boot_id = _boot_id()
         self.may_lack_commits = self.load("running in boot", boot_id) != boot_id
         self.set("running in boot", boot_id)
@@ -69,7 +65,7 @@ class State:
     def commit(self) -> None:
         """Save all changes or none, so that they outlast a kill. After a StateError, the next commit includes them."""
         with self._lock:
-            texts = {name: json.dumps(value, separators=(",", ":")) for name, value in self._changes.items()}
+            texts = {name: _as_json(value) for name, value in self._changes.items()}
             try:
                 if texts:
                     self._save(texts)
@@ -99,8 +95,15 @@ class State:
                 raise
 
     def _append(self, texts: dict[str, str]) -> bool:
-        members = ",".join(f"{json.dumps(name)}:{text}" for name, text in texts.items())
-        if not self._recent.append(f"{{{members}}}".encode()):
+        """An entry has the new values, and for the objects that an earlier entry has, only the changed members."""
+        values, members = {}, {}
+        for name, text in texts.items():
+            earlier, value = json.loads(self._not_in_sqlite.get(name, "null")), json.loads(text)
+            if isinstance(earlier, dict) and isinstance(value, dict) and earlier.keys() == value.keys():
+                members[name] = {key: value[key] for key in value if value[key] != earlier[key]}
+            else:
+                values[name] = value
+        if not self._recent.append(_as_json([values, members]).encode()):
             return False
         self._not_in_sqlite |= texts
         return True
@@ -141,6 +144,20 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
         db.close()
         raise StateError(f"{path} was written by a newer release; upgrade this collector")
     return db, values
+
+
+def _replayed(entries: list[bytes]) -> dict[str, Any]:
+    """The latest value of each name in the entries of `State._append`."""
+    latest: dict[str, Any] = {}
+    for values, members in map(json.loads, entries):
+        latest |= values
+        for name, changed in members.items():
+            latest[name] |= changed
+    return latest
+
+
+def _as_json(value: Any) -> str:
+    return json.dumps(value, separators=(",", ":"))
 
 
 def _boot_id() -> str:

@@ -80,11 +80,11 @@ def test_every_commit_outlasts_a_kill_also_when_the_recent_changes_are_full(tmp_
     monkeypatch.setattr(recent, "CAPACITY", 300)
     for run in range(12):
         with closing(State(tmp_path)) as saved:
-            assert (run and [run - 1] * 2) == saved.load("run", 0)
+            assert (run and {"run": run - 1, "value": run - 1}) == saved.load("run", 0)
             assert [] == saved.load_all("deleted")
             for value in range(run + 1):
                 saved.set("deleted", "x" if value < run else None)
-                saved.set("run", [run, value])
+                saved.set("run", {"run": run, "value": value})
                 saved.commit()
 
 
