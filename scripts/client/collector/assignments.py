@@ -111,7 +111,7 @@ class Assignments:
             self.close(file)
         elif file.is_deleted() and file not in self.deleted:
             self.deleted[file] = stream
-            self._search(stream)
+            self.searches[stream] = Search(self.updated_ns)
 
     def is_abandoned(self, file: OpenFile) -> bool:
         """True if no pattern lists a file, and it has been idle for long enough."""
@@ -128,7 +128,7 @@ class Assignments:
         was_in_use = not stream.is_moved and idle_s < max(unseen_s, IN_USE_S)
         stream.identity = []
         file.old_bytes = 0  # what it holds now was not there when it was opened
-        cause = f"{stream.path} was truncated, and no copy was found"
+        cause = f"{stream.path} was truncated, and no whole copy was found"
         self.lose_file(file, Gap(0, stream.length, cause, may_be_longer=was_in_use))
 
     def lose_file(self, file: OpenFile, gap: Gap | None) -> None:
@@ -137,7 +137,7 @@ class Assignments:
         del self.file_of[stream]
         self.deleted.pop(file, None)
         self.set_gap(stream, gap)
-        self._search(stream)
+        self.searches[stream] = Search(self.updated_ns)
 
     def set_gap(self, stream: Stream, gap: Gap | None) -> None:
         stream.gap = gap
@@ -161,11 +161,6 @@ class Assignments:
         self.skipped.pop(file, None)
         self.deleted.pop(file, None)
         self.files.close(file)
-
-    def _search(self, stream: Stream) -> None:
-        self.searches[stream] = Search(self.updated_ns)
-        for file in self.each(stream.starts_like, self.skipped):
-            self.reconsider(file)
 
     def _save(self, file: OpenFile, stream: Stream) -> None:
         if stream.path and stream.path != file.name.path:

@@ -1,9 +1,11 @@
-"""All streams that the collector knows: saved in the state, and found by their first line."""
+"""All streams that the collector knows: saved in the state, and found by their first bytes."""
 
+import os
+from bisect import bisect_left, insort
 from collections.abc import Container, Iterator
 from typing import Any
 
-from .content import SAMPLE_BYTES, OpenFile
+from .content import OpenFile
 from .listing import unrotated
 from .state import State
 from .streams import Gap, Mark, Stream
@@ -23,8 +25,8 @@ class Catalog:
     def __init__(self, state: State) -> None:
         self._state = state
         self._by_id: dict[str, Stream] = {}
-        self._by_first_line: dict[str, dict[Stream, None]] = {}  # "" has those whose first line is unfinished
-        self._first_lines: dict[Stream, str] = {}
+        self._by_head: list[tuple[str, str]] = []  # the head and the id of each, sorted
+        self._indexed_heads: dict[Stream, str] = {}
         contexts = {context["id"]: context for context in state.load_all("context ")}
         for saved in state.load_all("stream "):
             self._index(_loaded(saved | contexts.get(saved["id"], {})))
@@ -37,11 +39,10 @@ class Catalog:
 
     def starting_like(self, file: OpenFile) -> list[Stream]:
         """The streams that start with the same bytes as a file."""
-        if first_line := _first_line(file.head()[1].decode("latin-1")):
-            candidates = [*self._by_first_line.get(first_line, ()), *self._by_first_line.get("", ())]
-        else:
-            candidates = list(self)
-        return [stream for stream in candidates if stream.starts_like(file)]
+        start, sample = file.head()
+        head = sample.decode("latin-1")
+        ids = [*self._ids_that_extend(head), *self._ids_that_begin(head)] if head else []
+        return [stream for stream in map(self._by_id.__getitem__, ids) if stream.start == start]
 
     def save(self, stream: Stream) -> None:
         """Add a stream, or note that it has changed."""
@@ -61,18 +62,32 @@ class Catalog:
             self._state.set(f"stream {stream.id}", None)
             self._state.set(f"context {stream.id}", None)
 
+    def _ids_that_extend(self, head: str) -> list[str]:
+        """The streams whose head starts with this one. No character of Latin-1 is as high as U+0100."""
+        first, end = bisect_left(self._by_head, (head,)), bisect_left(self._by_head, (f"{head}\u0100",))
+        return [stream_id for _, stream_id in self._by_head[first:end]]
+
+    def _ids_that_begin(self, head: str) -> Iterator[str]:
+        """The streams whose head is a shorter start of this one. They sort before it, with others between them."""
+        end = bisect_left(self._by_head, (head,))
+        while end:
+            earlier, stream_id = self._by_head[end - 1]
+            if head.startswith(earlier):
+                yield stream_id
+                end -= 1
+            else:
+                shared = os.path.commonprefix([head, earlier])  # noqa: RUF071 (these are no paths)
+                end = bisect_left(self._by_head, (f"{shared}\0",))
+
     def _index(self, stream: Stream) -> None:
-        self._unindex(stream)
-        self._by_id[stream.id] = stream
-        self._first_lines[stream] = first_line = _first_line(stream.head)
-        self._by_first_line.setdefault(first_line, {})[stream] = None
+        if self._indexed_heads.get(stream) != stream.head:
+            self._unindex(stream)
+            self._by_id[stream.id], self._indexed_heads[stream] = stream, stream.head
+            insort(self._by_head, (stream.head, stream.id))
 
     def _unindex(self, stream: Stream) -> None:
-        first_line = self._first_lines.pop(stream, None)
-        if first_line is not None:
-            del self._by_first_line[first_line][stream]
-            if not self._by_first_line[first_line]:
-                del self._by_first_line[first_line]
+        if stream in self._indexed_heads:
+            del self._by_head[bisect_left(self._by_head, (self._indexed_heads.pop(stream), stream.id))]
 
 
 def _loaded(saved: dict[str, Any]) -> Stream:
@@ -83,9 +98,3 @@ def _loaded(saved: dict[str, Any]) -> Stream:
     stream.marks = [Mark(*mark) for mark in stream.marks]
     stream.gap = Gap(*stream.gap) if stream.gap else None
     return stream
-
-
-def _first_line(head: str) -> str:
-    """The part of a head that cannot change as its file grows; "" if the first line may still get longer."""
-    line, line_end, _ = head.partition("\n")
-    return line + line_end if line_end or len(line) >= SAMPLE_BYTES else ""

@@ -98,12 +98,12 @@ class OpenFile:
             return os.fstat(self._descriptor).st_blocks * 512
         return 0
 
-    def file_system_bytes(self) -> int:
-        """The capacity of its file system; 0 if that is unknown."""
+    def file_system_bytes(self) -> tuple[int, int]:
+        """The capacity of its file system, and how much of that is free; both 0 if that is unknown."""
         with suppress(OSError):
             status = os.fstatvfs(self._descriptor)
-            return status.f_blocks * status.f_frsize
-        return 0
+            return status.f_blocks * status.f_frsize, status.f_bavail * status.f_frsize
+        return 0, 0
 
     def is_being_compressed(self, now_s: float) -> bool:
         """True if it may be an archive that is not complete yet."""

@@ -45,5 +45,6 @@ class DeletedFiles:
     def _budget_of(self, file: OpenFile) -> float:
         if self._budget_bytes is not None:
             return self._budget_bytes
-        capacity = file.file_system_bytes()
-        return min(DEFAULT_BYTES, DEFAULT_SHARE * capacity) if capacity else DEFAULT_BYTES
+        capacity, free = file.file_system_bytes()
+        # Whoever deletes logs on a full disk needs the space, and so does the state if the collector is to go on.
+        return min(DEFAULT_BYTES, DEFAULT_SHARE * capacity, free) if capacity else DEFAULT_BYTES

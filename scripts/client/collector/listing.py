@@ -16,7 +16,7 @@ from .reports import Reports
 
 RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within the same tick of its clock
 MAX_ENTRIES = 100_000  # limit on the files in and below a folder that the search for a copy looks at
-MAX_NEIGHBOURS = 1_000  # limit on those among them that it reads; the ones that changed last
+MAX_NEIGHBOURS = 10_000  # limit on those among them that it reads; the ones that changed last
 
 _Entries = list[os.DirEntry[str]]
 _COMPRESSION = re.compile(r"\.(?:gz|bz2|xz|zst)$")
@@ -148,8 +148,9 @@ def has_rotated_name(path: str) -> bool:
     return unrotated(name) != name
 
 
-def differ_only_in_numbers(path: str, other: str) -> bool:
-    return re.sub(r"\d+", "0", uncompressed(path)) == re.sub(r"\d+", "0", uncompressed(other))
+def without_numbers(path: str) -> str:
+    """What `app-1.log` and `app-2.log.gz` have in common."""
+    return re.sub(r"\d+", "0", uncompressed(path))
 
 
 def _matches_path(pattern: str, path: str) -> bool:

@@ -5,6 +5,7 @@ It looks among the listed files without a stream, and then among the neighbours 
 
 import os
 import time
+from collections.abc import Container
 from contextlib import suppress
 from functools import partial
 
@@ -12,7 +13,7 @@ from . import copies
 from .assignments import Assignments, Search
 from .content import OpenFile
 from .copies import SECOND_NS
-from .listing import Name, differ_only_in_numbers
+from .listing import Name, without_numbers
 from .streams import Gap, Stream
 
 SEARCH_S = 2.0  # how long a stream is searched for before it is gone
@@ -32,6 +33,9 @@ class MissingStreams:
 
     def update(self) -> None:
         searches = self._assignments.searches
+        if any(search.ends_s is None for search in searches.values()):
+            for file in self._assignments.each(partial(self._may_hold, searches), self._assignments.skipped):
+                self._assignments.reconsider(file)
         self._continue_in_undecided_files()
         now_s = self._assignments.clock()
         starting = [stream for stream, search in searches.items() if search.ends_s is None]
@@ -101,42 +105,51 @@ class MissingStreams:
             folder = os.path.dirname(stream.path)
             oldest_ns[folder] = min(oldest_ns.get(folder, time.time_ns()), stream.mtime_ns)
 
-        def may_hold_one(file: OpenFile) -> bool:
-            return any(stream in wanted for stream in assignments.streams.starting_like(file))
-
+        may_hold_one = partial(self._may_hold, wanted)
         for folder, mtime_ns in oldest_ns.items():
             assignments.undecided.update(
                 assignments.files.open_neighbours(folder, mtime_ns - CLOCK_STEP_NS, may_hold_one)
             )
         last_paths = {stream: stream.path for stream in wanted}
         self._continue_in_undecided_files()
-        for stream, search in wanted.items():
-            copy = assignments.file_of.get(stream)
-            if copy and not copy.name.pattern and copy.name.path != last_paths[stream]:
-                self._open_later_rotations(stream, copy, os.path.dirname(last_paths[stream]), search.seen_ns)
 
-    def _open_later_rotations(self, stream: Stream, copy: OpenFile, folder: str, seen_ns: int) -> None:
-        """A log was rotated to an unlisted name. If that happened twice, no known content finds the second file."""
-        streams = self._assignments.streams
-        after_ns = seen_ns - TICK_NS
+        rotated: dict[str, list[Stream]] = {}  # by the folder that they have left
+        for stream, last_path in last_paths.items():
+            if (
+                stream.path != last_path
+                and stream in assignments.file_of
+                and not assignments.file_of[stream].name.pattern
+            ):
+                rotated.setdefault(os.path.dirname(last_path), []).append(stream)
+        for folder, moved in rotated.items():
+            self._open_later_rotations(folder, moved, min(wanted[stream].seen_ns for stream in moved) - TICK_NS)
+
+    def _may_hold(self, streams: Container[Stream], file: OpenFile) -> bool:
+        return any(stream in streams for stream in self._assignments.streams.starting_like(file))
+
+    def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
+        """Logs were rotated to unlisted names. If that happened twice, no known content finds the second file."""
+        assignments = self._assignments
+        by_form = {without_numbers(stream.path): stream for stream in rotated}
         unknown_paths = []
 
         def is_later_rotation(file: OpenFile) -> bool:
             if file.mtime_ns < after_ns or not file.head()[1]:
                 return False
-            if differ_only_in_numbers(file.name.path, copy.name.path):
+            if without_numbers(file.name.path) in by_form:
                 return True
             is_new = not file.birth_ns or file.birth_ns >= after_ns
-            if is_new and not any(other.agrees_with(file) for other in streams.starting_like(file)):
+            if is_new and not any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
                 unknown_paths.append(file.name.path)
             return False
 
-        for file in self._assignments.files.open_neighbours(folder, after_ns, is_later_rotation):
-            file.name = Name(file.name.path, stream.label, stream.pattern)
-            self._assignments.undecided.add(file)
+        for file in assignments.files.open_neighbours(folder, after_ns, is_later_rotation):
+            earlier = by_form[without_numbers(file.name.path)]
+            file.name = Name(file.name.path, earlier.label, earlier.pattern)
+            assignments.undecided.add(file)
         if unknown_paths:
-            self._assignments.reports.doubt(
-                f"{stream.label} was rotated to {copy.name.path}, which no pattern matches. "
+            assignments.reports.doubt(
+                f"{rotated[0].label} was rotated to {rotated[0].path}, which no pattern matches. "
                 f"If it was rotated once more, such as to {unknown_paths[0]}, add a pattern to collect those lines"
             )
 

@@ -2,9 +2,17 @@
 
 import gzip
 import os
+import random
 import time
+from collections import Counter
+from contextlib import closing
+from types import SimpleNamespace
 
 import pytest
+
+from scripts.client.collector.catalog import Catalog
+from scripts.client.collector.state import State
+from scripts.client.collector.streams import Stream
 
 
 def lines(*numbers):
@@ -156,3 +164,16 @@ def test_since_skips_older_files_at_the_first_start_only(machine, ago_s, expecte
     machine.run(2)
 
     assert expected == stored_numbers(machine)
+
+
+def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
+    chance = random.Random(1)
+    heads = ["".join(chance.choices("a\n\0\xff", k=chance.randint(1, 5))) for _ in range(300)]
+    with closing(State(tmp_path)) as state:
+        catalog = Catalog(state)
+        for head in heads:
+            catalog.save(Stream("label", 0, head, 0))
+
+    for head in heads:
+        file = SimpleNamespace(head=lambda head=head: (0, head.encode("latin-1")))
+        assert Counter(stream for stream in catalog if stream.starts_like(file)) == Counter(catalog.starting_like(file))

@@ -4,6 +4,7 @@ import os
 import sqlite3
 from contextlib import closing, suppress
 from pathlib import Path
+from types import SimpleNamespace
 
 from scripts.client.collector import recent, state
 from scripts.client.collector.reports import Reports
@@ -124,3 +125,17 @@ def test_only_a_reboot_without_a_stop_is_a_doubt(tmp_path, monkeypatch):
             end(saved)
 
     assert [False, False, False, True] == has_doubt
+
+
+def test_by_default_a_full_disk_gets_back_the_space_of_unsent_files(machine, monkeypatch):
+    machine.start()
+    machine.is_disk_full = True
+    path = machine.write("unsent\n")
+    machine.run(1)
+    path.unlink()
+    machine.run(3, 10)
+    assert ["app.log"] == held_files(machine)
+    monkeypatch.setattr("os.fstatvfs", lambda _: SimpleNamespace(f_blocks=10**9, f_frsize=4_096, f_bavail=0))
+    machine.run(1)
+
+    assert [] == held_files(machine)
