@@ -1,4 +1,4 @@
-"""The collector's rate, its memory, also in an outage, and its CPU time while 100 files are idle.
+"""The collector's rate, its memory, also in an outage, its CPU time while 100 files are idle, and its writes to disk.
 
 python -m tests.bench.collect [NODES]
 """
@@ -20,7 +20,7 @@ from tests.support import commands
 from tests.support.clusters import running_cluster
 from tests.support.collecting import FULL, LIGHT, collecting
 
-LINES, IDLE_S = 200_000, 20
+LINES, IDLE_S, SLOW_LINES = 200_000, 20, 180
 FORMATS = {
     "access": '10.0.0.7 - - [%d/%b/%Y:%H:%M:%S +0000] "GET /orders/# HTTP/1.1" 200 512 "-" "curl/8.5.0"\n',
     "text": "%Y-%m-%dT%H:%M:%SZ INFO order # was shipped to the warehouse\n",
@@ -68,6 +68,20 @@ def idle(cluster, folder, program):
         return f"{(cpu_s(pid) - before_s) / IDLE_S:.4f} cores, {peak_mb(pid):.0f} MB"
 
 
+def slow_log(cluster, folder, program):
+    """One line a second. The kernel counts each page that the collector makes dirty."""
+    pattern = write_logs(folder, "text", 1, 100)
+    with collecting(folder, "--url", commands.url(cluster), pattern, program=program) as collector:
+        time.sleep(5)
+        process = psutil.Process(collector.process.pid)
+        before = process.io_counters().write_bytes
+        for number in range(SLOW_LINES):
+            with (folder / "app0.log").open("a") as file:
+                file.write(time.strftime(FORMATS["text"], time.gmtime()).replace("#", str(number)))
+            time.sleep(1)
+        return f"{(process.io_counters().write_bytes - before) / SLOW_LINES * 86_400 / 1e6:.0f} MB a day"
+
+
 def outage(_cluster, folder, program):
     """Files have a backlog, and syslog is sent until the collector blocks it."""
     (absent, address), pattern = free_addresses(2), write_logs(folder, "text", 20, LINES)
@@ -84,6 +98,6 @@ if __name__ == "__main__":
         tempfile.TemporaryDirectory() as scratch,
         running_cluster(Path(scratch), engine="embedded", nodes=nodes) as running,
     ):
-        for measure, variant in (*((rate, form) for form in FORMATS), (idle, LIGHT), (outage, FULL)):
+        for measure, variant in (*((rate, form) for form in FORMATS), (idle, LIGHT), (slow_log, LIGHT), (outage, FULL)):
             name = f"{measure.__name__} {variant}"
             click.echo(f"{name}: {measure(running, Path(scratch, name), variant)}")

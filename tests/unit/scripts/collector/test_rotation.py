@@ -90,6 +90,29 @@ def test_random_rotations_kills_and_outages(machine, seed):
     assert [] == machine.losses()
 
 
+@pytest.mark.needs("logrotate")
+@pytest.mark.parametrize("method", ["copytruncate", "create", "renamecopy\ncreate"])
+def test_real_logrotate_compresses_twice_in_an_outage(machine, tmp_path, method):
+    """The collector sees each plain copy, and keeps it open, before its archive exists."""
+    (settings := tmp_path / "logrotate.conf").write_text(
+        f"{machine.logs}/app.log {{\nrotate 7\n{method}\ncompress\ndelaycompress\n}}\n"
+    )
+    settings.chmod(0o600)
+    machine.start()
+    machine.fault = "outage"
+    written = []
+    for number in range(4):
+        written.append(f"2025-11-24T08:00:00.123Z INFO line {number}")
+        machine.write(f"{written[-1]}\n")
+        machine.run(1)
+        subprocess.run(["logrotate", "--force", "--state", tmp_path / "logrotate.state", settings], check=True)
+        machine.run(1)
+    machine.fault = None
+    machine.run()
+
+    assert (written, []) == (machine.texts(), machine.reports())
+
+
 def zstd(data):
     return subprocess.check_output(["zstd"], input=data)
 
