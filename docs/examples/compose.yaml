@@ -1,5 +1,5 @@
 # docker compose --file docs/examples/compose.yaml up --build
-# Three hosts. Hazelcast needs IP addresses, so the network has fixed ones. The image has a health check.
+# Three hosts; compose-one-host.yaml has one. Hazelcast needs IP addresses, so the network has fixed ones.
 name: threefold
 
 x-host: &host
@@ -18,7 +18,7 @@ services:
   host1:
     <<: *host
     pull_policy: build
-    build: { context: ../.., dockerfile: docs/examples/Dockerfile }
+    build: { context: ../.., dockerfile: docs/examples/Dockerfile, args: { JAVA: "yes" } }
     command: ["scripts.cli", "serve", "--host", "172.30.0.11", "--peers", "172.30.0.11,172.30.0.12,172.30.0.13"]
     volumes: ["./config.toml:/etc/threefold/config.toml:ro", "data1:/data"]
     ports: ["127.0.0.1:5000:5000"]

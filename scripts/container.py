@@ -1,0 +1,95 @@
+"""The command `threefold` in the image: the command line, with the defaults that a container needs.
+
+The defaults are set here and not by the image's variables, because variables would override a mounted config.toml.
+"""
+
+# ruff: noqa: E402
+from common import startup
+
+startup.stop_early_as_init()
+startup.speed_up_imports()
+
+import os
+import runpy
+import sys
+from collections.abc import Mapping
+from pathlib import Path
+
+from common import config, process
+from common.cluster.roster import FIRST_PORT
+from common.errors import ConfigError
+from common.files import read_text
+
+DATA = "/data"
+HEALTH = "health"  # the command of the image's health check
+MODULES = ("facade", "nodes", "registry")  # and any name with a dot, such as scripts.cli
+TOKEN, TOKEN_FILE = "FACADE_TOKEN", "FACADE_TOKEN_FILE"
+OPTIONS = ("--url", "--ca-file", "--token", "--data", "--config", "--engine", "--output", "-o")  # before a command
+INIT_ARGUMENTS = Path("/proc/1/cmdline")
+
+
+def run() -> None:
+    """Run a command of `threefold`, the health check, or a module as `python -m` would."""
+    arguments = sys.argv[1:]
+    if arguments[:1] == ["threefold"]:
+        del arguments[0]
+    if os.environ.get(TOKEN_FILE):
+        os.environ[TOKEN] = _read_token(os.environ[TOKEN_FILE])
+    if arguments and is_module(arguments[0]):
+        os.execv(sys.executable, [sys.executable, "-m", *arguments])  # noqa: S606 (no shell, so signals reach it)
+    os.environ |= defaults(arguments, os.environ)
+    if arguments[:1] != [HEALTH]:
+        _run_module("scripts.cli", arguments)
+    elif not _is_collector():  # that has no port to ask
+        _run_module("scripts.launcher.ping", arguments[1:])
+
+
+def is_module(word: str) -> bool:
+    """True if the first argument of a container names a module, as it had to in the image of 0.4.0."""
+    return word in MODULES or ("." in word and not word.startswith("-"))
+
+
+def defaults(arguments: list[str], environ: Mapping[str, str]) -> dict[str, str]:
+    """The variables that give a command the defaults of the image, for the settings that the user has left out."""
+    command = _command_in(arguments)
+    if command == "collect":
+        return {"XDG_STATE_HOME": environ.get("XDG_STATE_HOME") or DATA}
+    settings = {("storage", "directory"): DATA}
+    if command == "serve":
+        port, _ = process.take_option("--port", arguments)
+        settings["facade", "address"] = f"0.0.0.0:{port or FIRST_PORT}"
+        settings["security", "require_token"] = "true"
+    given, _ = process.take_option("--config", arguments)
+    path = config.expanded(given or environ.get(config.CONFIG_FILE) or config.default_path(environ))
+    try:
+        unset = [key for key in settings if not config.is_set(path, environ, *key)]
+    except ConfigError:  # the command reports it
+        return {}
+    return {config.variable_of(*key): settings[key] for key in unset}
+
+
+def _command_in(arguments: list[str]) -> str:
+    """The first argument that is neither an option nor the value of one."""
+    pairs = zip(["", *arguments], arguments, strict=False)
+    return next((word for previous, word in pairs if previous not in OPTIONS and not word.startswith("-")), "")
+
+
+def _read_token(file: str) -> str:
+    """The token in a file, which unlike a variable is not shown by `docker inspect`."""
+    if os.environ.get(TOKEN):
+        sys.exit(f"threefold: {TOKEN} and {TOKEN_FILE} are both set: remove one of them")
+    try:
+        return read_text(Path(file)).strip()
+    except (OSError, ValueError) as error:  # without the name, which may be the token itself
+        sys.exit(f"threefold: cannot read the file in {TOKEN_FILE}: {getattr(error, 'strerror', 'it is not UTF-8')}")
+
+
+def _is_collector() -> bool:
+    """True if this container runs the collector, as process 1 or below an init process that has its arguments."""
+    words = INIT_ARGUMENTS.read_bytes().split(b"\0")
+    return b"collect" in words and b"serve" not in words
+
+
+def _run_module(name: str, arguments: list[str]) -> None:
+    sys.argv[1:] = arguments
+    runpy.run_module(name, run_name="__main__", alter_sys=True)

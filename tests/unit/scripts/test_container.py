@@ -1,0 +1,51 @@
+"""The defaults of the image. tests/cluster/containers runs it."""
+
+import pytest
+
+from common import config
+from scripts import cli, container
+
+
+@pytest.fixture
+def settings_of(tmp_path):
+    """The settings that a command line gets with a mounted file."""
+
+    def settings_of(line, text):
+        (file := tmp_path / "config.toml").write_text(text)
+        environ = {"THREEFOLD_CONFIG": str(file)}
+        return config.load(file, environ | container.defaults(line.split(), environ))
+
+    return settings_of
+
+
+@pytest.mark.parametrize("line", ["serve --port 6000", "--data collect serve --port=6000 --host status"])
+def test_a_host_with_the_users_arguments_and_file_still_requires_a_token(settings_of, line):
+    settings = settings_of(line, "[storage]\nretention_days = 7")
+
+    assert settings.security.require_token
+    assert "0.0.0.0:6000" == settings.facade.address
+    assert "/data" == settings.storage.directory
+
+
+def test_the_users_settings_are_kept(settings_of):
+    settings = settings_of("serve", 'storage.directory = "/data/log"\nsecurity.require_token = false')
+
+    assert not settings.security.require_token
+    assert "/data/log" == settings.storage.directory
+
+
+def test_the_collector_keeps_its_state_in_the_volume():
+    assert {"XDG_STATE_HOME": "/data"} == container.defaults(["--url", "http://logs", "collect", "serve"], {})
+
+
+def test_the_first_argument_may_be_a_module():
+    words = ("facade", "nodes", "registry", "scripts.cli", "serve", "--url=http://a.example")
+
+    assert [*words[:4]] == [*filter(container.is_module, words)]
+
+
+def test_no_value_of_an_option_is_taken_for_the_command():
+    """`serve` would miss its defaults."""
+    with_values = {name for option in cli.main.params if not option.is_flag for name in option.opts}
+
+    assert with_values <= {*container.OPTIONS}
