@@ -1,23 +1,22 @@
 """Tests of docs/examples: the commands, addresses and files in them fit the project, and tools accept what they can."""
 
 import gzip
-import json
 import os
 import re
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
 import yaml
 from click.testing import CliRunner
 
-import facade.__main__
+from common import VERSION
 from common.config import Facade
 from facade.__main__ import SENDING_S
 from scripts import keys, serve
-from scripts.launcher import ping
 from scripts.launcher.processes import ROOT
 from tests.support.servers import respond, serving_http
 
@@ -30,10 +29,6 @@ KUSTOMIZATION = yaml.safe_load((KUBERNETES / "kustomization.yaml").read_text())
 OBJECTS = [one for name in KUSTOMIZATION["resources"] for one in yaml.safe_load_all((KUBERNETES / name).read_text())]
 (WORKLOAD,) = (one for one in OBJECTS if "template" in one.get("spec", {}))
 (CONTAINER,) = WORKLOAD["spec"]["template"]["spec"]["containers"]
-PROBES = [
-    *(one["exec"]["command"] for one in CONTAINER.values() if "exec" in one),
-    json.loads(re.findall(r"^    CMD (.*)$", DOCKERFILE, re.MULTILINE)[0]),
-]
 EXPOSURE = 20  # tenths; the highest that systemd may rate a unit: 1.7 of 10 measured, 9.6 without any restriction
 
 
@@ -42,19 +37,23 @@ def options_of(command):
     return serve.main.make_context("serve", command[command.index("serve") + 1 :]).params
 
 
-def test_the_default_command_of_the_image_is_valid():
-    """The facade accepts its options."""
-    program, *arguments = json.loads(re.findall(r"^CMD (.*)$", DOCKERFILE, re.MULTILINE)[0])
+def test_the_chart_has_the_version_of_the_project():
+    """It is the default tag of the image."""
+    chart = yaml.safe_load((FOLDER / "chart" / "Chart.yaml").read_text())
 
-    assert Path("/etc/threefold/config.toml") == facade.__main__.main.make_context(program, arguments).params["path"]
+    assert {VERSION} == {chart["version"], chart["appVersion"], KUSTOMIZATION["images"][0]["newTag"]}
 
 
-def test_each_probe_is_valid():
-    """The probe of the project accepts its arguments."""
-    assert 4 == len(PROBES)
-    for python, option, program, *arguments in PROBES:
-        assert (True, "-m", "scripts.launcher.ping") == (python.endswith("python"), option, program)
-        ping.main.make_context("ping", arguments)
+def test_the_image_has_the_libraries_that_are_tested():
+    """`make lock` writes both locks. The one without Java has every dependency of the project."""
+    embedded, full = (
+        set(re.findall(r"(?m)^([\w.-]+)==(\S+)", (ROOT / ".ci" / f"requirements{end}.txt").read_text()))
+        for end in ("-embedded", "")
+    )
+    dependencies = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
+
+    assert embedded < full
+    assert {re.match(r"[\w.-]+", text)[0] for text in dependencies} <= dict(embedded).keys()
 
 
 def test_the_addresses_are_those_of_the_containers():

@@ -1,10 +1,23 @@
+# `make manifests` writes this file from ../chart and values.yaml.
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: threefold
+  namespace: "threefold"
+spec:
+  maxUnavailable: 1
+  selector: { matchLabels: { app: threefold } }
+---
 # For clients.
 apiVersion: v1
 kind: Service
 metadata:
   name: facade
+  namespace: "threefold"
   labels: { app: threefold }
 spec:
+  type: ClusterIP
   selector: { app: threefold }
   ports:
     - { name: http, port: 80, targetPort: http }
@@ -13,7 +26,8 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: hosts
+  name: "hosts"
+  namespace: "threefold"
   labels: { app: threefold }
 spec:
   clusterIP: None
@@ -25,10 +39,11 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: host
+  name: "host"
+  namespace: "threefold"
   labels: { app: threefold }
 spec:
-  serviceName: hosts
+  serviceName: "hosts"
   replicas: 3
   # Start all pods at once: after an outage, any of them may have the latest messages. An update still replaces one pod
   # at a time, and waits until it is in sync.
@@ -39,6 +54,7 @@ spec:
       labels: { app: threefold }
     spec:
       automountServiceAccountToken: false
+      enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -56,12 +72,14 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: threefold
-          image: threefold
+          image: "threefold:0.4.0"
+          imagePullPolicy: IfNotPresent
           args:
             - scripts.cli
             - serve
             - --host=$(POD_NAME).hosts.threefold.svc.cluster.local
             - --peers=host-0.hosts.threefold.svc.cluster.local,host-1.hosts.threefold.svc.cluster.local,host-2.hosts.threefold.svc.cluster.local
+            - --engine=embedded # Hazelcast needs fixed IP addresses, which pods do not have
             - --secrets=/etc/threefold/secrets
           env:
             - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
@@ -72,25 +90,24 @@ spec:
           ports:
             - { name: http, containerPort: 5000 }
             - { name: metrics, containerPort: 5012 }
-          # The probes work with HTTP and with HTTPS.
           startupProbe:
-            exec: { command: ["python", "-m", "scripts.launcher.ping", "--alive"] }
-            periodSeconds: 2
-            timeoutSeconds: 5
-            failureThreshold: 60
+            tcpSocket: { port: http }
+            periodSeconds: 1
+            failureThreshold: 600
+          # This also asks the logging node. It starts Python, so it runs seldom.
           livenessProbe:
             exec: { command: ["python", "-m", "scripts.launcher.ping", "--alive"] }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          # Unlike /readyz, this also requires the logging node of this pod to be in sync.
+            periodSeconds: 30
+            timeoutSeconds: 10
+            failureThreshold: 3
           readinessProbe:
+            # Unlike /readyz, this also requires the logging node of this pod to be in sync.
             exec: { command: ["python", "-m", "scripts.launcher.ping"] }
             periodSeconds: 5
             timeoutSeconds: 5
           # The service needs a moment to stop sending requests here.
           lifecycle: { preStop: { exec: { command: ["sleep", "3"] } } }
-          resources: { requests: { cpu: 200m, memory: 512Mi }, limits: { memory: 1536Mi } }
+          resources: {"limits":{"memory":"1536Mi"},"requests":{"cpu":"200m","memory":"512Mi"}}
           volumeMounts:
             - { name: config, mountPath: /etc/threefold/config.toml, subPath: config.toml }
             - { name: secrets, mountPath: /etc/threefold/secrets }
@@ -98,20 +115,16 @@ spec:
             - { name: tmp, mountPath: /tmp }
             - { name: data, mountPath: /data }
       volumes:
-        - { name: config, configMap: { name: config } }
-        - { name: secrets, secret: { secretName: secrets, defaultMode: 0440 } }
-        - { name: tls, secret: { secretName: tls, defaultMode: 0440, optional: true } }
+        - { name: config, configMap: { name: "config" } }
+        - name: secrets
+          secret:
+            secretName: "secrets"
+            defaultMode: 288 # 0440
+            items: [{ key: cluster.secret, path: cluster.secret }, { key: tokens.toml, path: tokens.toml }]
+        - { name: tls, secret: { secretName: "tls", defaultMode: 288, optional: true } }
         - { name: tmp, emptyDir: { sizeLimit: 64Mi } }
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources: { requests: { storage: 10Gi } }
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: threefold
-spec:
-  maxUnavailable: 1
-  selector: { matchLabels: { app: threefold } }

@@ -1,0 +1,19 @@
+{{- /* Refuses the values that values.schema.json cannot judge. */ -}}
+{{- $host := printf "%s-0.%s" (include "threefold.statefulSet" .) (include "threefold.domain" .) }}
+{{- if gt (len $host) 58 }}
+{{- fail (printf "the name of a host, %s, has more than 58 characters: choose a shorter release or namespace, or add --set names.statefulSet=log" $host) }}
+{{- end }}
+
+{{- if and .Values.config .Values.existingConfigMap }}
+{{- fail "config and existingConfigMap are both set: remove one of them" }}
+{{- end }}
+{{- if regexMatch `(?m)^[^#\n]*\btls_cert\s*=` .Values.config }}
+{{- fail "the probes and the collector must know of HTTPS: remove tls_cert from config, and set tls.existingSecret" }}
+{{- end }}
+
+{{- with dig "limits" "memory" "" (.Values.resources | default dict) }}
+{{- $units := dict "M" 1e6 "Mi" 1048576 "G" 1e9 "Gi" 1073741824 "T" 1e12 "Ti" 1099511627776 }}
+{{- if lt (mulf (regexFind `[0-9.]+` .) (get $units (regexFind `[A-Za-z]+` .))) 512e6 }}
+{{- fail (printf "resources.limits.memory is %s, but a host needs at least 512Mi" .) }}
+{{- end }}
+{{- end }}
