@@ -10,7 +10,7 @@ INSTALL = $$(command -v uv || echo $(BIN)/uv) pip install --quiet --python $(BIN
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: install demo test test-all test-rest suite-quick suite-rest suite-simulated suite-alone coverage check
-.PHONY: static javascript simulate audit sbom torture soak fuzz overload bench docs screenshots lock clean
+.PHONY: static javascript simulate audit sbom torture soak fuzz overload bench image docs manifests screenshots lock clean
 
 install: $(INSTALLED)
 
@@ -134,11 +134,20 @@ overload: $(TESTABLE)
 bench: $(TESTABLE)
 	$(BIN)/python -m tests.bench.run
 
+# Builds the image on a Debian from debootstrap, and runs the tests of containers on it; elsewhere they use an imitation.
+# Needs root, podman, debootstrap and bubblewrap. JAVA=yes builds it with Java.
+JAVA ?= no
+image: $(CHECKABLE)
+	.ci/kubernetes
+	$(BIN)/python -m tests.tools.image --java $(JAVA) build/image
+	BUILT_IMAGE=build/image $(PYTEST) tests/cluster/containers
+
 # Pins what pyproject.toml asks for, with hashes and without addresses.
 LOCK := $(BIN)/uv pip compile --quiet --generate-hashes --no-header --no-emit-index-url --no-annotate --python-version 3.11
 lock: $(TESTABLE)
 	$(LOCK) --upgrade --all-extras --output-file .ci/requirements-test.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --output-file .ci/requirements.txt pyproject.toml
+	$(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/requirements-embedded.txt pyproject.toml
 	$(LOCK) --constraint .ci/requirements-test.txt --extra cluster --extra otel --extra check \
 		--output-file .ci/requirements-check.txt pyproject.toml
 	echo uv | $(LOCK) --constraint .ci/requirements-test.txt --output-file .ci/uv.txt -
@@ -146,6 +155,11 @@ lock: $(TESTABLE)
 # Documents that are generated from the code.
 docs: $(INSTALLED)
 	$(BIN)/python -m tests.tools.reference
+
+# The manifests in docs/examples/kubernetes, from the chart.
+manifests: $(CHECKABLE)
+	.ci/kubernetes
+	$(BIN)/python -m tests.tools.manifests
 
 # Pictures of the page for README.md, of a running cluster; needs chromium-headless-shell.
 screenshots: $(TESTABLE)

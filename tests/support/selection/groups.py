@@ -13,6 +13,7 @@ GROUPS = (
     ("tests/cluster/test_tutorial.py", "splits"),
     ("tests/cluster/test_identity.py", "splits"),
     ("tests/cluster/hazelcast/test_split.py", "splits"),
+    ("tests/cluster/containers/test_running.py", "splits"),
     ("tests/cluster/chaos/test_torture.py", "exclusive"),
     ("tests/interface/page/", "exclusive"),
     ("tests/interface/http/test_https.py", "exclusive"),

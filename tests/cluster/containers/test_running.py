@@ -1,0 +1,226 @@
+"""Runs the image, the Compose file and the chart's pods. `make image` runs these tests on the image that it builds."""
+
+import base64
+import json
+import os
+import re
+import time
+from datetime import UTC, datetime
+from itertools import count
+
+import pytest
+import yaml
+
+from scripts.client import Client, RefusedError
+from tests.chaos.faults.hosts import Hosts
+from tests.support.certificates import issue
+from tests.support.containers import BUILT, EXAMPLES, Container, Mount, image_in, wait_for_texts
+from tests.support.kubernetes import HELM, Node, PodLog, rendered, secret_in
+from tests.support.served import wait_until_in_sync
+
+pytestmark = pytest.mark.needs("bwrap", "ip", "nft", "root")
+
+SEARCHABLE_S = 15  # after the start; only `make image` checks it, because other tests run beside those of CI
+SHOP = "shop-7d9f8b6c54-x2kqp"
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
+    return image_in(tmp_path_factory.mktemp("image"))
+
+
+@pytest.fixture(scope="module")
+def hosts():
+    with Hosts(3) as hosts:
+        yield hosts
+
+
+@pytest.fixture
+def start(image, hosts, tmp_path):
+    """Starts a container at the address of a host."""
+    containers, numbers = [], count()
+
+    def start(arguments, number=1, **options):
+        within = hosts.within(hosts.address(number))
+        containers.append(Container(image, arguments, tmp_path / f"{next(numbers)}.out", within=within, **options))
+        return containers[-1]
+
+    yield start
+    for container in containers:
+        container.kill()
+
+
+@pytest.fixture
+def nodes(image, hosts, tmp_path):
+    """Three nodes. The pod threefold-N belongs on the Nth, and the service leads to the first."""
+    addresses = [hosts.address(number) for number in hosts.numbers]
+    nodes = [Node(f"node-{n}", tmp_path / f"node-{n}", image, hosts.within(addresses[n])) for n in range(3)]
+    names = [f"{address} threefold-{n}.threefold-hosts.logs.svc.cluster.local" for n, address in enumerate(addresses)]
+    for node in nodes:
+        (node.root / "etc/hosts").write_text("\n".join([*names, f"{addresses[0]} threefold.logs.svc.cluster.local\n"]))
+    yield nodes
+    for container in (container for node in nodes for container in node.containers):
+        container.kill()
+
+
+def printed_tokens(container):
+    container.wait_for("ready")
+    return re.findall("(?m)^FACADE_TOKEN=(.+)$", container.log.read_text())
+
+
+def check_start_time(started_s):
+    seconds = time.monotonic() - started_s
+    print(f"searchable after {seconds:.1f} s")  # noqa: T201
+    assert seconds < SEARCHABLE_S or not os.environ.get(BUILT)
+
+
+def check_refused(url, token, **options):
+    with Client(url, token, **options) as client, pytest.raises(RefusedError) as refusal:
+        list(client.read())
+    assert (403 if token else 401) == refusal.value.status
+
+
+def check_probes(container, objects):
+    (spec,) = objects["StatefulSet"]["spec"]["template"]["spec"]["containers"]
+    for probe in (spec["livenessProbe"], spec["readinessProbe"]):
+        if "exec" in probe:
+            assert (0, "") == container.execute(*probe["exec"]["command"])
+
+
+def test_the_image_needs_only_a_volume_and_prints_its_token_once(start, image, hosts, tmp_path):
+    """The second start has a file and arguments of the user, which do not open the host."""
+    data, url, started_s = image.new_volume(tmp_path / "data", "/data"), f"http://{hosts.address(1)}", time.monotonic()
+    first = start([], mounts=[data])
+    (token,) = printed_tokens(first)
+    assert 0 == first.execute("threefold", "send", "--token", token, "hello")[0]
+    wait_for_texts(f"{url}:5000", token, ["hello"])
+    check_start_time(started_s)
+    check_refused(f"{url}:5000", "")
+    assert '"warning"' not in first.log.read_text()
+    assert 0 == first.stop()
+
+    (file := tmp_path / "config.toml").write_text("[storage]\nretention_days = 7\n")
+    second = start(["serve", "--data", "/data"], mounts=[data, Mount(file, "/etc/threefold/config.toml")])
+    assert [] == printed_tokens(second)
+    wait_for_texts(f"{url}:5000", token, ["hello"])
+    check_refused(f"{url}:5000", "")
+    assert (0, "") == second.execute("threefold", "health")
+
+
+def test_a_module_runs_as_in_the_image_of_0_4_0(start, image, hosts, tmp_path):
+    """With a file of the user it needs no token, as before. Without a file, which did not work before, it does."""
+    command = ["scripts.cli", "serve", "--engine", "embedded", "--host"]
+    file = Mount(EXAMPLES / "config.toml", "/etc/threefold/config.toml", is_read_only=True)
+    with_file = start([*command, hosts.address(1)], 1, mounts=[image.new_volume(tmp_path / "1", "/data"), file])
+    without_file = start([*command, hosts.address(2)], 2, mounts=[image.new_volume(tmp_path / "2", "/data")])
+
+    assert [] == printed_tokens(with_file)
+    wait_for_texts(f"http://{hosts.address(1)}:5000", "", [])
+    assert (0, "") == with_file.execute("threefold", "health")
+    assert 1 == len(printed_tokens(without_file))
+    check_refused(f"http://{hosts.address(2)}:5000", "")
+
+
+def test_compose_collects_the_other_containers_with_a_token_that_only_writes(start, image, hosts, tmp_path):
+    services = yaml.safe_load((EXAMPLES / "compose-one-host.yaml").read_text())["services"]
+    (tmp_path / "hosts").write_text(f"{hosts.address(1)} host\n")
+    url = f"http://{hosts.address(1)}:5000"
+
+    def write(container, image_name, text):
+        (folder := tmp_path / "var/lib/docker/containers" / container).mkdir(parents=True, exist_ok=True)
+        (folder / "config.v2.json").write_text(json.dumps({"Name": container, "Config": {"Image": image_name}}))
+        with (folder / f"{container}-json.log").open("a") as file:
+            print(
+                json.dumps({"log": f"{text}\n", "stream": "stdout", "time": f"{datetime.now(UTC):%FT%T}Z"}), file=file
+            )
+
+    def up(name, number):
+        service, mounts = services[name], [Mount(tmp_path / "hosts", "/etc/hosts")]
+        for source, target, *flags in (volume.split(":") for volume in service["volumes"]):
+            mounts.append(image.new_volume(tmp_path / source.lstrip("/"), target)._replace(is_read_only="ro" in flags))
+        options = {"environ": service.get("environment", {}), "capabilities": service.get("cap_add", ())}
+        return start(service["command"], number, mounts=mounts, user=service.get("user", ""), **options)
+
+    write("web", "nginx", "first")
+    started_s = time.monotonic()
+    (token,) = printed_tokens(host := up("host", 1))
+    write("store", services["host"]["image"], f"FACADE_TOKEN={token}")
+    collector = up("collector", 2)
+    wait_for_texts(url, token, ["first"])
+    check_start_time(started_s)
+    check_refused(url, (tmp_path / "tokens" / "collector").read_text())
+    assert (0, "") == collector.execute("threefold", "health")
+
+    assert [0, 0] == [collector.stop(), host.stop()]
+    write("web", "nginx", "second")
+    up("host", 1).wait_for("ready")
+    up("collector", 2)
+    wait_for_texts(url, token, ["first", "second"])
+
+
+@pytest.mark.needs(HELM)
+@pytest.mark.parametrize("size", [1, 3])
+def test_the_pods_of_the_chart_store_each_line_once_across_a_restart(nodes, hosts, size):
+    """While they are stopped, the kubelet rotates twice. Their own output is not collected."""
+    sources = (
+        '[[source]]\npatterns = ["/var/log/pods/prod_shop-*/*/*.log*"]\nfields = { team = "a" }' if size == 3 else ""
+    )
+    collector = {"drop": ['"costs $(NODE_NAME)"'], "fields": {"cluster": "prod"}, "sources": sources}
+    objects = rendered({"hosts": size, "collector": collector})
+    token, url = secret_in(objects["Secret"], "admin.token"), f"http://{hosts.address(1)}:5000"
+    log = PodLog(nodes[0].root, "prod", SHOP, "app")
+    log.write("rotated before the start")
+    log.rotate()
+    log.write('{"msg":"first","hostname":"the-pod"}', "costs $(NODE_NAME)")
+    for kind, pod in {"StatefulSet": "threefold-0", "DaemonSet": "threefold-collector-x2kqp"}.items():
+        (container,) = objects[kind]["spec"]["template"]["spec"]["containers"]
+        PodLog(nodes[0].root, "logs", pod, container["name"]).write("own output")
+
+    def start_all():
+        pods = [nodes[number].start(objects, "StatefulSet", f"threefold-{number}") for number in range(size)]
+        return [nodes[0].start(objects, "DaemonSet", "threefold-collector-x2kqp"), *pods]
+
+    started_s, pods, expected = time.monotonic(), start_all(), ["rotated before the start", "first"]
+    wait_for_texts(url, token, expected)
+    check_start_time(started_s)
+    wait_until_in_sync(*(f"{hosts.address(number + 1)}:5000" for number in range(size)), token=token)
+    check_probes(pods[-1], objects)
+    check_refused(url, secret_in(objects["Secret"], "collector.token"))
+
+    log.write("before the stop")
+    assert {0} == {pod.stop() for pod in pods}
+    for text in ("during the stop", "in the next file"):
+        log.write(text)
+        log.rotate()
+    log.write("before the start")
+    start_all()
+    expected += ["before the stop", "during the stop", "in the next file", "before the start"]
+    wait_for_texts(url, token, expected, "@service=shop @host=node-0 cluster=prod" + (" team=a" if sources else ""))
+    for text in ("while it runs", "after a rotation"):
+        log.write(text)
+        log.rotate()
+    wait_for_texts(f"http://{hosts.address(size)}:5000", token, [*expected, "while it runs", "after a rotation"])
+
+
+@pytest.mark.needs(HELM)
+def test_one_host_with_https_grows_into_three(nodes, hosts, tmp_path):
+    """In the order of the StatefulSet controller: it adds the new pods, and then replaces the first one."""
+    names = ",".join(["DNS:threefold.logs.svc.cluster.local", *(f"IP:{hosts.address(n)}" for n in hosts.numbers)])
+    pair, values = issue(tmp_path / "tls", names=names), {"tls": {"existingSecret": "tls"}}
+    files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": pair.certificate}
+    data = {key: base64.b64encode(file.read_bytes()) for key, file in files.items()}
+    one = rendered(values) | {"Secret/tls": {"data": data}}
+    three = one | {"StatefulSet": rendered(values | {"hosts": 3})["StatefulSet"]}
+    token, options = secret_in(one["Secret"], "admin.token"), {"ca_file": str(pair.certificate)}
+    (log := PodLog(nodes[0].root, "prod", SHOP, "app")).write("alone")
+    first = nodes[0].start(one, "StatefulSet", "threefold-0")
+    nodes[0].start(one, "DaemonSet", "threefold-collector-x2kqp")
+    wait_for_texts(f"https://{hosts.address(1)}:5000", token, ["alone"], **options)
+
+    for pod in [nodes[number].start(three, "StatefulSet", f"threefold-{number}") for number in (1, 2)]:
+        pod.wait_for("ready")
+    assert 0 == first.stop()
+    wait_for_texts(f"https://{hosts.address(3)}:5000", token, ["alone"], **options)
+    nodes[0].start(three, "StatefulSet", "threefold-0")
+    log.write("together")
+    wait_for_texts(f"https://{hosts.address(2)}:5000", token, ["alone", "together"], **options)
