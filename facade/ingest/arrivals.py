@@ -8,6 +8,9 @@ The backlog that the collector finds at its first start was not seen arriving, s
 Its records that are older than retention are rejected while they are history, because years of that must not be stored
 as today's events. But a file is written in order, so the history ends at the first record that is certainly recent, and
 later ones get the time of their arrival. Undated lines are rejected only if an old record follows them.
+
+With `--since`, the backlog from before that time is not wanted, so it is left out without a report. Undated lines
+are left out only if an older record follows them in their chunk.
 """
 
 from collections.abc import Iterable, Iterator
@@ -26,18 +29,22 @@ RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay
 class ChunkDater:
     """Dates the records of one chunk, of which the first `backlog` were not seen arriving.
 
+    Those of them from before `since_ns` are left out.
+
     Attributes:
         is_history: no recent record has come from their source yet.
     """
 
-    def __init__(self, storable: StorableTimes, backlog: float, *, is_history: bool) -> None:
-        self._storable, self._backlog = storable, backlog
+    def __init__(self, storable: StorableTimes, backlog: float, *, is_history: bool, since_ns: int = 0) -> None:
+        self._storable, self._backlog, self._since_ns = storable, backlog, since_ns
         self._recent_ns = storable.stop - RECENT_DAYS * DAY_MS * 1_000_000
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
 
     def dated(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
         """The same records, whose lines have been read."""
+        if self._since_ns and self._backlog > 0:
+            records = self._wanted(records, self._backlog)
         for some in slices(records):
             times_ns = ns_of_each([record.time for record in some])
             if not self.is_history and min(times_ns) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
@@ -47,6 +54,23 @@ class ChunkDater:
             for record, time_ns in zip(some, times_ns, strict=True):
                 yield from self._add(record, time_ns)
         yield from map(_dated_now, self._held)
+
+    def _wanted(self, records: Iterable[LogRecord], backlog: float) -> Iterator[LogRecord]:
+        """The records without those of the first `backlog` that were written before `since_ns`."""
+        undated: list[LogRecord] = []
+        for some in slices(records):
+            for record, time_ns in zip(some, ns_of_each([record.time for record in some]), strict=True):
+                backlog -= 1
+                if backlog < 0 or (time_ns >= self._since_ns and _has_own_time(record)):
+                    yield from undated
+                    yield record
+                    undated = []
+                elif time_ns <= 0 or not _has_own_time(record):
+                    undated.append(record)
+                else:
+                    self._backlog -= len(undated) + 1
+                    undated = []
+        yield from undated
 
     def _add(self, record: LogRecord, time_ns: int) -> list[LogRecord]:
         """The records that are decided now."""

@@ -6,7 +6,8 @@ import sys
 from collections.abc import Sequence
 
 from .client import Client, connection_of
-from .collector.options import HELP, OPTIONS, Settings
+from .collector.options import HELP, OPTIONS
+from .collector.plan import plan_of
 from .collector.run import collect
 from .errors import Error
 
@@ -34,14 +35,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     values = vars(parser.parse_intermixed_args(arguments))
     _, urls, token, ca_file = map(values.pop, ("command", "url", "token", "ca_file"))
     try:
-        settings = Settings(**values)
+        plan = plan_of(values)
         ca_file = ca_file and os.path.expanduser(ca_file)  # noqa: PTH111
         client = Client(" ".join(reversed(urls)), token, ca_file=ca_file, proxy_loopback=False)
     except ValueError as error:
         parser.error(str(error))
     try:
         with client:
-            return collect(connection_of(client), settings)
+            return collect(connection_of(client), plan)
     except Error as error:
         sys.stderr.write(f"threefold: {error}\n")
         return 1

@@ -5,7 +5,8 @@ from typing import Any
 import click
 
 from scripts.client.client import connection_of
-from scripts.client.collector.options import HELP, OPTIONS, Settings
+from scripts.client.collector.options import HELP, OPTIONS
+from scripts.client.collector.plan import plan_of
 from scripts.commands.terminal import Terminal
 
 _OPTIONS: list[click.Parameter] = [
@@ -23,7 +24,7 @@ def collect(terminal: Terminal, /, **values: Any) -> None:
     from scripts.client.collector import run  # noqa: PLC0415 (slow to import)
 
     try:
-        settings = Settings(**values)
+        plan = plan_of(values)
     except ValueError as error:
         raise click.UsageError(str(error)) from error
-    click.get_current_context().exit(run.collect(connection_of(terminal.client()), settings))
+    click.get_current_context().exit(run.collect(connection_of(terminal.client()), plan))

@@ -6,6 +6,7 @@ import falcon
 import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from common.durations import NS_PER_MS
 from common.errors import KeyConflictError
 from facade.api import query
 from facade.api.schema import DroppedCount
@@ -28,14 +29,17 @@ class CollectResult(Struct, frozen=True):
 def post(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Store the complete entries of each chunk. After a 503, the same request stores the rest."""
     params = other_parameters(services.topics, request, repeatable="drop")
-    query.refuse_unknown(params, ("field.NAME", "tz", "drop"))
+    query.refuse_unknown(params, ("field.NAME", "tz", "drop", "since"))
+    since_ns = query.ms_of(params["since"], "since", None) * NS_PER_MS if "since" in params else 0
     options = FormatOptions(
         default_fields=added_fields(request),
         timestamps=timestamps_of(params),
         drop=drop_conditions(services, request),
         is_divided=True,
     )
-    chunks = Format(lambda body, _, limits: ChunkReader(body, limits, options.timestamps, options.default_fields))
+    chunks = Format(
+        lambda body, _, limits: ChunkReader(body, limits, options.timestamps, options.default_fields, since_ns)
+    )
     count = stored = differing = 0
     with open_upload_with_random_keys(services, request, chunks, options) as (upload, reader):
         for batch in upload.store_keyed(reader.records(upload.storable_ns(), upload.filter)):

@@ -128,9 +128,12 @@ class ChunkReader:
         limits: on texts and fields.
         timestamps: reads times without an offset or a year.
         defaults: fields for the records that lack them.
+        since_ns: backlog from before this time is left out.
     """
 
-    def __init__(self, body: bytes, limits: Limits, timestamps: Timestamps, defaults: Mapping[str, Any]) -> None:
+    def __init__(
+        self, body: bytes, limits: Limits, timestamps: Timestamps, defaults: Mapping[str, Any], since_ns: int = 0
+    ) -> None:
         if len(body) > BODY_BYTES:
             raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
         try:
@@ -138,6 +141,7 @@ class ChunkReader:
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise RequestError(f"this is no request of `threefold collect`; files go to /v1/ingest: {error}") from error
         self._chunks, self._limits, self._defaults = request.chunks, limits, defaults
+        self._since_ns = since_ns
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
         # The hash keeps a reader of stored keys from using their series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
@@ -177,7 +181,7 @@ class ChunkReader:
         )
 
         def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
-            dater = ChunkDater(storable, backlog, is_history=chunk.is_history)
+            dater = ChunkDater(storable, backlog, is_history=chunk.is_history, since_ns=self._since_ns)
             records = dater.dated(self._read(items, reader, chunk.fields))
             yield from map(partial(filters.masker.masked, has_random_key=True), records) if filters.masker else records
             if chunk.backlog and backlog and chunk.is_history and not dater.is_history:

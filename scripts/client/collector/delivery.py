@@ -43,7 +43,7 @@ class Delivery:
         self._pending: dict[str, Any] | None = state.load("pending")
         self._may_be_stored = self._pending is not None
         self._most_bytes, self._requests = REQUEST_BYTES, 0
-        self.stored = 0
+        self.stored = self.dropped = 0
 
     @property
     def is_sending(self) -> bool:
@@ -81,6 +81,7 @@ class Delivery:
         self._report(pending, answer)
         self._forget()
         self.stored += answer["stored"]
+        self.dropped += answer.get("dropped", 0)
         self._requests += 1
         if self._requests % GROW_AFTER == 0:
             self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)

@@ -7,7 +7,7 @@ import itertools
 import os
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from typing import NamedTuple
@@ -42,11 +42,25 @@ class Name(NamedTuple):
 
 
 class Listing:
-    """Lists the files of absolute `patterns`, without those whose path or name matches one of `excluded`."""
+    """Lists the files of absolute `patterns`, without those whose path or name matches one of `excluded`.
 
-    def __init__(self, patterns: Sequence[str], excluded: Sequence[str], reports: Reports) -> None:
+    `excluded_from` has further such patterns that hold for only one of `patterns`.
+    """
+
+    def __init__(
+        self,
+        patterns: Sequence[str],
+        excluded: Sequence[str],
+        reports: Reports,
+        excluded_from: Mapping[str, Sequence[str]],
+    ) -> None:
         self._patterns, self._reports = dict.fromkeys(patterns), reports
-        self._matches_excluded = re.compile("|".join(map(fnmatch.translate, excluded)) or "(?!)").match
+        self._exclusions = {
+            pattern: re.compile(
+                "|".join(map(fnmatch.translate, [*excluded, *excluded_from.get(pattern, ())])) or "(?!)"
+            )
+            for pattern in ("", *patterns)
+        }
         self._folders: dict[str, int | None] = {}  # their modification times; None if that proves nothing
         self._is_first = True
 
@@ -68,7 +82,7 @@ class Listing:
             if self._is_first and count == len(names):
                 self._reports.warn(f"no file matches {pattern} yet")
         self._is_first = False
-        return [name for name in names if not self._is_excluded(name.path, name.label)]
+        return [name for name in names if not self._is_excluded(name.path, name.label, name.pattern)]
 
     def neighbours(self, folder: str, changed_after_ns: int) -> list[str]:
         """The files in a folder and its direct subfolders that were written or renamed lately, whatever their name."""
@@ -82,11 +96,8 @@ class Listing:
 
     def pattern_of(self, label: str, earlier: str) -> str:
         """The pattern that asks for the lines of a label, even if they have moved; "" if none does any more."""
-        if self._is_excluded(label):
-            return ""
-        if earlier in self._patterns:
-            return earlier
-        return next((pattern for pattern in self._patterns if _matches_path(pattern, label)), "")
+        asking = (pattern for pattern in self._patterns if pattern == earlier or _matches_path(pattern, label))
+        return next((pattern for pattern in asking if not self._is_excluded(label, pattern=pattern)), "")
 
     def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
         real, shown = os.path.join(os.path.realpath(folder), ""), os.path.join(folder, "")
@@ -125,11 +136,11 @@ class Listing:
                 self._reports.unreadable(folder, error)
         return scanned[folder]
 
-    def _is_excluded(self, path: str, label: str = "") -> bool:
+    def _is_excluded(self, path: str, label: str = "", pattern: str = "") -> bool:
         """The rotated copies of an excluded file are excluded, too."""
         folder, _, name = path.rpartition("/")
         spellings = (path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}")
-        return any(map(self._matches_excluded, spellings))
+        return any(map(self._exclusions[pattern].match, spellings))
 
 
 @lru_cache(maxsize=16_384)

@@ -1,4 +1,4 @@
-"""The options of `threefold collect`. The command lines of the server and of the client both read this table."""
+"""The options of `threefold collect`. Both command lines and the file of --sources read this table."""
 
 import glob
 import os
@@ -19,7 +19,12 @@ from .source import HOST
 HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
 DOCKER_FOLDER = "/var/lib/docker"
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
+INPUTS = ("patterns", "journal", "journal_dir", "docker", "docker_dir", "kubernetes", "syslog")  # what to collect
 PORTS = range(1, 65_536)
+UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800, "y": 31_536_000}
+
+_SIZE = re.compile(r"(?i)([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([kmgt])(i?)b?|b)|0")
+_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?([smhdwy]) ?")
 
 
 class Option(NamedTuple):
@@ -30,6 +35,11 @@ class Option(NamedTuple):
     help: str
     is_repeated: bool = False
 
+    @property
+    def key(self) -> str:
+        """Its name in Settings, and in the file of --sources."""
+        return self.name.removeprefix("--").replace("-", "_")
+
 
 OPTIONS = (
     Option("--journal", "", "Follow systemd's journal."),
@@ -38,7 +48,12 @@ OPTIONS = (
     Option("--docker-dir", "DIR", f"The same, if Docker's data is not in {DOCKER_FOLDER}."),
     Option("--kubernetes", "", "Follow the logs of this node's pods, with their workload as the service."),
     Option("--syslog", "HOST:PORT", "Listen for syslog on TCP and UDP.", is_repeated=True),
+    Option("--sources", "FILE", "A TOML file with sources, each with options of its own."),
     Option("--exclude", "PATTERN", "Skip the files with such a name or path.", is_repeated=True),
+    Option("--drop", "QUERY", "Do not store the records that match this query.", is_repeated=True),
+    Option("--since", "AGE", "At the first start, skip what is older: `now`, or a duration such as 1h or 7d."),
+    Option("--heartbeat", "INTERVAL", "Store a record with the backlog at this interval, such as 1m."),
+    Option("--keep-deleted", "SIZE", "Limit on the deleted files that wait for a server; by default up to 1GB."),
     Option("--state", "DIR", "Folder for the positions; by default ~/.local/state/threefold-collect."),
     Option("--field", "NAME=VALUE", "Add this field to each record that lacks it.", is_repeated=True),
     Option("--tz", "ZONE", "The zone of times without an offset, such as Europe/Berlin; by default local."),
@@ -49,7 +64,7 @@ OPTIONS = (
 
 @dataclass(frozen=True)
 class Settings:
-    """The values of OPTIONS. Raises ValueError for wrong usage."""
+    """The values of OPTIONS, from the command line or for one source. Raises ValueError for wrong usage."""
 
     patterns: Sequence[str] = ()
     journal: bool = False
@@ -58,7 +73,12 @@ class Settings:
     docker_dir: str | None = None
     kubernetes: bool = False
     syslog: Sequence[str] = ()
+    sources: str | None = None
     exclude: Sequence[str] = ()
+    drop: Sequence[str] = ()
+    since: str | None = None
+    heartbeat: str | None = None
+    keep_deleted: str | None = None
     state: str | None = None
     field: Sequence[str] = ()
     tz: str | None = None
@@ -66,15 +86,28 @@ class Settings:
     once: bool = False
 
     def __post_init__(self) -> None:
-        if "" in (*self.patterns, *vars(self).values()):  # such as a variable that is not set
+        if "" in (
+            *self.patterns,
+            *map(str.strip, self.drop),
+            *vars(self).values(),
+        ):  # such as a variable that is not set
             raise ValueError("a pattern or the value of an option is empty")
-        if not any((self.file_patterns(), self.addresses(), self.journal, self.journal_dir)):
-            raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal, --docker or --syslog")
         if self.once and self.syslog:
             raise ValueError("--syslog has no end, so it cannot be used with --once")
         if self.journal_folder() is not None and not shutil.which("journalctl"):
             raise ValueError("--journal needs the program journalctl, which is not in PATH")
-        self.query()
+        for parse in (
+            self.file_patterns,
+            self.addresses,
+            self.since_s,
+            self.heartbeat_s,
+            self.deleted_bytes,
+            self.query,
+        ):
+            parse()
+
+    def has_input(self) -> bool:
+        return any(getattr(self, key) for key in INPUTS)
 
     def file_patterns(self) -> list[str]:
         patterns = []
@@ -111,12 +144,36 @@ class Settings:
             addresses.append((match[1] or match[2], int(match[3])))
         return addresses
 
+    def since_s(self) -> float | None:
+        """The age of the oldest record that a first start stores; None for no limit."""
+        if self.since is None:
+            return None
+        if (seconds := 0.0 if self.since == "now" else _seconds(self.since)) is None:
+            raise ValueError(f"--since needs `now` or a duration, such as 30m, 1h or 7d, not {self.since!r}")
+        return seconds
+
+    def heartbeat_s(self) -> float | None:
+        if self.heartbeat is None:
+            return None
+        if (seconds := _seconds(self.heartbeat)) is None or seconds < 1:
+            raise ValueError(f"--heartbeat needs an interval of 1s or more, such as 30s or 1m, not {self.heartbeat!r}")
+        return seconds
+
+    def deleted_bytes(self) -> int | None:
+        if self.keep_deleted is None:
+            return None
+        if not (match := _SIZE.fullmatch(self.keep_deleted)):
+            raise ValueError(f"--keep-deleted needs a size, such as 500MB, 5GB or 2GiB, not {self.keep_deleted!r}")
+        amount, prefix, binary = match.groups("")
+        power = "kmgt".index(prefix.lower()) + 1 if prefix else 0
+        return int(float(amount or 0) * (1_024 if binary else 1_000) ** power)
+
     def state_folder(self) -> Path:
         default = f"{os.environ.get('XDG_STATE_HOME') or '~/.local/state'}/threefold-collect"
         return Path(_absolute(self.state or default))
 
     def query(self) -> str:
-        """The query string of each request."""
+        """The query string for the collector's own records, which are never dropped."""
         parameters = {"tz": self.tz or _local_zone(), f"field.{HOST}": socket.gethostname()}
         for text in self.field:
             name, equals, value = text.partition("=")
@@ -124,6 +181,17 @@ class Settings:
                 raise ValueError(f"--field needs a name and a value, such as env=prod, not {text!r}")
             parameters[f"field.{name}"] = value
         return urlencode(parameters | ({"topic": self.topic} if self.topic else {}))
+
+    def source_query(self) -> str:
+        """The query string for the collected records."""
+        return "&".join([self.query(), *(urlencode({"drop": text}) for text in self.drop)])
+
+
+def _seconds(text: str) -> float | None:
+    """The value of a duration such as 90s or 1h30m. The light client lacks the server's parser."""
+    if not text or _AMOUNT.sub("", text):
+        return None
+    return sum(float(amount) * UNITS_S[unit] for amount, unit in _AMOUNT.findall(text))
 
 
 def _absolute(path: str) -> str:

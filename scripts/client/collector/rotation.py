@@ -36,6 +36,7 @@ class Tracker:
         state: keeps the streams.
         reports: gets the losses and doubts.
         clock: monotonic seconds.
+        excluded_from: by pattern, further exclusions that hold only for it.
         since: by pattern, the time before which files are not read; it counts only at the pattern's first use.
         destinations: by pattern, a text such as its topic. Where these differ, equal files are all stored.
         deleted_bytes: the budget of `DeletedFiles`.
@@ -54,12 +55,15 @@ class Tracker:
         reports: Reports,
         clock: Callable[[], float],
         *,
+        excluded_from: Mapping[str, Sequence[str]] | None = None,
         since: Mapping[str, float] | None = None,
         destinations: Mapping[str, str] | None = None,
         deleted_bytes: int | None = None,
     ) -> None:
         self._state, self._reports, self._clock = state, reports, clock
-        listing = Listing(patterns, [*excluded, f"{glob.escape(str(state.folder.resolve()))}/state.*"], reports)
+        listing = Listing(
+            patterns, [*excluded, f"{glob.escape(str(state.folder.resolve()))}/state.*"], reports, excluded_from or {}
+        )
         self.streams = Catalog(state)
         for stream in self.streams:
             stream.pattern = listing.pattern_of(stream.label, stream.pattern)

@@ -6,21 +6,21 @@ import resource
 import signal
 import threading
 import time
+from collections.abc import Mapping, Sequence
 from concurrent.futures import Future, wait
 from contextlib import ExitStack, closing, suppress
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import parse_qs
 
 from ..connection import BACKOFF, Connection
 from ..errors import Error, RefusedError, UnavailableError
 from ..keys import new_key
 from .delivery import Delivery
-from .files import Files
-from .journal import Journal
-from .labels import report_other_drivers
-from .options import DOCKER_FOLDER, Settings
+from .heartbeat import Heartbeat
+from .inputs import open_inputs
+from .plan import Plan
 from .reports import Reports
-from .rotation import Tracker
 from .state import State, StateError
 from .syslog import Syslog
 
@@ -28,60 +28,72 @@ POLL_S = 0.5
 STOP_S = 5.0  # after a signal, for the request under way and the queue of syslog
 ONCE_S = 30.0  # of failures, after which --once gives up
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
+NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a right value
 
 
-def collect(connection: Connection, settings: Settings) -> int:
+def collect(connection: Connection, plan: Plan) -> int:
     """Run until SIGTERM or SIGINT, or with `once` until all is stored, and return the exit code.
 
     Raises:
-        Error: the state or an address is not usable, or the servers refuse the first request.
+        Error: the state or an address is not usable, or the servers refuse the first requests.
     """
+    general = plan.general
     with suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with ExitStack() as stack:
-        state = stack.enter_context(closing(State(settings.state_folder())))
+        state = stack.enter_context(closing(State(general.state_folder())))
         stack.callback(state.finish)
         reports = Reports(state)
-        syslog = stack.enter_context(closing(Syslog(settings.addresses(), reports)))
-        tracker = Tracker(settings.file_patterns(), settings.excluded(), state, reports, time.monotonic)
-        files = Files(tracker, reports, time.monotonic, follows=not settings.once, node=settings.node())
-        stack.callback(files.close)
-        journal = Journal(settings.journal_folder(), state, reports, follows=not settings.once)
-        stack.callback(journal.close)
-        if settings.docker or settings.docker_dir:
-            reads_journal = settings.journal_folder() is not None
-            report_other_drivers(settings.docker_dir or DOCKER_FOLDER, reports, reads_journal=reads_journal)
-        # Unused sources exist, too: the saved request may be that of a run with other options.
-        sources = {"files": files, "journal": journal, "syslog": syslog, "reports": reports}
-        delivery = Delivery(sources, state, reports, settings.query())
-        loop = _Loop(connection, delivery, syslog, reports)
+        inputs = open_inputs(plan, state, reports, stack)
+        delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
+        heartbeat = Heartbeat(general.heartbeat_s(), general.query(), inputs.sources.values(), reports)
+        loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports)
         for number in (signal.SIGTERM, signal.SIGINT):
             stack.callback(signal.signal, number, signal.signal(number, loop.stop))
-        delivery.poll()
         with suppress(StateError):  # the loop reports it, and tries again
+            state.commit()  # the time of --since holds from here on, however long the first listing takes
+        delivery.poll()
+        with suppress(StateError):
             state.commit()
-        loop.check(settings.query())
+        loop.check(general.query(), inputs.queries)
         reports.say(f"sending to {connection!r}, with the state in {state.folder}")
-        loop.run(once=settings.once)
-        reports.say(f"{delivery.stored} records stored")
-        return int(settings.once and (reports.has_failures or not delivery.is_drained()))
+        loop.run(once=general.once)
+        has_drop = delivery.dropped or any(source.drop for source in plan.sources.values())
+        reports.say(f"{delivery.stored} records stored" + (f", {delivery.dropped} dropped" if has_drop else ""))
+        return int(general.once and (reports.has_failures or not delivery.is_drained()))
 
 
 class _Loop:
     """Sends batches, and polls the sources every POLL_S, also while it waits for a server."""
 
-    def __init__(self, connection: Connection, delivery: Delivery, syslog: Syslog, reports: Reports) -> None:
-        self._connection, self._delivery, self._syslog, self._reports = connection, delivery, syslog, reports
+    def __init__(
+        self,
+        connection: Connection,
+        delivery: Delivery,
+        heartbeat: Heartbeat,
+        listeners: Sequence[Syslog],
+        reports: Reports,
+    ) -> None:
+        self._connection, self._delivery, self._heartbeat = connection, delivery, heartbeat
+        self._listeners, self._reports = listeners, reports
         self._ends_s = math.inf
 
     def stop(self, *_signal: object) -> None:
         """End within STOP_S, or at once after a second signal."""
         self._ends_s = time.monotonic() + (STOP_S if self._ends_s == math.inf else 0)
 
-    def check(self, query: str) -> None:
-        """Send an empty request, so that a wrong token or topic raises RefusedError now. An outage does not."""
+    def check(self, general: str, queries: Mapping[str, str]) -> None:
+        """Send empty requests, so that a wrong token, topic or query raises RefusedError now. An outage does not.
+
+        `queries` has the name of a source for each query string besides the general one.
+        """
         try:
-            self._post(query, json.dumps({"key": new_key(), "chunks": []}).encode())
+            self._post_nothing(general)
+            for query, name in queries.items():
+                if query != general and (error := self._refusal(query)):
+                    is_old = error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query)
+                    reason = f"--drop and --since need a server newer than release 0.4.0: {error}" if is_old else error
+                    raise RefusedError(error.status, f"{name}: {reason}" if name else str(reason)) from error
         except UnavailableError as error:
             self._reports.warn(f"{error}; retrying", "delivery")
 
@@ -89,16 +101,17 @@ class _Loop:
         pauses, worked_s = BACKOFF.pauses(), time.monotonic()
         poll_at_s = retry_at_s = 0.0
         while (now_s := time.monotonic()) < self._ends_s:
-            if self._ends_s < math.inf:
-                self._syslog.stop()
-                if self._syslog.is_drained():
-                    return
+            if self._ends_s < math.inf and self._stop_listeners():
+                return
             if now_s >= poll_at_s:
                 self._delivery.poll()
                 poll_at_s = time.monotonic() + POLL_S
+            if self._ends_s == math.inf:
+                self._heartbeat.send_if_due(self._post)
             try:
                 if now_s >= retry_at_s:
                     has_sent = self._delivery.step(self._post)
+                    self._heartbeat.note_step(has_sent=has_sent)
                     pauses, worked_s = BACKOFF.pauses(), time.monotonic()
                     if has_sent:
                         self._reports.resolved("records are stored again", "delivery")
@@ -112,6 +125,27 @@ class _Loop:
                 asked_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(asked_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
+
+    def _stop_listeners(self) -> bool:
+        """True once all that they have received is stored."""
+        for listener in self._listeners:
+            listener.stop()
+        return all(listener.is_drained() for listener in self._listeners)
+
+    def _is_too_old(self, general: str, query: str) -> bool:
+        """True if a query string has a parameter that the servers refuse even with a right value."""
+        used = parse_qs(query).keys() & NEW_PARAMETERS
+        return any(self._refusal(f"{general}&{name}={NEW_PARAMETERS[name]}") for name in used)
+
+    def _refusal(self, query: str) -> RefusedError | None:
+        try:
+            self._post_nothing(query)
+        except RefusedError as error:
+            return error
+        return None
+
+    def _post_nothing(self, query: str) -> None:
+        self._post(query, json.dumps({"key": new_key(), "chunks": []}).encode())
 
     def _post(self, query: str, body: bytes) -> dict[str, Any]:
         answer: Future[dict[str, Any]] = Future()

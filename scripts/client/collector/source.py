@@ -5,12 +5,13 @@ import itertools
 import threading
 from collections import deque
 from collections.abc import Iterable
-from typing import Any, NamedTuple
+from typing import Any, Generic, NamedTuple, TypeVar
 
 SERVICE, HOST = "collector.service", "collector.host"  # `@service` and `@host` of records that name none
 ENTRY_OVERHEAD = 150  # bytes of memory for a queued entry, in addition to its content
 
 Chunk = dict[str, Any]  # as in `POST /v1/collect`
+Label = TypeVar("Label")
 
 
 class Batch(NamedTuple):
@@ -56,12 +57,12 @@ class Source:
         """Release files, sockets and processes."""
 
 
-class QueuedSource(Source):
+class QueuedSource(Source, Generic[Label]):
     """A source whose thread queues entries, each with a label, until they take `capacity` bytes."""
 
     def __init__(self, capacity: int) -> None:
         self._capacity = capacity
-        self._entries: deque[tuple[bytes, str]] = deque()
+        self._entries: deque[tuple[bytes, Label]] = deque()
         self._changed = threading.Condition()
         self._bytes = 0
         self._due = 0  # entries that were there at the last poll; later ones wait, so that batches are not tiny
@@ -92,10 +93,10 @@ class QueuedSource(Source):
     def backlog_bytes(self) -> int:
         return self._bytes - ENTRY_OVERHEAD * len(self._entries)
 
-    def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
+    def _batch(self, entries: list[tuple[bytes, Label]], most_bytes: int) -> Batch:
         raise NotImplementedError
 
-    def _put(self, entry: bytes, label: str) -> None:
+    def _put(self, entry: bytes, label: Label) -> None:
         with self._changed:
             self._entries.append((entry, label))
             self._bytes += len(entry) + ENTRY_OVERHEAD

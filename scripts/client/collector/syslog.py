@@ -22,6 +22,7 @@ KERNEL_BYTES = 4_194_304  # for bursts of datagrams; net.core.rmem_max may allow
 READS = 200  # of one socket, before the others get a turn
 WAIT_S = 0.25
 REPORT_S = 10.0  # between two reports of dropped datagrams
+CROWDED_S = 600.0  # between two reports of too many connections
 
 _PRIORITY = re.compile(rb"<\d{1,3}>")
 _COUNT = re.compile(rb"([1-9]\d{0,8}) (?=<\d)")
@@ -63,20 +64,26 @@ class Framer:
         return end.end() if (end := mark.search(self._buffer, 0, MESSAGE_BYTES)) else MESSAGE_BYTES + 1
 
 
-class Syslog(QueuedSource):
+class Syslog(QueuedSource[str]):
     """Listens at (host, port) addresses. While its queue is full, TCP senders wait and the kernel drops datagrams.
+
+    `query` is the query string of its requests.
 
     Raises:
         Error: an address cannot be bound.
     """
 
-    def __init__(self, addresses: Sequence[tuple[str, int]], reports: Reports, capacity: int = QUEUE_BYTES) -> None:
+    def __init__(
+        self, addresses: Sequence[tuple[str, int]], reports: Reports, capacity: int = QUEUE_BYTES, query: str = ""
+    ) -> None:
         super().__init__(capacity)
-        self._reports = reports
+        self._addresses = [list(address) for address in addresses]  # as they return from JSON
+        self._reports, self._query = reports, query
         self._selector = selectors.DefaultSelector()
         self._listeners: list[socket.socket] = []
         self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # least recently active first
         self._dropped, self._report_at_s = 0, 0.0
+        self._crowded_until_s = 0.0
         self._is_stopping = False
         self._thread = threading.Thread(target=self._run, daemon=True)
         for host, port in addresses:
@@ -92,6 +99,13 @@ class Syslog(QueuedSource):
         super().poll(is_sending=is_sending)
         if time.monotonic() >= self._report_at_s:
             self._report_drops()
+
+    def has_made(self, batch: Batch) -> bool:
+        """True for a batch from one of these addresses. One of release 0.4.0 names none."""
+        return not batch.position or any(address in self._addresses for address in batch.position)
+
+    def query_for(self, batch: Batch) -> str:  # noqa: ARG002
+        return self._query
 
     def stop(self) -> None:
         """Queue what has arrived, and close the sockets."""
@@ -116,7 +130,8 @@ class Syslog(QueuedSource):
             if len(entry) > most_bytes:
                 self._reports.loss(f"a syslog message is cut to the {most_bytes} bytes that a facade takes")
             by_peer.setdefault(peer, []).append(entry[:most_bytes])
-        return Batch([entries_chunk(messages, _fields(peer)) for peer, messages in by_peer.items()])
+        chunks = [entries_chunk(messages, _fields(peer)) for peer, messages in by_peer.items()]
+        return Batch(chunks, self._addresses, self._query)
 
     def _listen(self, host: str, port: int) -> None:
         for kind, option, value in (
@@ -153,7 +168,11 @@ class Syslog(QueuedSource):
                 time.sleep(WAIT_S)
             return
         if len(self._connections) >= CONNECTIONS:
-            self._reports.warn(f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines")
+            if time.monotonic() >= self._crowded_until_s:
+                self._crowded_until_s = time.monotonic() + CROWDED_S
+                self._reports.doubt(
+                    f"over {CONNECTIONS} syslog connections: the most silent are closed, and may lose lines"
+                )
             self._disconnect(next(iter(self._connections)))
         connection.setblocking(False)
         self._connections[connection] = Framer(), address[0]

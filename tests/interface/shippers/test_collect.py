@@ -138,7 +138,7 @@ def test_the_journal_is_stored_once_and_its_losses_are_reported(run, tmp_path):
 
     *whole, huge, last = run.texts("@service=billing")
     assert (texts, "huge huge", "last") == (whole, huge[:9], last)
-    assert 1 == len(run.texts("@service=threefold-collect vacuumed"))
+    assert 1 == len(run.texts("@service=threefold-collect level=warning vacuumed"))
 
 
 def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):

@@ -1,18 +1,20 @@
 """Tests of scripts.client.collector.journal, with a list of entries in place of journalctl."""
 
-import io
 import json
 import random
+import struct
+import threading
 import time
-from contextlib import closing, nullcontext, suppress
+from contextlib import ExitStack, closing, suppress
+from itertools import dropwhile
 from types import SimpleNamespace
 
 import pytest
 
 from facade.ingest.maker import MessageMaker
 from scripts.client import UnavailableError
-from scripts.client.collector import delivery
-from scripts.client.collector.journal import Journal
+from scripts.client.collector import delivery, journal
+from scripts.client.collector.journalctl import Cursor, Journalctl
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State
 
@@ -26,32 +28,130 @@ def printed(text, **fields):
     return {"MESSAGE": text, "_STREAM_ID": "a", "__REALTIME_TIMESTAMP": str(NOW_US)} | fields
 
 
-def collect(machine, entries, requests=100):
+def entry_at(number, text, *, boot=1, sequence=1, time_us=NOW_US, monotonic_us=None):
+    monotonic_us = number if monotonic_us is None else monotonic_us
+    cursor = f"s={sequence:032x};i={number:x};b={boot:032x};m={monotonic_us:x};t={time_us:x};x={text.encode().hex()}"
+    return {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": cursor}
+
+
+class ListedJournal(Journalctl):
+    """Seeks as journalctl does: by the number in the same sequence, else by the clock of the boot, else by the time."""
+
+    def __init__(self, file, entries):
+        super().__init__(str(file.parent), print)
+        entries = [{"__CURSOR": entry_at(index, "")["__CURSOR"]} | entry for index, entry in enumerate(entries, 1)]
+        self._entries = [(json.dumps(entry).encode(), Cursor.parse(entry["__CURSOR"])) for entry in entries]
+        for _, last in self._entries[-1:]:
+            ids = bytes.fromhex(last.boot + last.sequence)
+            file.write_bytes(bytes(56) + ids + bytes(64) + struct.pack("<QQ", len(entries), last.number))
+
+    def boots(self):
+        return {cursor.boot for _, cursor in self._entries}
+
+    def entries(self, boot, *options):
+        given = dict(option.partition("=")[::2] for option in options)
+        start, since_us = Cursor.parse(given.get("--cursor", "")), float(given.get("--since", "@0")[1:]) * 10**6
+
+        def is_before(entry):
+            cursor = entry[1]
+            if cursor.sequence == start.sequence:
+                return cursor.number < start.number
+            if cursor.boot == start.boot:
+                return cursor.monotonic_us < start.monotonic_us
+            return cursor.time_us < max(start.time_us, since_us)
+
+        selected = list(dropwhile(is_before, (entry for entry in self._entries if entry[1].boot == boot)))
+        yield from selected[-1:] if "--lines" in given else selected
+
+
+def collect(machine, entries, requests=100, since_us=0):
     """Run a collector, and kill it after some requests. True if it has stored everything."""
-    lines = [json.dumps({"__CURSOR": str(index)} | entry).encode() + b"\n" for index, entry in enumerate(entries)]
 
-    def journalctl(*options):
-        start = next(
-            (int(option.partition("=")[2].partition(";")[0]) for option in options if option.startswith("--cursor")), 0
-        )
-        return nullcontext(SimpleNamespace(stdout=io.BytesIO(b"".join(lines[start:])), wait=lambda: 0))
+    def thread(target, args, **_):
+        return SimpleNamespace(start=lambda: target(*args), is_alive=lambda: False)
 
-    with closing(State(machine.logs / "state")) as state, suppress(UnavailableError):
-        journal = Journal(str(machine.logs), state, reports := Reports(state), follows=False)
-        journal._journalctl = journalctl
-        journal._thread = thread = SimpleNamespace(ident=None, is_alive=lambda: False)
-        thread.start = lambda: (journal._run(), setattr(thread, "ident", 1))
-        sender = delivery.Delivery({"journal": journal}, state, reports, "")
-        for _ in range(requests):
-            sender.step(machine.post)  # as in the collector's loop, a step may come before the next poll
-            sender.poll()
+    with closing(State(machine.logs / "state")) as state, pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
+        patch.setattr(journal, "Journalctl", lambda *_: ListedJournal(machine.logs / "system.journal", entries))
+        patch.setattr(journal, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
+        wanted, reports = {str(machine.logs): journal.JournalOptions(since_us=since_us)}, Reports(state)
+        journals = stack.enter_context(journal.open_journals(wanted, state, reports, follows=False))
+        sender = delivery.Delivery({"journal": journals, "reports": reports}, state, reports, "")
+        with suppress(UnavailableError):
+            for _ in range(requests):
+                sender.step(machine.post)  # as in the collector's loop, a step may come before the next poll
+                sender.poll()
         return sender.is_drained()
-    return False
+
+
+def reports(machine):
+    return [message["fields"]["level"] for message in machine.messages("@service=threefold-collect")]
+
+
+@pytest.mark.parametrize("is_volatile", [True, False])
+def test_boots_with_earlier_clocks_are_stored(machine, is_volatile):
+    first = [entry_at(1, "a"), entry_at(2, "b")]
+    later = [entry_at(1, f"boot {n}", boot=n, sequence=n, time_us=NOW_US - n * 10**9) for n in (2, 3)]
+    collect(machine, first, requests=4)
+    for _ in range(2):
+        assert collect(machine, later if is_volatile else first + later, requests=6)
+
+    assert ["a", "b", "boot 2", "boot 3"] == machine.texts()
+    assert (["warning"] if is_volatile else []) == reports(machine)
+
+
+def test_entries_that_move_to_another_file_are_stored_once(machine):
+    """The lines that a program has printed at once have the same times, and may be equal."""
+    texts = ["a", "b", "a", "a", "c"]
+    collect(machine, [entry_at(n, text, monotonic_us=1) for n, text in enumerate(texts[:3], 1)], requests=4)
+
+    assert collect(machine, [entry_at(n, text, sequence=2, monotonic_us=1) for n, text in enumerate(texts, 70)], 4)
+    assert sorted(texts) == machine.texts()
+    assert not reports(machine)
+
+
+@pytest.mark.parametrize(
+    ("following", "levels"),
+    [
+        (entry_at(2, "b"), []),
+        (entry_at(5, "b"), ["error"]),
+        (entry_at(5, "b", boot=2), ["error"]),
+        (entry_at(5, "b", sequence=2), ["warning"]),
+    ],
+)
+def test_a_vacuum_is_an_error_only_if_entries_are_known_to_be_missing(machine, following, levels):
+    collect(machine, [entry_at(1, "a")], requests=4)
+
+    assert collect(machine, [following], requests=6)
+    assert ["a", "b"] == machine.texts()
+    assert levels == reports(machine)
+
+
+def test_the_cursor_of_release_0_4_0_is_continued(machine):
+    entries = [entry_at(1, "old boot"), entry_at(2, "stored", boot=2), entry_at(3, "unread", boot=2)]
+    entries.append(entry_at(1, "earlier clock", boot=3, sequence=2, time_us=NOW_US - 10**9))
+    with closing(State(machine.logs / "state")) as state:
+        state.set("cursors", {str(machine.logs): entries[1]["__CURSOR"]})
+        state.commit()
+
+    assert collect(machine, entries, requests=4)
+    assert ["earlier clock", "unread"] == machine.texts()
+
+
+def test_since_holds_only_for_what_the_first_start_finds(machine):
+    entries = [entry_at(1, "old boot", time_us=NOW_US - 10**9), entry_at(2, "old", boot=2, time_us=NOW_US - 10**9)]
+    entries.append(entry_at(3, "recent", boot=2))
+    machine.fault = "outage"
+    collect(machine, entries, since_us=NOW_US - 10**6)
+    machine.fault = None
+    entries.append(entry_at(1, "earlier clock", boot=3, sequence=2, time_us=NOW_US - 10**10))
+
+    assert collect(machine, entries, requests=6, since_us=NOW_US + 10**6)
+    assert ["earlier clock", "recent"] == machine.texts()
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, monkeypatch, seed):
-    monkeypatch.setattr(delivery, "REQUEST_BYTES", 2_000)
+    monkeypatch.setattr(delivery, "REQUEST_BYTES", 4_000)
     chance, texts = random.Random(seed), [PYTHON, "INFO next", JAVA, "INFO last"] * 2
     streams = {pid: "\n".join(texts).split("\n") for pid in "123"}
     turns = [pid for pid, lines in streams.items() for _ in lines]
@@ -87,23 +187,10 @@ def test_a_trace_that_is_larger_than_a_batch_is_split(machine, monkeypatch):
     assert [FRAME] * 40 == "\n".join(machine.texts()).split("\n")
 
 
-@pytest.mark.parametrize(
-    ("names", "warning"),
-    [
-        ([], "no journal file"),
-        (["remote-a.journal", "remote-b.journal"], "several machines"),
-        ([f"{digit * 32}/system.journal" for digit in "12"], "several machines"),
-        (["remote-a.journal", "remote-a@1-2.journal~"], ""),
-        (["system.journal", "user-1000.journal"], ""),
-    ],
-)
-def test_a_folder_that_cannot_be_followed_is_reported(machine, capsys, names, warning):
-    for name in names:
-        machine.write("", name)
-    collect(machine, [])
+def test_a_folder_without_a_journal_is_reported(machine):
+    collect(machine, [], requests=4)
 
-    output = capsys.readouterr().err
-    assert warning in output if warning else not output
+    assert ["warning"] == reports(machine)
 
 
 def test_only_the_entries_from_before_the_first_start_are_history(machine):
@@ -111,9 +198,7 @@ def test_only_the_entries_from_before_the_first_start_are_history(machine):
     machine.http = machine.system.http(maker=MessageMaker(retention_days=30))
     old_us, entries = 1_500_000_000 * 10**6, []
     for text, time_us in (("history", old_us), ("up", time.time_ns() // 1_000 + 10**7), ("booted", old_us)):
-        entries.append(
-            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": f"{len(entries)};t={time_us:x}"}
-        )
+        entries.append(entry_at(len(entries) + 1, text, time_us=time_us))
         assert collect(machine, entries, requests=4)
 
     assert ["booted", "up"] == machine.texts()
@@ -122,9 +207,7 @@ def test_only_the_entries_from_before_the_first_start_are_history(machine):
 def test_the_backlog_of_the_journal_keeps_its_times_after_a_recent_entry(machine):
     entries = []
     for text, time_us in (("up", time.time_ns() // 1_000 - 10**8), ("booted", 1_500_000_000 * 10**6)):
-        entries.append(
-            {"MESSAGE": text, "__REALTIME_TIMESTAMP": str(time_us), "__CURSOR": f"{len(entries)};t={time_us:x}"}
-        )
+        entries.append(entry_at(len(entries) + 1, text, time_us=time_us))
         assert collect(machine, entries, requests=4)
 
     assert "2017" == machine.messages("booted")[0]["time"][:4]

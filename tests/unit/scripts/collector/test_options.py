@@ -16,6 +16,11 @@ from scripts.client.__main__ import main
         (["--syslog", "[::1]:5514", "--once"], "no end"),
         (["a.log", "--field", "env", "b.log"], "env=prod"),
         (["a.log", "--topic", ""], "empty"),
+        (["a.log", "--drop", " "], "empty"),
+        (["a.log", "--since", "yesterday"], "7d"),
+        (["a.log", "--heartbeat", "60"], "1m"),
+        (["a.log", "--keep-deleted", "5"], "5GB"),
+        (["--sources", "absent.toml"], "cannot read"),
     ],
 )
 def test_wrong_usage(arguments, hint, capsys):

@@ -1,0 +1,317 @@
+"""Reads each entry of a journal once, whatever the clock did.
+
+journalctl orders two entries by their numbers if their files share a sequence, else by the monotonic clock if they are
+of one boot, and else by the wall clock. It skips whatever is before its position in that order. So a single cursor
+loses entries when a boot starts with new files and an earlier clock. Therefore each boot is read by itself, and has its
+own position. A boot without a position is read from its start.
+
+A pass reads the boots that may have new entries, and then follows the latest one, until a file has another's entry.
+"""
+
+import itertools
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from .journalctl import ENTRY_BYTES, FOLDERS, Cursor, Entry, Header, Journalctl, header_of, machine_of, running_boot
+from .reports import Reports
+
+WATCH_S = 1.0  # between two looks at the headers of the files
+
+
+class Position(NamedTuple):
+    """The last entry that was read of a boot.
+
+    Attributes:
+        rank: its place among the entries with the same times, from 1. With 0, it is the first entry to read instead.
+    """
+
+    boot: str
+    cursor: str
+    rank: int
+
+
+class Start(NamedTuple):
+    """Where the boots that exist at the first pass begin: at a time, or at the single cursor of release 0.4.0."""
+
+    since_us: int = 0
+    cursor: str = ""
+
+
+class _Survey(NamedTuple):
+    """What a journal has. `boots` are those `listed` by journalctl and those of the headers."""
+
+    headers: set[Header]
+    listed: set[str]
+    boots: set[str]
+    latest: str
+
+
+class Sink(Protocol):
+    """Takes what a reader finds. It is called in the reader's thread."""
+
+    def put(self, entry: bytes, position: Position) -> bool:
+        """Queue an entry; False if the reader must pause."""
+
+    def placed(self, positions: list[Position]) -> None:
+        """The Start has become these positions."""
+
+    def ended(self, boot: str, cursor: str) -> None:
+        """No entry of a boot is expected after this one."""
+
+
+class BootReader:
+    """Reads from `positions`, by boot. `ends` has the last cursor of each boot that is over."""
+
+    def __init__(
+        self,
+        journal: Journalctl,
+        sink: Sink,
+        reports: Reports,
+        *,
+        positions: dict[str, Position],
+        ends: dict[str, str],
+        start: Start | None,
+    ) -> None:
+        self._journal, self._sink, self._reports = journal, sink, reports
+        self._positions, self._ends, self._start = dict(positions), dict(ends), start
+        self._headers: set[Header] | None = None  # at the start of the last complete pass
+        self._watched: set[Header] = set()  # at the last call of `watch`
+        self._numbers: dict[tuple[str, str], int] = {}  # of the last entry that was seen, by boot and sequence
+        self._is_following = self._is_interrupted = False
+        self._lock = threading.Lock()  # an interruption must not hit the next pass
+        self._watch_at_s = 0.0
+
+    def read(self, *, follows: bool) -> bool:
+        """Make one pass; False if it was interrupted, and the next one is due. Raises OSError and ValueError."""
+        if not (survey := self._survey()):
+            return True
+        if not self._catch_up(survey):
+            return False
+        self._headers, self._watched = survey.headers, set()
+        return self._follow(survey.latest) if follows else True
+
+    def place(self) -> None:
+        """Turn the Start into positions now, if the journal can be read. Else the first pass does that."""
+        with suppress(OSError, ValueError):
+            self._survey()
+
+    def watch(self) -> None:
+        """Interrupt the following if a file has an entry that journalctl does not show. Another thread calls this.
+
+        That entry is of another boot, or journalctl was not notified, as in a folder that was made after its start.
+        """
+        if not self._is_following or time.monotonic() < self._watch_at_s:
+            return
+        self._watch_at_s = time.monotonic() + WATCH_S
+        is_stuck = any(
+            header.last_number > self._numbers.get((header.last_boot, header.sequence), 0)
+            for header in self._watched - (self._headers or set())
+        )
+        with self._lock:
+            if is_stuck and self._is_following:
+                self._is_interrupted = True
+                self._journal.kill()
+        with suppress(OSError, ValueError):
+            self._watched = set(self._read_headers(self._journal.files()).values())
+
+    def _survey(self) -> _Survey | None:
+        """Look at the files, and place the Start. None if they have no entries."""
+        files = self._journal.files()
+        if not files:  # journalctl would not fail
+            raise ValueError(f"no journal file is visible in {self._journal.folder or FOLDERS[0]}")
+        headers = self._read_headers(files)
+        if not headers:
+            return None
+        listed = self._journal.boots()
+        if not listed:
+            self._reports.unreadable(str(min(headers)), "it is damaged, or its entries have no _BOOT_ID")
+        boots = listed | {header.last_boot for header in headers.values()}  # a damaged file cuts the list short
+        latest = running_boot()
+        if latest not in boots:
+            latest = headers[max(headers, key=_recency)].last_boot
+        if self._start:
+            self._place(self._start, boots, latest if len(set(map(machine_of, files))) == 1 else "")
+        return _Survey(set(headers.values()), listed, boots, latest)
+
+    def _read_headers(self, files: list[Path]) -> dict[Path, Header]:
+        headers, denied = {}, []
+        for file in files:
+            try:
+                if header := header_of(file):
+                    headers[file] = header
+            except PermissionError:
+                denied.append(file)
+        if denied:  # journalctl would skip them without failing
+            self._reports.unreadable(str(min(denied)), "permission denied; add this user to the group systemd-journal")
+        return headers
+
+    def _place(self, start: Start, boots: set[str], latest: str) -> None:
+        """Give the existing boots positions. `latest` is after all others, or is "" if they are of several machines."""
+        positions = []
+        old_boot = Cursor.parse(start.cursor).boot
+        for boot in boots | {old_boot} if start.cursor else boots - self._positions.keys():
+            if not start.cursor:
+                last = self._first(boot, "--lines=1")  # before the search, so that no new entry falls between them
+                if first := self._first(boot, f"--since=@{start.since_us // 10**6}.{start.since_us % 10**6:06}"):
+                    positions.append(Position(boot, first.text, 0))
+                elif last:
+                    positions.append(Position(boot, last.text, 1))
+            elif boot == old_boot:
+                positions.append(Position(boot, start.cursor, 1))
+            elif boot != latest and not self._is_finished(boot):
+                positions.append(Position(boot, start.cursor, 0))
+        self._positions |= {position.boot: position for position in positions}
+        self._start = None
+        self._sink.placed(positions)
+
+    def _due(self, survey: _Survey) -> set[str]:
+        """The boots that may have unread entries."""
+        headers, listed, boots, _ = survey
+        unfinished = {boot for boot in boots if not self._is_finished(boot)}
+        if self._headers is None:  # only the boots of this machine are certain not to grow after their end
+            return boots if self._journal.folder else unfinished
+        grown = {header.last_boot for header in headers - self._headers}
+        if not grown <= listed:  # old releases of systemd-journal-remote put the receiver's boot into the header
+            return boots
+        return unfinished | grown
+
+    def _catch_up(self, survey: _Survey) -> bool:
+        """Read the due boots to their ends, the oldest first; False if that was interrupted."""
+        boots, latest = survey.boots, survey.latest
+        due = self._due(survey) | {latest}
+        firsts: dict[str, Cursor | None] = {}
+        for boot in due:
+            with self._tolerating_damage(boot):
+                firsts[boot] = self._first(boot)
+        for boot in self._positions.keys() - {latest}:
+            if boot not in boots or (boot in firsts and not firsts[boot]):
+                self._report_gone(boot, [first for first in firsts.values() if first])
+        readable = sorted((boot == latest, first.time_us, boot) for boot, first in firsts.items() if first)
+        for is_latest, _, boot in readable:
+            with self._tolerating_damage(boot):
+                if not self._read_boot(boot):
+                    return False
+                if not is_latest and boot in self._positions:
+                    self._end(boot)
+        return True
+
+    @contextmanager
+    def _tolerating_damage(self, boot: str) -> Iterator[None]:
+        """A boot that journalctl fails to read, as after a power failure, must not hold up the others."""
+        try:
+            yield
+        except OSError as error:
+            if self._journal.is_closed:
+                raise
+            self._reports.unreadable(f"the boot {boot} of the journal", error)
+
+    def _first(self, boot: str, *options: str) -> Cursor | None:
+        """The first entry of a boot that these options select; by default the one at its position."""
+        with closing(self._journal.entries(boot, *(options or self._from_position(boot)))) as entries:
+            return next((cursor for _, cursor in entries), None)
+
+    def _from_position(self, boot: str) -> list[str]:
+        # --after-cursor would hide that the entry is gone.
+        position = self._positions.get(boot)
+        return ["--no-tail", *([f"--cursor={position.cursor}"] if position else [])]
+
+    def _follow(self, boot: str) -> bool:
+        self._is_following = True
+        try:
+            return self._read_boot(boot, "--follow")
+        except OSError:
+            if not self._is_interrupted:
+                raise
+            return False
+        finally:
+            with self._lock:
+                self._is_following = self._is_interrupted = False
+
+    def _read_boot(self, boot: str, *options: str) -> bool:
+        """Queue the entries after the position; False if that was interrupted."""
+        while True:
+            position = self._positions.get(boot, Position(boot, "", 0))
+            previous, rank = Cursor.parse(position.cursor), position.rank
+            with closing(self._journal.entries(boot, *self._from_position(boot), *options)) as entries:
+                unread = self._skip_read(position, entries) if rank else []
+                for entry, cursor in itertools.chain(unread, entries):
+                    is_new_sequence = (boot, cursor.sequence) not in self._numbers
+                    self._numbers[boot, cursor.sequence] = cursor.number
+                    if is_new_sequence and rank:
+                        break  # journalctl repeats or skips entries while they move from /run to /var, so seek again
+                    rank = rank + 1 if cursor.has_same_times(previous) else 1
+                    previous = cursor
+                    whole = entry or self._shortened(boot, cursor)
+                    self._positions[boot] = Position(boot, cursor.text, rank)
+                    if not self._sink.put(whole, self._positions[boot]):
+                        return False
+                else:
+                    return True
+
+    def _skip_read(self, position: Position, entries: Iterator[Entry]) -> list[Entry]:
+        """Consume the entries up to a position. If its entry is gone, report that, and return the consumed ones."""
+        last, consumed = Cursor.parse(position.cursor), []
+        for entry, cursor in entries:
+            self._numbers[position.boot, cursor.sequence] = cursor.number
+            is_moved = cursor.sequence != last.sequence
+            if is_moved and cursor.monotonic_us < last.monotonic_us:  # newer releases also seek by the wall clock
+                continue
+            consumed.append((entry, cursor))
+            if cursor.text == last.text:
+                return []
+            if not (is_moved and cursor.has_same_times(last)):
+                break
+            if cursor.content_hash == last.content_hash and len(consumed) >= position.rank:
+                return []
+        if consumed:
+            self._report_gap(last, consumed[0][1])
+        return consumed
+
+    def _shortened(self, boot: str, cursor: Cursor) -> bytes:
+        entry = self._journal.shortened(boot, cursor)
+        if self._is_interrupted or self._journal.is_closed:  # the entry may be incomplete
+            raise InterruptedError
+        self._reports.loss(
+            f"the journal's entry {cursor.text} has over {ENTRY_BYTES} bytes, so its large fields are cut"
+        )
+        return entry
+
+    def _is_finished(self, boot: str) -> bool:
+        return boot in self._positions and self._positions[boot].cursor == self._ends.get(boot)
+
+    def _end(self, boot: str) -> None:
+        if not self._is_finished(boot):
+            self._ends[boot] = self._positions[boot].cursor
+            self._sink.ended(boot, self._ends[boot])
+
+    def _report_gone(self, boot: str, firsts: list[Cursor]) -> None:
+        """Report a boot that has vanished before its end was read. `firsts` are the next entries of the others."""
+        position = self._positions[boot]
+        last = Cursor.parse(position.cursor)
+        if last.boot == boot and not self._is_finished(boot):
+            later = [first for first in firsts if first.sequence == last.sequence and first.number > last.number]
+            self._report_gap(last, min(later, key=lambda first: first.number, default=None))
+        self._end(boot)
+
+    def _report_gap(self, last: Cursor, following: Cursor | None) -> None:
+        """Report that the last read entry is gone. Only the numbers of one sequence prove that others are missing."""
+        name = f"the journal in {self._journal.folder}" if self._journal.folder else "the journal"
+        place = f"after {datetime.fromtimestamp(last.time_us / 1e6, UTC):%Y-%m-%dT%H:%M:%SZ} in the boot {last.boot}"
+        if not following or following.sequence != last.sequence:
+            self._reports.doubt(f"{name} was vacuumed, or cleared by a reboot: entries {place} may be missing")
+        elif (missing := following.number - last.number - 1) > 0:
+            self._reports.loss(f"{name} was vacuumed: {missing} entries {place} are lost")
+
+
+def _recency(file: Path) -> tuple[bool, bool, int]:
+    """Sorts last the file that is being written. Its time counts least, because that is the wall clock's."""
+    is_active = "@" not in file.name
+    try:
+        return file.name == "system.journal", is_active, file.stat().st_mtime_ns
+    except OSError:
+        return False, False, 0

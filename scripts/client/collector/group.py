@@ -1,0 +1,43 @@
+"""Several sources of one kind under one name, so that a saved request finds its source whatever the options are."""
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from .source import Batch, Source
+
+
+class Group(Source):
+    """Takes its `members` in turns. `owner_of` finds the member of a batch, which the previous run may have made."""
+
+    def __init__(self, members: Iterable[Source], owner_of: Callable[[Batch], Source | None]) -> None:
+        self._members, self._owner_of = deque(members), owner_of
+
+    def poll(self, *, is_sending: bool) -> None:
+        for member in self._members:
+            member.poll(is_sending=is_sending)
+
+    def read(self, most_bytes: int) -> Batch | None:
+        for _ in range(len(self._members)):
+            self._members.rotate(-1)
+            if batch := self._members[-1].read(most_bytes):
+                return batch
+        return None
+
+    def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
+        if owner := self._owner_of(batch):
+            owner.acknowledge(batch, results)
+
+    def is_drained(self) -> bool:
+        return all(member.is_drained() for member in self._members)
+
+    def query_for(self, batch: Batch) -> str:
+        owner = self._owner_of(batch)
+        return owner.query_for(batch) if owner else ""
+
+    def backlog_bytes(self) -> int:
+        return sum(member.backlog_bytes() for member in self._members)
+
+    def close(self) -> None:
+        for member in self._members:
+            member.close()

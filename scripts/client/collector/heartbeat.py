@@ -1,0 +1,63 @@
+"""A record at fixed intervals that says how far the collector is behind. A rule notices when it is missing.
+
+A heartbeat is true only when it is made. So it bypasses the delivery: it is sent once, and never saved or repeated.
+"""
+
+import json
+import time
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime
+
+from ..errors import Error, RefusedError
+from ..keys import new_key
+from .delivery import REQUEST_BYTES, Post
+from .reports import Reports
+from .source import SERVICE, Source, entries_chunk
+
+NAME = "threefold-heartbeat"  # not the service of the reports, so that no rule on those matches it
+RETRY_S = 5.0  # after a failure, a new heartbeat is made at most so much later
+
+
+class Heartbeat:
+    """Reports the backlog of `sources` every `interval_s`; with None, never. `query` has its topic and host."""
+
+    def __init__(
+        self,
+        interval_s: float | None,
+        query: str,
+        sources: Iterable[Source],
+        reports: Reports,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._interval_s, self._query, self._sources = interval_s, query, list(sources)
+        self._reports, self._clock = reports, clock
+        self._due_s = self._caught_up_s = clock()
+
+    def note_step(self, *, has_sent: bool) -> None:
+        """Note a step of the delivery that has not failed. A busy collector keeps up if one more request suffices."""
+        if self._interval_s and (not has_sent or self._backlog_bytes() <= REQUEST_BYTES):
+            self._caught_up_s = self._clock()
+
+    def send_if_due(self, post: Post) -> None:
+        now_s = self._clock()
+        if not self._interval_s or now_s < self._due_s:
+            return
+        record = {
+            "time": datetime.now(UTC).isoformat(),
+            "msg": "heartbeat",
+            "level": "info",
+            "backlog_bytes": self._backlog_bytes(),
+            "behind_s": int(now_s - self._caught_up_s),
+        }
+        chunk = entries_chunk([json.dumps(record).encode()], {SERVICE: NAME})
+        try:
+            post(self._query, json.dumps({"key": new_key(), "chunks": [chunk]}).encode())
+        except Error as error:
+            self._due_s = self._clock() + min(self._interval_s, RETRY_S)
+            subject = "heartbeat" if isinstance(error, RefusedError) else "delivery"
+            self._reports.warn(f"a heartbeat is not stored: {error}", subject)
+        else:
+            self._due_s = max(now_s + self._interval_s, self._clock() + self._interval_s / 2)
+
+    def _backlog_bytes(self) -> int:
+        return sum(source.backlog_bytes() for source in self._sources)

@@ -1,0 +1,80 @@
+"""Opens the sources of a plan."""
+
+import time
+from contextlib import ExitStack, closing
+from typing import NamedTuple
+
+from .files import Files
+from .group import Group
+from .journal import JournalOptions, open_journals
+from .labels import report_other_drivers
+from .options import DOCKER_FOLDER
+from .plan import Plan
+from .reports import Reports
+from .rotation import Tracker
+from .source import Source
+from .state import State
+from .syslog import Syslog
+
+
+class Inputs(NamedTuple):
+    """The open sources.
+
+    Attributes:
+        sources: by the names that saved requests have. Unused kinds exist too, for the request of a previous run.
+        listeners: the sources that must be stopped before the end, because only memory has their input.
+        queries: each query string that the sources use, with the plan's name of the first that does.
+    """
+
+    sources: dict[str, Source]
+    listeners: list[Syslog]
+    queries: dict[str, str]
+
+
+def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) -> Inputs:
+    """Open the sources until `stack` ends. Raises Error if an address cannot be bound."""
+    now_s, follows = time.time(), not plan.general.once
+    listeners, journals, owners = [], {}, dict[str, str]()
+    since_s: dict[str, float] = {}  # by the name of a source
+    for name, source in plan.sources.items():
+        if (age_s := source.since_s()) is not None and age_s < now_s:
+            since_s[name] = now_s - age_s
+        if source.syslog:
+            listener = Syslog(source.addresses(), reports, query=source.source_query())
+            listeners.append(stack.enter_context(closing(listener)))
+        if (folder := source.journal_folder()) is not None:
+            journals[folder] = JournalOptions(source.source_query(), int(since_s.get(name, 0) * 10**6))
+        for pattern in source.file_patterns():
+            owners.setdefault(pattern, name)
+    for source in plan.sources.values():
+        if source.docker or source.docker_dir:
+            report_other_drivers(source.docker_dir or DOCKER_FOLDER, reports, reads_journal=bool(journals))
+
+    tracker = Tracker(
+        list(owners),
+        plan.general.excluded(),
+        state,
+        reports,
+        time.monotonic,
+        excluded_from={pattern: plan.sources[name].excluded() for pattern, name in owners.items()},
+        destinations={pattern: plan.sources[name].query() for pattern, name in owners.items()},
+        deleted_bytes=plan.general.deleted_bytes(),
+        since={pattern: since_s[name] for pattern, name in owners.items() if name in since_s},
+    )
+    queries = {source.source_query(): name for name, source in reversed(plan.sources.items())}
+    file_queries = {}
+    for pattern, name in owners.items():
+        query = plan.sources[name].source_query()
+        if pattern in tracker.since:  # only a server knows the times of a file's lines
+            query += f"&since={int(tracker.since[pattern])}"
+        file_queries[pattern] = query
+        queries.setdefault(query, name)
+
+    node = next(filter(None, (source.node() for source in plan.sources.values())), None)
+    files = Files(tracker, reports, time.monotonic, follows=follows, queries=file_queries, node=node)
+    sources: dict[str, Source] = {
+        "files": stack.enter_context(closing(files)),
+        "journal": stack.enter_context(open_journals(journals, state, reports, follows=follows)),
+        "syslog": Group(listeners, lambda batch: next((each for each in listeners if each.has_made(batch)), None)),
+    }
+    return Inputs(sources, listeners, queries)

@@ -1,0 +1,173 @@
+"""Access to one of systemd's journals: the program `journalctl`, its cursors, and the headers of the files."""
+
+import json
+import re
+import struct
+import subprocess
+import threading
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import IO, Any, NamedTuple
+
+ENTRY_BYTES = 393_216  # a larger entry, such as a core dump, loses its large fields
+HINTS_S = 2.0  # wait for the last hints of a process that has ended
+MACHINE_ID = Path("/etc/machine-id")
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+FOLDERS = ("/var/log/journal", "/run/log/journal")
+
+_CURSOR = re.compile(rb'"__CURSOR" ?: ?"([^"]+)"')
+_CURSOR_BYTES = 512
+_HEADER = struct.Struct("<56x16s16s64xQQ")  # tail_entry_boot_id, seqnum_id, n_entries and tail_entry_seqnum
+
+
+class Cursor(NamedTuple):
+    """The address of an entry. Its sequence and number may change when journald moves it from /run to /var."""
+
+    text: str
+    sequence: str
+    number: int
+    boot: str
+    monotonic_us: int
+    time_us: int
+    content_hash: str
+
+    @classmethod
+    def parse(cls, text: str) -> "Cursor":
+        parts = dict(re.findall(r"(\w)=([0-9a-f]+)", text))
+        number, monotonic_us, time_us = (int(parts.get(name, "0"), 16) for name in "imt")
+        return cls(text, parts.get("s", ""), number, parts.get("b", ""), monotonic_us, time_us, parts.get("x", ""))
+
+    def has_same_times(self, other: "Cursor") -> bool:
+        """True also for different lines that journald has read from a program at once."""
+        return (self.monotonic_us, self.time_us) == (other.monotonic_us, other.time_us)
+
+
+class Header(NamedTuple):
+    """What a file says about its last entry."""
+
+    last_boot: str
+    sequence: str
+    last_number: int
+
+
+Entry = tuple[bytes, Cursor]  # its JSON, which is empty if it has over ENTRY_BYTES
+
+
+class Journalctl:
+    """The journal in `folder`, or for "" this machine's. Raises OSError or ValueError if it cannot be read.
+
+    `on_hint` gets what the program prints to stderr, such as advice about permissions.
+    """
+
+    def __init__(self, folder: str, on_hint: Callable[[str], None]) -> None:
+        self.folder, self._on_hint = folder, on_hint
+        self.is_closed = False
+        self._processes: list[subprocess.Popen[bytes]] = []
+
+    def files(self) -> list[Path]:
+        folders = [Path(self.folder)] if self.folder else [Path(folder, _machine_id()) for folder in FOLDERS]
+        folders += [inner for folder in folders for inner in folder.glob("[0-9a-f]" * 32)]
+        return [file for folder in folders for file in folder.glob("*.journal*")]
+
+    def boots(self) -> set[str]:
+        """The ids of all boots. Unlike --list-boots, this does not depend on the order of the entries."""
+        with self._run("--field=_BOOT_ID") as process:
+            boots = set(re.findall("(?m)^[0-9a-f]{32}$", process.stdout.read().decode(errors="replace")))
+            _check_exit(process)
+        return boots
+
+    def entries(self, boot: str, *options: str) -> Generator[Entry, None, None]:
+        """The entries of one boot, in the order of their arrival. Close the iterator to end the process."""
+        with self._run(*self._selection(boot), "--output=json", "--all", *options) as process:
+            yield from _entries_of(process.stdout)
+            _check_exit(process)
+
+    def shortened(self, boot: str, cursor: Cursor) -> bytes:
+        """An entry with the start of its message. Without --all, journalctl leaves out fields over 4 KiB."""
+        options = [*self._selection(boot), f"--cursor={cursor.text}", "--lines=1"]
+        with self._run(*options, "--output=json") as process:
+            line = process.stdout.readline(ENTRY_BYTES // 2)
+        with self._run(*options, "--output=cat", "--all") as process:
+            message = process.stdout.read(ENTRY_BYTES // 8).decode(errors="replace")
+        fields = json.loads(line) if line.endswith(b"\n") else {"__CURSOR": cursor.text}
+        return json.dumps(fields | {"MESSAGE": message}).encode()
+
+    def kill(self) -> None:
+        """End the running processes, from any thread."""
+        for process in list(self._processes):
+            process.kill()
+
+    def close(self) -> None:
+        self.is_closed = True
+        self.kill()
+
+    def _selection(self, boot: str) -> list[str]:
+        # Without --merge, --follow shows only the running boot in some versions, such as 252.
+        machine = [] if self.folder else [f"_MACHINE_ID={_machine_id()}"]
+        return ["--merge", f"_BOOT_ID={boot}", *machine]
+
+    @contextmanager
+    def _run(self, *options: str) -> Iterator[Any]:
+        """A process, which is killed after the block."""
+        command = ["journalctl", *options, *([f"--directory={self.folder}"] if self.folder else [])]
+        with subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, process_group=0
+        ) as process:
+            self._processes.append(process)
+            hints = threading.Thread(target=self._report_hints, args=[process.stderr], daemon=True)
+            hints.start()
+            try:
+                yield process
+            finally:
+                process.kill()
+                hints.join(HINTS_S)
+                self._processes.remove(process)
+
+    def _report_hints(self, hints: IO[bytes]) -> None:
+        for line in hints:
+            self._on_hint(f"journalctl: {line.decode(errors='replace').strip()}")
+
+
+def header_of(file: Path) -> Header | None:
+    """None if the file has no entries, or is gone. Raises PermissionError."""
+    try:
+        with file.open("rb", buffering=0) as opened:
+            boot, sequence, entries, number = _HEADER.unpack(opened.read(_HEADER.size))
+    except PermissionError:
+        raise
+    except (OSError, struct.error):
+        return None
+    return Header(boot.hex(), sequence.hex(), number) if entries else None
+
+
+def running_boot() -> str:
+    return BOOT_ID.read_text().strip().replace("-", "") if BOOT_ID.exists() else ""
+
+
+def machine_of(file: Path) -> str:
+    """Each machine has a folder, or from systemd-journal-remote files such as remote-web-1@….journal."""
+    return file.stem.partition("@")[0] if file.name.startswith("remote-") else file.parent.name
+
+
+def _machine_id() -> str:
+    if not (MACHINE_ID.exists() and (machine_id := MACHINE_ID.read_text().strip())):
+        raise ValueError(f"{MACHINE_ID} is missing or empty; name the folder, as in --journal-dir {FOLDERS[0]}")
+    return machine_id
+
+
+def _check_exit(process: subprocess.Popen[bytes]) -> None:
+    if process.wait():
+        raise OSError(f"journalctl ended with code {process.returncode}")
+
+
+def _entries_of(output: IO[bytes]) -> Iterator[Entry]:
+    while line := output.readline(ENTRY_BYTES):
+        cursor, entry = _CURSOR.search(line), line
+        while not line.endswith(b"\n"):
+            if not (more := output.readline(ENTRY_BYTES)):
+                return
+            line, entry = line[-_CURSOR_BYTES:] + more, b""
+            cursor = cursor or _CURSOR.search(line)
+        if cursor:
+            yield entry, Cursor.parse(cursor[1].decode())

@@ -1,0 +1,208 @@
+"""Combines the command line and the file of --sources into the settings of each source.
+
+The keys of the file are the names of the options. Those at its top are defaults for all sources, and flags override
+them. Lists add up instead.
+"""
+
+import codecs
+import difflib
+import glob
+import os
+import tomllib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any, NamedTuple
+
+from .options import INPUTS, OPTIONS, Option, Settings
+
+FILE_BYTES = 1_048_576
+PROCESS = ("state", "heartbeat", "keep_deleted", "once")  # only at the top, as INPUTS are only in a source
+
+_OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
+del _OPTIONS["sources"]
+_SYNONYMS = {"fields": "field", "sources": "source"}  # a table reads better with the plural
+_SLIPS = {"zone": "tz", "timezone": "tz", "time_zone": "tz"} | dict.fromkeys(
+    ("path", "paths", "file", "files", "include", "glob"), "patterns"
+)
+_VARIABLES = {"url": "FACADE_URL", "token": "FACADE_TOKEN", "ca_file": "FACADE_CA_FILE"}
+_EXAMPLES = {
+    "PATTERN": '"/var/log/nginx/*.log"',
+    "DIR": '"/srv/logs"',
+    "HOST:PORT": '"127.0.0.1:5514"',
+    "QUERY": '"level=debug"',
+    "AGE": '"1h"',
+    "INTERVAL": '"1m"',
+    "SIZE": '"5GB"',
+    "ZONE": '"Europe/Berlin"',
+}
+_EXAMPLE_SOURCE = '[[source]], and below it patterns = ["/var/log/nginx/*.log"] or journal = true'
+
+Values = dict[str, Any]  # by the fields of Settings
+
+
+class Plan(NamedTuple):
+    """What one process collects.
+
+    Attributes:
+        general: the settings of the process, and of its own records.
+        sources: by their names for messages. Of two that match a file, the first one gets it.
+    """
+
+    general: Settings
+    sources: dict[str, Settings]
+
+
+def plan_of(flags: Mapping[str, Any]) -> Plan:
+    """The plan for the values of a command line. Raises ValueError for wrong usage."""
+    given = Settings(**flags)
+    if not given.sources:
+        if not given.has_input():
+            raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
+        return Plan(given, {"": given})
+
+    path = os.path.abspath(os.path.expanduser(given.sources))
+    with _located(path):
+        document = _with_known_spellings(_read(path))
+        tables = document.pop("source", [])
+        if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
+            raise ValueError(f"each source needs double brackets: {_EXAMPLE_SOURCE}")
+        top = _values(document, os.path.dirname(path), misplaced=INPUTS, place="below a line [[source]]")
+        if not tables and not given.has_input():
+            raise ValueError(f"there is no source; write {_EXAMPLE_SOURCE}")
+        defaults = _merged(top, {key: value for key, value in flags.items() if value and key not in INPUTS})
+        general = Settings(**defaults)
+
+    sources: dict[str, Settings] = {}
+    for number, table in enumerate(tables, 1):
+        with _located(name := f"{path}, source {number}"):
+            table = _with_known_spellings(table)  # noqa: PLW2901
+            values = _values(table, os.path.dirname(path), misplaced=PROCESS, place="above the first [[source]]")
+            sources[name] = _distinct(Settings(**_merged(defaults, values)), sources)
+    if given.has_input():
+        with _located(name := "the command line"):
+            sources[name] = _distinct(Settings(**defaults, **{key: getattr(given, key) for key in INPUTS}), sources)
+    return Plan(general, sources)
+
+
+@contextmanager
+def _located(place: str) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:
+        raise ValueError(f"{place}: {error}") from error
+
+
+def _read(path: str) -> dict[str, Any]:
+    """The TOML in a file, also as Windows' editors save it."""
+    try:
+        with open(path, "rb") as file:
+            data = file.read(FILE_BYTES + 1)
+    except OSError as error:
+        raise ValueError(f"cannot read it: {error.strerror}") from error
+    if len(data) > FILE_BYTES:
+        raise ValueError(f"it has over {FILE_BYTES} bytes, so it is no list of sources")
+    try:
+        text = data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
+        return tomllib.loads(text.replace("\r\n", "\n").replace("\r", "\n"))
+    except UnicodeError as error:
+        raise ValueError("it is not in UTF-8; save it in that encoding") from error
+    except (tomllib.TOMLDecodeError, RecursionError) as error:
+        advice = 'text needs straight quotes, as in topic = "web", or single ones if it has a backslash'
+        raise ValueError(f"it is not valid TOML: {error}; each source starts with [[source]], and {advice}") from error
+
+
+def _with_known_spellings(table: dict[str, Any]) -> dict[str, Any]:
+    """The same table, in which `journal-dir` is `journal_dir` and `fields` is `field`."""
+    renamed = {}
+    for written, value in table.items():
+        key = _SYNONYMS.get(written, written.replace("-", "_"))
+        if key in renamed:
+            raise ValueError(f"{written} is given twice, in two spellings")
+        renamed[key] = value
+    return renamed
+
+
+def _values(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], place: str) -> Values:
+    """The values of a table as a command line gives them. Relative paths start at `folder`."""
+    values: Values = {}
+    for key, value in table.items():
+        if key in misplaced:
+            raise ValueError(f"{key} belongs {place}")
+        if key in _VARIABLES:
+            raise ValueError(f"{key} is no key of this file; set the variable {_VARIABLES[key]}")
+        if key not in _OPTIONS:
+            raise ValueError(f"unknown key {key!r}; {_suggestion(key)}")
+        values[key] = _fields(value) if key == "field" else _typed(_OPTIONS[key], value)
+
+    def resolved(path: str, start: str) -> str:
+        return path and os.path.join(start, os.path.expanduser(path))
+
+    for key in values.keys() & {"state", "journal_dir", "docker_dir"}:
+        values[key] = resolved(values[key], folder)
+    if "patterns" in values:
+        values["patterns"] = [
+            resolved(text, folder if os.path.lexists(resolved(text, folder)) else glob.escape(folder))
+            for text in values["patterns"]
+        ]
+    if "exclude" in values:
+        values["exclude"] = [
+            resolved(text, glob.escape(folder)) if "/" in text and not text.startswith("*") else text
+            for text in values["exclude"]
+        ]
+    return values
+
+
+def _suggestion(key: str) -> str:
+    keys = ["fields" if known == "field" else known for known in _OPTIONS]
+    close = difflib.get_close_matches(key.lower(), [*keys, *_SLIPS, "source"], 1)
+    return f"did you mean {_SLIPS.get(close[0], close[0])}?" if close else f"the keys are {', '.join(keys)}"
+
+
+def _typed(option: Option, value: object) -> object:
+    if not option.metavar:
+        if not isinstance(value, bool):
+            raise ValueError(f"{option.key} needs true or false without quotes, not {value!r}")
+        return value
+    example = _EXAMPLES.get(option.metavar, '"web"')
+    if option.is_repeated:
+        texts = value if isinstance(value, list) else [value]
+        if not all(isinstance(text, str) for text in texts):
+            raise ValueError(f"{option.key} needs a list of texts, such as [{example}], not {value!r}")
+        return texts
+    if not isinstance(value, str):
+        raise ValueError(f"{option.key} needs a text in quotes, such as {example}, not {value!r}")  # noqa: TRY004
+    return value
+
+
+def _fields(value: object) -> list[str]:
+    """NAME=VALUE for each field of a table. TOML reads a name with dots as nested tables."""
+    if isinstance(value, list) and all(isinstance(text, str) for text in value):
+        return value
+    if not isinstance(value, dict):
+        raise ValueError(f'fields needs a table, such as {{ env = "prod" }}, not {value!r}')  # noqa: TRY004
+    texts = []
+    for name, inner in value.items():
+        if isinstance(inner, dict):
+            texts += [f"{name}.{text}" for text in _fields(inner)]
+        elif "=" in name or not isinstance(inner, str | int):  # 1.10 would become 1.1
+            raise ValueError(f'the field {name!r} needs a name without = and a text, such as env = "prod"')
+        else:
+            texts.append(f"{name}={str(inner).lower() if isinstance(inner, bool) else inner}")
+    return texts
+
+
+def _merged(defaults: Values, values: Values) -> Values:
+    added = {key: [*defaults[key], *values[key]] for key in defaults.keys() & values if _OPTIONS[key].is_repeated}
+    return defaults | values | added
+
+
+def _distinct(source: Settings, earlier: Mapping[str, Settings]) -> Settings:
+    """The same source. Raises ValueError if it has no input, or the journal or an address of an earlier one."""
+    if not source.has_input():
+        raise ValueError('name what to collect, such as patterns = ["/var/log/nginx/*.log"] or journal = true')
+    for name, other in earlier.items():
+        if source.journal_folder() is not None and source.journal_folder() == other.journal_folder():
+            raise ValueError(f"this journal is already read by {name}; each can be in only one source")
+        if set(source.addresses()) & set(other.addresses()):
+            raise ValueError(f"this address for syslog is already taken by {name}; give each source its own port")
+    return source

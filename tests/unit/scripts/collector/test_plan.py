@@ -1,0 +1,174 @@
+"""The file of --sources, and what the options --drop, --since and --heartbeat store."""
+
+import os
+import time
+from contextlib import closing
+from datetime import UTC, datetime, timedelta, timezone
+from types import SimpleNamespace
+from urllib.parse import urlsplit
+
+import pytest
+
+from scripts.client import RefusedError
+from scripts.client.collector import files, run
+from scripts.client.collector.delivery import REQUEST_BYTES
+from scripts.client.collector.heartbeat import Heartbeat
+from scripts.client.collector.plan import plan_of
+from scripts.client.collector.reports import Reports
+from scripts.client.collector.state import State
+
+WEB = '[[source]]\npatterns = ["web*.log"]\ntz = "+02:00"\nfields = { team = "web", k8s.ready = true }\n'
+REST = '[[source]]\npatterns = "*.log"\ndrop = ["noise"]\n'
+
+
+@pytest.fixture
+def collect(machine, monkeypatch):
+    """Runs the collector with --once, and with a file of sources if it gets one."""
+    monkeypatch.setattr(run, "POLL_S", 0.005)
+    monkeypatch.setattr(files, "PAUSE_S", 0.0)
+    monkeypatch.setattr(run._Loop, "_post", run._Loop._ask_each_facade)  # the facade in memory has one thread
+
+    def answer(_method, path, body, _headers, **_):
+        return machine.post(urlsplit(path).query, body), None
+
+    def collect(sources="", **flags):
+        if sources:
+            (machine.logs / "sources.toml").write_text(sources)
+            flags["sources"] = str(machine.logs / "sources.toml")
+        plan = plan_of({"state": str(machine.state_file.parent), "once": True, **flags})
+        return run.collect(SimpleNamespace(answer=answer, facades=1), plan)
+
+    return collect
+
+
+def dated(age_s, text, zone=UTC):
+    return f"{datetime.fromtimestamp(time.time() - age_s, zone):%Y-%m-%d %H:%M:%S} {text}\n"
+
+
+def test_each_file_gets_the_settings_of_the_first_source_that_matches_it(machine, collect, capsys):
+    machine.write("2026-01-01 12:00:00 web noise\n", "web.log")
+    machine.write("other\nnoise\n")
+
+    assert 0 == collect(f'tz = "UTC"\nfields.env = "prod"\n{WEB}{REST}')
+    assert ["2026-01-01 12:00:00 web noise", "other"] == machine.texts("env=prod")
+    assert ["2026-01-01T10"] == [message["time"][:13] for message in machine.messages("team=web k8s.ready=true")]
+    assert "2 records stored, 1 dropped" in capsys.readouterr().err
+
+
+def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect):
+    machine.write("first\n", "web.log")
+    machine.write("second\n", "web-debug.log")
+
+    assert 0 == collect(f'{WEB}exclude = "*debug*"\n{REST}')
+    assert ["first"] == machine.texts("team=web")
+    assert ["first", "second"] == machine.texts()
+
+
+def test_a_move_to_a_file_and_another_order_store_nothing_again(machine, collect):
+    machine.write("first\n", "web.log")
+    collect(patterns=[str(machine.logs / "*.log")])
+    machine.write("second\n", "web.log")
+    collect(WEB + REST)
+    machine.write("third\n", "web.log")
+    collect(REST + WEB)
+
+    assert ["first", "second", "third"] == machine.texts()
+    assert ["second"] == machine.texts("team=web")
+
+
+@pytest.mark.parametrize(("line", "hint"), [('topic = "absent"', "absent"), ('drop = "a OR"', "drop query")])
+def test_a_source_that_the_server_refuses_ends_the_start(machine, collect, line, hint):
+    machine.write("first\n")
+
+    with pytest.raises(RefusedError, match=f"source 2: .*{hint}") as raised:
+        collect(f"{REST}{WEB}{line}\n")
+    assert "newer" not in str(raised.value)
+    assert not machine.texts()
+
+
+def test_a_server_without_drop_ends_the_start(machine, collect):
+    post = machine.post
+    machine.post = lambda query, body: post(query.replace("drop=", "unknown="), body)
+
+    with pytest.raises(RefusedError, match="newer than release"):
+        collect(REST)
+
+
+def test_reports_are_not_dropped(machine, collect):
+    os.mkfifo(machine.logs / "pipe.log")
+    collect(patterns=[str(machine.logs / "*.log")], drop=["cannot"])
+
+    assert 1 == len(machine.texts("@service=threefold-collect cannot"))
+
+
+def test_since_skips_only_what_the_first_start_finds_to_be_older(machine, collect):
+    zone, trace = timezone(timedelta(hours=-5)), "java.io.IOException: no\n\tat a.B.c(B.java:1)\n"
+    wanted = [dated(1_800, "ERROR recent", zone) + trace, dated(9_000, "INFO printed later", zone)]
+    machine.write(
+        "undated\n" + dated(10**9, "INFO ancient", zone) + dated(7_200, "ERROR old", zone) + trace + wanted[0]
+    )
+    machine.write("in doubt\n", "undated.log")
+    flags = {"patterns": [str(machine.logs / "*.log")], "tz": "-05:00"}
+    assert 0 == collect(**flags, since="1h")
+    machine.write(wanted[1])
+    assert 0 == collect(**flags, since="now")
+
+    assert sorted(["in doubt", *map(str.strip, wanted)]) == machine.texts()
+
+
+def test_since_now_skips_undated_files(machine, collect):
+    machine.write("old\n")
+    collect(patterns=[str(machine.logs / "*.log")], since="now")
+    machine.write("new\n")
+    collect(patterns=[str(machine.logs / "*.log")], since="now")
+
+    assert ["new"] == machine.texts()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_from_windows_is_read(tmp_path, encoding):
+    (tmp_path / "s.toml").write_text(f'heartbeat = "1m30s"\nkeep-deleted = "1.5 KiB"\n{WEB}', encoding, newline="\r\n")
+    plan = plan_of({"sources": str(tmp_path / "s.toml")})
+
+    assert 1_536 == plan.general.deleted_bytes()
+    assert 90 == plan.general.heartbeat_s()
+    assert [[f"{tmp_path}/web*.log"]] == [source.file_patterns() for source in plan.sources.values()]
+
+
+@pytest.mark.parametrize(
+    ("text", "hint"),
+    [
+        ("", "no source"),
+        ('[source]\npatterns = ["a"]', "double brackets"),
+        ('patterns = ["a"]', "belongs below"),
+        (f'{WEB}heartbeat = "1m"', "source 1: heartbeat belongs above"),
+        (f'{REST}{WEB}topik = "a"', "source 2: .*did you mean topic"),
+        (f'{WEB}docker = "true"', "true or false"),
+        (f"{WEB}since = 7", '"1h"'),
+        (f"{WEB}topic = web", "line 5"),
+        ('[[source]]\ntopic = "a"', "name what to collect"),
+        ('[[source]]\nsyslog = "127.0.0.1:5514"\n' * 2, "already taken"),
+    ],
+)
+def test_a_slip_in_the_file_is_named(tmp_path, text, hint):
+    (tmp_path / "s.toml").write_text(text)
+
+    with pytest.raises(ValueError, match=hint):
+        plan_of({"sources": str(tmp_path / "s.toml")})
+
+
+def test_a_heartbeat_tells_the_backlog_of_its_moment_and_is_never_repeated(machine):
+    source = SimpleNamespace(backlog_bytes=lambda: REQUEST_BYTES + 1)
+    with closing(State(machine.state_file.parent)) as state:
+        heartbeat = Heartbeat(60, "", [source], Reports(state), machine.clock)
+        for machine.now_s, machine.fault in ((0, None), (30, None), (60, "outage"), (300, "outage"), (400, None)):
+            heartbeat.note_step(has_sent=True)
+            heartbeat.send_if_due(machine.post)
+        machine.now_s = 460
+        heartbeat.note_step(has_sent=False)
+        heartbeat.send_if_due(machine.post)
+
+    beats = [message["fields"] for message in machine.messages("@service=threefold-heartbeat")]
+    assert [0, 400, 0] == [beat["behind_s"] for beat in beats]
+    assert REQUEST_BYTES + 1 == beats[0]["backlog_bytes"]
+    assert not machine.texts("@service=threefold-collect OR level>=warning")
