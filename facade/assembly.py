@@ -14,7 +14,7 @@ from common.cluster.gate import PROFILE_S, BlockingGate, Gate
 from common.cluster.identity import IdFollower
 from common.cluster.registry_client import Registration
 from common.cluster.releases import ReleaseCheckingTransport
-from common.cluster.roster import FOLLOW_S, Roster, RosterFile
+from common.cluster.roster import Roster, RosterFile
 from common.cluster.settings import shared_settings
 from common.config.live import DestinationKinds, LiveConfig
 from common.rpc.client import PooledTransport, WaitingTransport
@@ -148,7 +148,7 @@ class Assembly:
 
         if hosts:
             use_roster(hosts.roster)
-            scheduler.repeat(FOLLOW_S, partial(hosts.refresh, use_roster), stop)
+            scheduler.repeat(hosts.pause_s, partial(hosts.refresh, use_roster), stop)
         if registration:
             registration.renew()
             stop.then(registration.deregister)

@@ -183,17 +183,23 @@ class Scheduler:
         return ended
 
     def repeat(
-        self, interval_s: float, work: Callable[[], object], stop: Event, *, needed: Event | None = None
+        self,
+        interval_s: float | Callable[[], float],
+        work: Callable[[], object],
+        stop: Event,
+        *,
+        needed: Event | None = None,
     ) -> None:
         """Call `work` every `interval_s` until `stop` is set; an error does not end that.
 
-        With `needed`, no timer runs while that event is clear.
+        A function may give each interval. With `needed`, no timer runs while that event is clear.
         """
         if needed:
             stop.then(needed.set)
+        pause_s = interval_s if callable(interval_s) else lambda: interval_s
 
         def run() -> None:
-            while not stop.is_set() and (not needed or needed.wait()) and not stop.wait(interval_s):
+            while not stop.is_set() and (not needed or needed.wait()) and not stop.wait(pause_s()):
                 try:
                     work()
                 except Exception:

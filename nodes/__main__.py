@@ -8,6 +8,7 @@ a node that stands still for an import would be fenced.
 import gc
 import logging
 import os
+import sys
 from collections.abc import Coroutine
 from pathlib import Path
 from typing import Any
@@ -24,6 +25,9 @@ from common.errors import FatalError
 from common.telemetry import logs
 
 log = structlog.get_logger()
+
+# pyarrow loads these optional parts if it can, which takes 20 MB. The archive has a client of its own.
+UNUSED_ARROW_MODULES = ("pyarrow._azurefs", "pyarrow._gcsfs", "pyarrow._hdfs", "pyarrow._s3fs", "pyarrow.dataset")
 
 _port = click.option("--port", type=click.IntRange(1, 65_535), required=True, help="Port to listen on.")
 _host = click.option("--host", default="127.0.0.1", show_default=True, help="Address to listen on.")
@@ -70,6 +74,7 @@ def run_logging(*, port: int, host: str, path: Path, name: str | None, member: s
     from nodes.run import logging_node
 
     processor.check()
+    sys.modules.update(dict.fromkeys(UNUSED_ARROW_MODULES))  # type: ignore[arg-type]  # None makes an import fail
     settings, address = config.load(path, os.environ), _reachable(host, port)
     logs.set_shows_writes(shown=settings.logs_writes)
     keys = process.keyring_of(settings, path.parent, address)

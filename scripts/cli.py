@@ -6,8 +6,10 @@ Those that talk to a server are in `scripts.commands`. The others are imported o
 
 # ruff: noqa: E402
 from common import startup
+from scripts import shortcut
 
-startup.stop_early_as_init()
+if __name__ == "__main__":
+    shortcut.serve_if_named()
 startup.speed_up_imports()
 
 import contextlib
@@ -298,7 +300,7 @@ def completion(shell: str) -> None:
 
 
 def run() -> None:
-    """The entry point of the console script."""
+    """Run the command in `sys.argv`, and exit."""
     process.entry(NAME, main)(prog_name=NAME, **process.HELP)
 
 

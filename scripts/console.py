@@ -1,6 +1,15 @@
-"""`python -m scripts.console`: another name of scripts.cli."""
+"""`threefold` of an installation, or `python -m scripts.console`: another name of scripts.cli."""
 
-from scripts.cli import run
+from scripts import shortcut
+
+
+def run() -> None:
+    """The entry point of the console script."""
+    shortcut.serve_if_named()
+    from scripts import cli  # noqa: PLC0415 (only if the shortcut does not apply)
+
+    cli.run()
+
 
 if __name__ == "__main__":
     run()

@@ -10,11 +10,13 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import click
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from common import config, hostport, memory, process, processor
 from common.cluster.ids import NO_ID, ClusterId
@@ -32,8 +34,8 @@ from common.cluster.roster import (
 )
 from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
-from common.config.schema import Serve
 from common.errors import FatalError, StoreError
+from common.protocol.identity import Profile
 from common.rpc.client import SingleTransport
 from common.security import keyring
 from facade.server import certificate
@@ -44,10 +46,12 @@ from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.collector_token import provide_collector_token
+from scripts.launcher.engine import EngineChoice
+from scripts.launcher.forks import Forks
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.notify_relay import NotifyRelay
 from scripts.launcher.removal import RemovalWatch
-from scripts.launcher.supervisor import Supervisor
+from scripts.launcher.supervisor import SignalPause, Supervisor
 from scripts.prepare import prepare
 
 log = structlog.get_logger()
@@ -55,12 +59,13 @@ log = structlog.get_logger()
 LOOPBACK = "127.0.0.1"
 HIGHEST_FIRST_PORT = hostport.HIGHEST_PORT - max(OFFSETS)
 NAME_CHARACTERS = 58  # of a host name; an address on the wire has at most 64
+PROCESSES = 4  # the registry, the messages node, the logging node and the facade
 CHECK_S = 0.2  # interval at which the processes and the roster are checked
+QUIET_CHECK_S = 1.0  # the same on a single host whose processes run; a signal or the end of one is noticed at once
 HAND_OVER_S = 60.0  # how long a removed host waits until another one has all its messages
 KEYS_PAUSE_S = 2.0  # before keys that could not be written are tried again
 # Set by this command, from the roster.
 ADDRESS_KEYS = (("service_ips", "messages-service"), ("service_ips", "logging-service"), ("registry", "addresses"))
-WITHOUT_MAP = "running the embedded engine: everything works except the Hazelcast map"
 
 _folder = click.Path(file_okay=False, path_type=Path)
 
@@ -81,7 +86,11 @@ _folder = click.Path(file_okay=False, path_type=Path)
     help=f"HTTP port; the ports {', '.join(f'+{offset}' for offset in OFFSETS[1:])} from it are used, too.",
 )
 @click.option("--data", type=_folder, help="Data folder. Default: [storage] directory if it is set, else data/serve.")
-@click.option("--engine", type=click.Choice(ENGINES), help="Default: [storage] engine; embedded if there is no Java.")
+@click.option(
+    "--engine",
+    type=click.Choice(ENGINES),
+    help="Default: [storage] engine, else that of the last start, else hazelcast if the extra `cluster` is installed.",
+)
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
 @click.option(
     "--require-token/--no-require-token",
@@ -119,6 +128,7 @@ def main(
     threefold serve --host E --moved-from D          after the address has changed
     """  # noqa: D301 (click keeps the lines after a backspace character)
     processor.check()
+    forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
     own, others = _addresses(host, peers, port)
     earlier = _address("--moved-from", moved_from, port) if moved_from else ""
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
@@ -136,26 +146,32 @@ def main(
         if earlier and not (stored or others):  # it would found a new cluster
             raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
         admin = AdminToken(given, path, folder, _token_file(given, path, secrets), require=require_token)
-        if {*others, *(stored.active if stored else ())} - {own, earlier}:
+        had_peers, names_peers = bool(stored and len(stored.active) > 1), any(peer != own for peer in others)
+        if had_peers or names_peers:
             admin.check_for_several_hosts()
-        engine = _engine(engine, given, path, own)
-        settings = _settings(given, path, own, folder, engine=engine, secrets=secrets, tokens=admin.file)
+        choice = EngineChoice(engine, given, path, folder, own, prepare_java=partial(prepare, log.info))
+        choice.decide(gets_first_peers=names_peers and not had_peers)
+        settings = _settings(given, path, own, folder, engine=choice.engine, secrets=secrets, tokens=admin.file)
         _check_listeners(settings)
+        if stored:
+            host_files.keep_earlier_limits(folder, stored)
+        roster, joined = _enter(settings, folder, others, stored, key)
+        _store_roster(folder, roster)
+        choice.follow(joined)
+        choice.remember()
+        settings = replace(settings, storage=replace(settings.storage, engine=choice.engine))
         _warn_if_open(settings)
         if shortage := memory.why_too_small(settings):
             log.warning("the memory of this host does not suffice, so its processes may be killed", reason=shortage)
         for problem in Destinations(settings, folder).problems():  # the log must be served nevertheless
             log.warning("a destination of alerts cannot be used", reason=problem)
-        if stored:
-            host_files.keep_earlier_limits(folder, stored)
-        _store_roster(folder, _enter(settings, folder, others, stored, key))
         admin.store(settings.facade.local_url)
         if collector_token:
             provide_collector_token(expanded(collector_token), admin.file)
         data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
-            supervisor = Supervisor({spec.name: spec.arguments for spec in cluster.specs}, environ)
+            supervisor = Supervisor({spec.name: spec.arguments for spec in cluster.specs}, environ, forks)
             _run(cluster, supervisor, NotifyRelay(settings, folder, path), key)
 
 
@@ -165,6 +181,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     for number in _stop_signals():
         signal.signal(number, lambda received, _: signals.append(received))
     hosts, settings = RosterFile(cluster.folder), cluster.settings
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # ends the pause
     keyed: Roster | None = None  # the roster whose keys are written
     is_starting = True
     budget_mb = memory.budget_bytes(settings) // memory.MIB
@@ -173,6 +190,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     )
     watch = RemovalWatch(hosts, cluster.hosts_client)
     signal.signal(UNSTORED_SIGNAL, lambda *_: watch.doubt())
+    pause = SignalPause()
     try:
         while not signals:
             roster = watch.roster()
@@ -182,14 +200,16 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
                 return
             relay.check()
             supervisor.check(is_starting=is_starting)
-            if is_starting and all(status.ready for status in cluster.status()):
+            if is_starting and cluster.all_are_ready():
                 is_starting = False
                 log.info("ready", url=settings.facade.local_url, hosts=len(hosts.roster.active))
-            time.sleep(CHECK_S)
+            is_quiet = not is_starting and supervisor.all_run and len(roster.hosts) == 1
+            pause.wait(QUIET_CHECK_S if is_quiet else CHECK_S)
     finally:
         log.info("stopping")
         supervisor.stop()
         watch.close()
+        pause.close()
 
 
 def _write_keys(folder: Path, key: bytes, roster: Roster) -> bool:
@@ -287,8 +307,11 @@ def _address(option: str, text: str, port: int) -> str:
 
 def _enter(
     settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
-) -> Roster:
-    """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
+) -> tuple[Roster, list[Profile]]:
+    """Ask the other hosts; raises FatalError if this one must not start.
+
+    Returns: the roster with which it starts and, if it is a new host, the profiles of the running peers that it joins.
+    """
     own, shared = settings.serve.host, shared_settings(settings)
     journal = folder / journal_name(ports_of(own).node)
     journal_id, former = _origin_of(journal)
@@ -301,12 +324,14 @@ def _enter(
         roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
         if settings.archive.url and roster.cluster_id != journal_id.text:
             check_own_archive(journal_id.text, shared, client.profiles(former - {*roster.active}))
+        joined = []
         if not stored and roster.has_joined:
+            joined = [*client.profiles([peer for peer in peers if peer != own]).values()]
             client.announce(roster, peers)
     if stored and stored.cluster_id != roster.cluster_id:
         _prepare_merge(journal)
         log.info("joining the cluster that lists this host; its messages are kept", cluster_id=roster.cluster_id)
-    return roster
+    return roster, joined
 
 
 def _prepare_merge(journal: Path) -> None:
@@ -370,49 +395,15 @@ def _store_roster(folder: Path, roster: Roster) -> None:
             raise
 
 
-def _engine(chosen: str | None, settings: config.Config, path: Path, own: str) -> str:
-    """The engine of this host. Unless one is chosen, it is Hazelcast if a member can start here, else embedded.
-
-    Raises:
-        FatalError: Hazelcast was chosen, and no member can start.
-    """
-    is_chosen = chosen is not None or config.is_set(path, os.environ, "storage", "engine")
-    engine = chosen or settings.storage.engine
-    if engine == "embedded" or not settings.hazelcast.launch:
-        return engine
-    if not is_chosen and (shortage := memory.why_too_small(_with_member(settings, own))):
-        log.warning(WITHOUT_MAP, reason=shortage)
-        return "embedded"
-    try:
-        _prepare_member(hostport.split(own)[0])
-    except FatalError as error:
-        if is_chosen:
-            raise
-        log.warning(WITHOUT_MAP, reason=str(error))
-        return "embedded"
-    return engine
-
-
-def _with_member(settings: config.Config, own: str) -> config.Config:
-    """The settings of this host if it had a Hazelcast member."""
-    storage = msgspec.structs.replace(settings.storage, engine="hazelcast")
-    return msgspec.structs.replace(settings, serve=Serve(host=own), storage=storage)
-
-
-def _prepare_member(host: str) -> None:
-    """Raise FatalError unless a Hazelcast member can start at a host."""
-    if hostport.is_name(host):
-        raise FatalError(f"Hazelcast needs an IP address as --host, not {host}: use one, or `--engine embedded`")
-    prepare(log.info)
-
-
 def _settings(
     given: config.Config, path: Path, own: str, folder: Path, *, engine: str, secrets: Path | None, tokens: Path | None
 ) -> config.Config:
     """The configuration of the processes of this host: the user's settings, its own addresses, and absolute paths."""
     listeners, tables, defaults = ports_of(own), msgspec.to_builtins(given), msgspec.to_builtins(config.Config())
+    is_of_checkout = config.is_of_checkout(path)
     for table, name in ADDRESS_KEYS:
-        if tables[table][name] != defaults[table][name]:
+        is_for_demo = is_of_checkout and all(map(hostport.is_loopback, tables[table][name]))
+        if tables[table][name] != defaults[table][name] and not is_for_demo:
             log.warning("a setting is ignored: --host, --port and --peers set the addresses", key=f"[{table}] {name}")
     tables["serve"]["host"] = own
     tables["service_ips"] = {"messages-service": [listeners.messages], "logging-service": [listeners.node]}
@@ -425,7 +416,7 @@ def _settings(
         tables["facade"]["address"] = listeners.facade
     if given.logs.texts and not config.is_set(path, os.environ, "logs", "writes"):
         # Texts are in the lines about writes. The config.toml of a checkout asks for them only for docs/failover.md.
-        tables["logs"]["writes"] = path.resolve() != config.CHECKOUT or "THREEFOLD_LOGS__TEXTS" in os.environ
+        tables["logs"]["writes"] = not is_of_checkout or "THREEFOLD_LOGS__TEXTS" in os.environ
     for keys in (tables["alerts"], *tables["notify"].values()):
         keys.update(host_files.absolute_files(keys, path))
     security = {"tokens": str(tokens or "")}  # a new table, so that the admin token is written nowhere

@@ -1,9 +1,7 @@
 """`python -m scripts.tokens add|list|remove`: manages the bearer tokens of clients."""
 
-import json
 import os
 import re
-import secrets
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -14,8 +12,7 @@ from common import config, process
 from common.client import token_copy
 from common.config import config_option
 from common.errors import FatalError
-from common.files import write_private
-from common.security.tokens import KEY_BYTES, NAME, Scope, Token, TokenFile, digest_of, load, new_secret
+from common.security.tokens import NAME, Scope, Token, TokenFile, digest_of, load, new_secret, write
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 from scripts.client import Client
@@ -158,20 +155,6 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
     secret = new_secret()
     write(file, [*known, Token(name, tuple(scopes), digest_of(secret), topics or None)], content.position_key)
     return secret
-
-
-def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
-    """Replace the file; raises FatalError if it cannot be written. Makes a key if limited tokens lack one."""
-    tables = [
-        f'[[token]]\nname = "{token.name}"\nscopes = {json.dumps(token.scopes)}\nsha256 = "{token.sha256}"\n'
-        + (f"topics = {json.dumps(token.topics)}\n" if token.topics else "")
-        for token in tokens
-    ]
-    if any(token.topics for token in tokens):
-        tables.insert(0, f'position_key = "{position_key or secrets.token_hex(KEY_BYTES)}"\n')
-    elif position_key:
-        tables.insert(0, f'# position_key = "{position_key}"\n')
-    write_private(file, "\n".join(tables))
 
 
 def _client(folder: Path | None) -> Client:

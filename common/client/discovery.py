@@ -48,6 +48,7 @@ class Discovery:
         self.statistics = NodeStatistics()
         self.log_level = log_level
         self._on_suspect = on_suspect
+        self._new_suspect = asyncio.Event()  # so that `keep_probing` sleeps while all answer
         self._last_answers: dict[str, tuple[str, ...]] = {}  # by service
         self._removed: Collection[str] = ()  # the addresses of removed hosts
 
@@ -75,7 +76,7 @@ class Discovery:
                 answer = await self.call(registry, Lookup(name=service), LookupResult, ANSWER_S)
             except PeerError as error:
                 errors.append(error)
-                if logs.shows_failure("registry", registry):
+                if not _is_starting(error) and logs.shows_failure("registry", registry):
                     log.log(
                         self.log_level,
                         "registry does not answer",
@@ -90,7 +91,7 @@ class Discovery:
             lookups[LookupOutcome.ANSWERED] += 1
             self._last_answers[service] = answer.values
             return answer.values
-        if any(isinstance(error, RefusedError) and error.code == Code.STARTING for error in errors):
+        if any(map(_is_starting, errors)):
             # It lacks the in-sync set so far, and the last answer may have a replica that has been fenced since.
             lookups[LookupOutcome.FAILED] += 1
             return ()
@@ -107,6 +108,7 @@ class Discovery:
                 answer = await self.transport.call(address, request, timeout_s=timeout_s)
         except (UnreachableError, TimedOutError, DisconnectedError):
             if self.detector.suspect(address):
+                self._new_suspect.set()
                 self._on_suspect()
                 log.log(self.log_level, "address is suspected", node=address)
             raise
@@ -130,5 +132,12 @@ class Discovery:
     async def keep_probing(self) -> None:
         """Probe the suspects until cancelled."""
         while True:
+            if not self.detector.suspects():
+                self._new_suspect.clear()
+                await self._new_suspect.wait()
             await asyncio.sleep(PROBE_INTERVAL_S)
             await self.probe_suspects()
+
+
+def _is_starting(error: PeerError) -> bool:
+    return isinstance(error, RefusedError) and error.code == Code.STARTING

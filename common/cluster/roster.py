@@ -27,6 +27,7 @@ FILE = "hosts.json"  # in the data folder
 FIRST_PORT = 5_000  # the default
 UNSTORED_SIGNAL = signal.SIGURG  # from a registry that cannot write the file to its parent; ignored by default
 FOLLOW_S = 0.25  # interval at which a process checks the file for changes
+FOLLOW_ALONE_S = 1.0  # the same on a single host, where only the first peer that joins waits for it
 
 
 class HostPorts(NamedTuple):
@@ -173,7 +174,8 @@ class RosterFile:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self._version = version_of(folder / FILE)
+        self._path = folder / FILE
+        self._version = version_of(self._path)
         self.roster = read_roster(folder)
 
     @classmethod
@@ -181,9 +183,13 @@ class RosterFile:
         """The file of a process that `threefold serve` has started; None if the configuration names all addresses."""
         return cls(config_folder / settings.storage.directory) if settings.serve.host else None
 
+    def pause_s(self) -> float:
+        """How long a process waits before it checks the file again."""
+        return FOLLOW_ALONE_S if len(self.roster.entries) == 1 else FOLLOW_S
+
     def refresh(self, on_change: Callable[[Roster], object] = lambda _roster: None) -> None:
         """Read the file again if it has changed, and pass on the new roster."""
-        if (version := version_of(self.folder / FILE)) == self._version:
+        if (version := version_of(self._path)) == self._version:
             return
         self._version = version
         try:
@@ -197,5 +203,5 @@ class RosterFile:
         """Pass on the current roster, and then each new one, until cancelled."""
         on_change(self.roster)
         while True:
-            await asyncio.sleep(FOLLOW_S)
+            await asyncio.sleep(self.pause_s())
             self.refresh(on_change)

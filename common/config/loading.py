@@ -84,6 +84,11 @@ def default_path(environ: Mapping[str, str], *, checkout: Path = CHECKOUT, folde
     return next(existing, state_folder(environ) / NAME)
 
 
+def is_of_checkout(path: Path) -> bool:
+    """True for the config.toml of any checkout of the project. An installed program reads it if it runs there."""
+    return path.name == NAME and (path.parent / PACKAGED.relative_to(CHECKOUT.parent)).is_file()
+
+
 def state_folder(environ: Mapping[str, str]) -> Path:
     """The folder for the data of a cluster that was installed and never configured.
 

@@ -2,10 +2,11 @@
 
 import enum
 import hashlib
+import json
 import re
 import secrets
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -16,7 +17,7 @@ import tomli
 from msgspec import Meta, Struct
 
 from common.errors import ConfigError, without_pattern
-from common.files import Changes, read_text, version_of
+from common.files import Changes, read_text, version_of, write_private
 from common.topics import MOST_TOPICS, stored_name
 from common.topics import NAME as TOPIC_NAME
 
@@ -176,3 +177,17 @@ def load(file: Path) -> TokenFile:
     if len({token.name for token in content.token}) < len(content.token):
         raise ConfigError(f"{file}: two tokens have the same name")
     return content
+
+
+def write(file: Path, tokens: Sequence[Token], position_key: str = "") -> None:
+    """Replace the file; raises FatalError if it cannot be written. Makes a key if limited tokens lack one."""
+    tables = [
+        f'[[token]]\nname = "{token.name}"\nscopes = {json.dumps(token.scopes)}\nsha256 = "{token.sha256}"\n'
+        + (f"topics = {json.dumps(token.topics)}\n" if token.topics else "")
+        for token in tokens
+    ]
+    if any(token.topics for token in tokens):
+        tables.insert(0, f'position_key = "{position_key or secrets.token_hex(KEY_BYTES)}"\n')
+    elif position_key:
+        tables.insert(0, f'# position_key = "{position_key}"\n')
+    write_private(file, "\n".join(tables))

@@ -9,10 +9,12 @@ import hashlib
 import hmac
 import re
 from collections.abc import Sequence
-
-from cryptography.fernet import Fernet, InvalidToken
+from typing import TYPE_CHECKING
 
 from common.security.tokens import Token
+
+if TYPE_CHECKING:
+    from cryptography.fernet import Fernet
 
 NAME = "threefold_session"
 LIFETIME_S = 30 * 86_400
@@ -36,6 +38,8 @@ def verify(header: str, tokens: Sequence[Token], now_s: float) -> Token | None:
 
 
 def _is_valid(encrypted: str, token: Token, now_s: float) -> bool:
+    from cryptography.fernet import InvalidToken  # noqa: PLC0415 (as in `_fernet`)
+
     fernet = _fernet(token)
     try:  # Fernet's own `ttl` would refuse the cookies of a host whose clock is a minute ahead
         secret, issued_s = fernet.decrypt(encrypted), fernet.extract_timestamp(encrypted)
@@ -44,5 +48,7 @@ def _is_valid(encrypted: str, token: Token, now_s: float) -> bool:
     return now_s < issued_s + LIFETIME_S and hmac.compare_digest(hashlib.sha256(secret).hexdigest(), token.sha256)
 
 
-def _fernet(token: Token) -> Fernet:
+def _fernet(token: Token) -> "Fernet":
+    from cryptography.fernet import Fernet  # noqa: PLC0415 (takes 8 MB, and only a host with tokens needs it)
+
     return Fernet(base64.urlsafe_b64encode(bytes.fromhex(token.sha256)))

@@ -236,7 +236,8 @@ class StatusCollector:
         if (one_copy or not reason) and (unevaluated := why_unevaluated(self.alerts)):
             reason, one_copy = unevaluated, False
         steady = self._steady(reports)
-        has_settled = len(steady) == len(reports) and not any(answer.is_stale for answer in answers.values())
+        members_have_met = all(address in steady or report.engine == "embedded" for address, report in reports.items())
+        has_settled = members_have_met and not any(answer.is_stale for answer in answers.values())
         is_quiet = (one_copy or not reason) and has_settled
         self._collected_signs, self._quiet_until_s = signs, self._clock() + (QUIET_S if is_quiet else 0)
         # A node that copies the files of a peer has no engine yet, and reports no topics.

@@ -95,7 +95,7 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
 
 async def without_map(*_arguments: object, **_options: object) -> None:
     """Take the place of the map on the embedded engine, until this is cancelled."""
-    log.warning("embedded engine: no Hazelcast cluster, messages are stored on disk only")
+    log.info("embedded engine: messages are on disk, and there is no Hazelcast map")
     await asyncio.Future()
 
 

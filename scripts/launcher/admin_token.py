@@ -13,8 +13,7 @@ import click
 from common import config
 from common.errors import FatalError
 from common.files import read_text
-from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret
-from scripts import tokens
+from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret, write
 
 FILE = "serve-tokens.toml"  # in the data folder
 NAME = "admin"
@@ -90,7 +89,7 @@ class AdminToken:
         """Replace the token called NAME, and keep all others."""
         stored = self._stored or TokenFile()
         others = [token for token in stored.token if token.name != NAME]
-        tokens.write(self._own_file, [Token(NAME, (Scope.ADMIN,), digest_of(secret)), *others], stored.position_key)
+        write(self._own_file, [Token(NAME, (Scope.ADMIN,), digest_of(secret)), *others], stored.position_key)
 
     def _show(self, secret: str, url: str) -> None:
         """Print a token as a file of variables would have it."""

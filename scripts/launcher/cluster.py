@@ -264,6 +264,10 @@ class Cluster:
     def status(self) -> list[ProcessStatus]:
         return [self._status(spec) for spec in self.specs]
 
+    def all_are_ready(self) -> bool:
+        """Asks the facade last, because it would log that the others do not answer."""
+        return all(self._status(spec).ready for spec in self.specs)
+
     def end(self, specs: Iterable[ProcessSpec] | None = None) -> None:
         """Kill processes with SIGKILL; None: all."""
         found = self._find_all().values() if specs is None else filter(None, map(self.process, specs))

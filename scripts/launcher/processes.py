@@ -23,12 +23,17 @@ POLL_S = 0.03  # between two checks of a process
 LONGEST_POLL_S = 0.3  # the pauses of a long wait grow to this, so that checks do not slow a busy machine further
 
 
+def command_line(arguments: Sequence[str]) -> list[str]:
+    """The whole command line of `python -m arguments`."""
+    return [sys.executable, "-E", "-m", *arguments]  # -E: no PYTHON… variable changes it
+
+
 def spawn(
     arguments: Sequence[str], environ: Mapping[str, str], within: Sequence[str] = (), **options: Any
 ) -> subprocess.Popen[bytes]:
     """Start `python -m arguments` after the command prefix `within`, with `options` of Popen; raises OSError."""
     return subprocess.Popen(
-        [*within, sys.executable, "-E", "-m", *arguments],  # -E: no PYTHON… variable changes it
+        [*within, *command_line(arguments)],
         cwd=ROOT,
         env=dict(environ),
         stdin=subprocess.DEVNULL,

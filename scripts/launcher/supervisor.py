@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import select
+import signal
 import subprocess
 import time
 from collections.abc import Mapping, Sequence
@@ -11,8 +13,8 @@ import structlog
 
 from common.backoff import Backoff
 from common.errors import FatalError
-from common.process import die_with_parent
-from scripts.launcher.processes import END_S, spawn
+from scripts.launcher.forks import Fork, Forks
+from scripts.launcher.processes import END_S
 
 log = structlog.get_logger()
 
@@ -25,9 +27,28 @@ class _Child:
     """A supervised program. `since_s` is when its process started or, while it has none, when the next one is due."""
 
     arguments: Sequence[str]
-    process: subprocess.Popen[bytes] | None = None
+    process: Fork | subprocess.Popen[bytes] | None = None
     since_s: float = float("-inf")
     failures: int = 0  # since it last ran for STEADY_S
+
+
+class SignalPause:
+    """A sleep of the main thread that ends when a signal with a handler arrives. `time.sleep` would go on."""
+
+    def __init__(self) -> None:
+        self._reader, self._writer = os.pipe()
+        os.set_blocking(self._writer, False)
+        signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
+
+    def wait(self, timeout_s: float) -> None:
+        """Returns at once if a signal has arrived since the last call."""
+        if select.select([self._reader], [], [], timeout_s)[0]:
+            os.read(self._reader, select.PIPE_BUF)
+
+    def close(self) -> None:
+        signal.set_wakeup_fd(-1)
+        os.close(self._reader)
+        os.close(self._writer)
 
 
 class Supervisor:
@@ -37,9 +58,14 @@ class Supervisor:
         programs: the command line after `python -m` by name, in the order of starting.
     """
 
-    def __init__(self, programs: Mapping[str, Sequence[str]], environ: Mapping[str, str]) -> None:
+    def __init__(self, programs: Mapping[str, Sequence[str]], environ: Mapping[str, str], forks: Forks) -> None:
         self._children = {name: _Child(arguments) for name, arguments in programs.items()}
         self._environ = dict(environ)
+        self._forks = forks
+
+    @property
+    def all_run(self) -> bool:
+        return all(child.process for child in self._children.values())
 
     def check(self, *, is_starting: bool = False) -> None:
         """Start the programs that are due, and schedule a restart of those that have ended; call this regularly.
@@ -93,7 +119,7 @@ class Supervisor:
     def _start(self, name: str, child: _Child) -> None:
         child.since_s = time.monotonic()
         try:
-            child.process = spawn(child.arguments, self._environ, preexec_fn=die_with_parent())
+            child.process = self._forks.start(child.arguments, self._environ)
         except OSError as error:
             self._schedule(name, child, f"cannot start it: {error.strerror}")
 

@@ -1,5 +1,7 @@
-"""`python -m tests.bench.idle`: what a cluster costs while nobody uses it, after a start and after a restart."""
+"""`python -m tests.bench.idle`: what a cluster or a single host costs while nobody uses it."""
 
+import json
+import subprocess
 import tempfile
 import time
 from collections import Counter
@@ -7,22 +9,27 @@ from contextlib import closing
 from pathlib import Path
 
 import click
+import psutil
 
+from common import hostport
 from scripts.launcher.cluster import Cluster
+from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.bench.compare import Side, running
 from tests.bench.load.wrk import cpu_s
 from tests.support.http_client import client
+from tests.support.served import Foreground
 from tests.support.versions import checkout_of
 
 WAIT_S = 30.0  # from the start of a cluster to the measurement
+RECORDS = 2_000  # that a single host stores
 POLLS, POLL_S = 300, 0.1
 STABLE_S = 15.0  # a map whose size has not changed for this time counts as complete
 
 
 @click.group()
 def main():
-    """Measure a cluster of three nodes with Hazelcast."""
+    """Measure a cluster of three nodes with Hazelcast, or one host."""
 
 
 @main.command()
@@ -56,6 +63,43 @@ def restart(config, checkout):
             _poll(side, began_s)
         finally:
             cluster.down()
+
+
+@main.command()
+@click.argument("program", type=click.Path(exists=True, resolve_path=True))
+@click.option("--seconds", default=30, show_default=True, help="Length of each measurement.")
+def host(program, seconds):
+    """Measure `threefold serve` of an installation: new, and after it has stored and searched some records.
+
+    PSS divides a page among all processes that map it, so install PROGRAM with a copy of Python that nothing else runs.
+    """
+    port = hostport.split(free_addresses(1)[0])[1]
+    with tempfile.TemporaryDirectory(prefix="threefold-idle-") as folder:
+        options = {"cwd": folder, "env": {"HOME": folder}}
+        served = Foreground([program, "serve", "--port", str(port)], Path(folder, "log"), **options)
+        try:
+            served.wait_for("ready")
+            _measure_host("new", served, seconds)
+            records = ({"msg": f"order {number} paid", "took": number % 500} for number in range(RECORDS))
+            lines = "\n".join(map(json.dumps, records)).encode()
+            subprocess.run([program, "send"], input=lines, check=True, capture_output=True, **options)
+            for arguments in (["read", "paid took=7"], ["query", "| stats p99(took)"]):
+                subprocess.run([program, *arguments], check=True, capture_output=True, **options)
+            _measure_host("used", served, seconds)
+        finally:
+            served.stop()
+
+
+def _measure_host(name, served, seconds):
+    time.sleep(WAIT_S)
+    processes = [psutil.Process(served.process.pid), *served.descendants()]
+    before_s = cpu_s(processes)
+    time.sleep(seconds)
+    cores = (cpu_s(processes) - before_s) / seconds
+    mappings = [mapping for process in processes for mapping in process.memory_maps(grouped=False)]
+    pss_mb = sum(mapping.pss for mapping in mappings) / 1e6
+    files_mb = sum(mapping.pss for mapping in mappings if not mapping.anonymous) / 1e6
+    click.echo(f"{name}: {pss_mb:.0f} MB PSS, of which {files_mb:.0f} MB are unchanged files; {cores:.3f} cores")
 
 
 def _poll(side, began_s):

@@ -46,6 +46,7 @@ class Host:
 @pytest.fixture
 def host(tmp_path, monkeypatch):
     monkeypatch.setattr(serve, "_run", lambda *_: None)
+    monkeypatch.setattr(serve, "PROCESSES", 0)
     monkeypatch.setattr(serve, "_check_listeners", lambda _: None)
     monkeypatch.setattr(signal, "signal", lambda *_: None)
     return Host(tmp_path)

@@ -1,0 +1,136 @@
+"""Starts the processes of a host as forks of the launcher, so that they share the memory of its imports.
+
+A new interpreter would take 25 MB for the same modules in each process. A fork is safe only while the launcher has one
+thread, no socket and no lock. So the forks are made first, and each waits until it is told which program it runs.
+Without a waiting fork, as for a restart, a program gets a new interpreter.
+"""
+
+import ctypes
+import gc
+import importlib
+import multiprocessing
+import os
+import runpy
+import signal
+import struct
+import subprocess
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from multiprocessing.connection import Connection
+from pathlib import Path
+
+import psutil
+
+from common.process import die_with_parent
+from scripts.launcher import processes
+
+# Several programs import these, and the launcher does not.
+SHARED_MODULES = ("uvloop", "common.rpc.server", "common.client.discovery", "common.client.log")
+_PR_SET_NAME, _PR_SET_MM, _PR_SET_MM_MAP = 15, 35, 14  # <sys/prctl.h>
+
+
+class Fork:
+    """A waiting child process. Once it runs a program, it is used like a `subprocess.Popen`; raises OSError."""
+
+    def __init__(self, bind_to_parent: Callable[[], None]) -> None:
+        reader, self._writer = multiprocessing.Pipe(duplex=False)
+        context = multiprocessing.get_context("fork")
+        self._process = context.Process(target=_run_when_told, args=(reader, bind_to_parent))
+        with reader:
+            self._process.start()
+        self.pid = self._process.pid
+
+    def run(self, arguments: Sequence[str], environ: Mapping[str, str]) -> None:
+        """Let it run `python -m arguments`; raises OSError if it has ended."""
+        with self._writer:
+            self._writer.send((tuple(arguments), dict(environ)))
+
+    def poll(self) -> int | None:
+        return self._process.exitcode
+
+    def terminate(self) -> None:
+        self._process.terminate()
+
+    def kill(self) -> None:
+        self._writer.close()
+        self._process.kill()
+
+    def wait(self, timeout_s: float = processes.END_S) -> None:
+        """Raises subprocess.TimeoutExpired. `join` would also wait for the workers of a facade, which have its pipe."""
+        if not processes.wait_until(lambda: self.poll() is not None, timeout_s):
+            raise subprocess.TimeoutExpired(self._process.name, timeout_s)
+
+
+class Forks:
+    """Up to `count` waiting forks; none on other systems than Linux, or if this process has threads, as for traces."""
+
+    def __init__(self, count: int) -> None:
+        self._waiting: list[Fork] = []
+        bind_to_parent = die_with_parent()
+        if bind_to_parent is None or psutil.Process().num_threads() > 1:
+            return
+        for module in SHARED_MODULES:
+            importlib.import_module(module)
+        gc.freeze()  # a collection writes to each object, which would copy its page
+        try:
+            for _ in range(count):
+                self._waiting.append(Fork(bind_to_parent))
+        except OSError:
+            return  # `start` reports it, if a new interpreter cannot start either
+
+    def start(self, arguments: Sequence[str], environ: Mapping[str, str]) -> Fork | subprocess.Popen[bytes]:
+        """Run `python -m arguments` in a process that dies with this one; raises OSError."""
+        if not self._waiting:
+            return processes.spawn(arguments, environ, preexec_fn=die_with_parent())
+        fork = self._waiting.pop(0)
+        fork.run(arguments, environ)
+        return fork
+
+    def close(self) -> None:
+        """End the forks that still wait."""
+        for fork in self._waiting:
+            fork.kill()
+        while self._waiting:
+            self._waiting.pop().wait()
+
+
+def _run_when_told(reader: Connection, bind_to_parent: Callable[[], None]) -> None:
+    """In a fork: wait for a program, and run it in the surroundings that `processes.spawn` would give it."""
+    os.setsid()
+    bind_to_parent()
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    with reader:
+        arguments, environ = reader.recv()
+    os.chdir(processes.ROOT)
+    with Path(os.devnull).open("rb") as nothing:
+        os.dup2(nothing.fileno(), 0)
+    command = processes.command_line(arguments)
+    if not _show_command_line(command):
+        os.execve(command[0], command, environ)  # noqa: S606 (a list, made here)
+    os.environ.clear()
+    os.environ.update(environ)
+    sys.argv = list(arguments)
+    runpy.run_module(arguments[0], run_name="__main__", alter_sys=True)
+
+
+def _show_command_line(command: Sequence[str]) -> bool:
+    """Replace this process's name and command line in /proc, by which people and commands find it; False if refused.
+
+    PR_SET_MM_MAP needs no privilege, but sets all bounds of the address space at once, so the others are repeated.
+    """
+    libc = ctypes.CDLL(None)
+    libc.sbrk.restype = libc.malloc.restype = ctypes.c_size_t
+    text = b"".join(os.fsencode(argument) + b"\0" for argument in command)
+    address = libc.malloc(len(text))  # never freed, because the kernel reads it from now on
+    ctypes.memmove(address, text, len(text))
+    after_name = Path("/proc/self/stat").read_bytes().rpartition(b")")[2]
+    stat = dict(enumerate(after_name.split(), 3))  # by the numbers in proc_pid_stat(5)
+    code, data, environment = ((int(stat[first]), int(stat[first + 1])) for first in (26, 45, 50))
+    heap = (int(stat[47]), libc.sbrk(ctypes.c_ssize_t(0)))
+    stack, arguments = int(stat[28]), (address, address + len(text))
+    no_auxv, same_executable = (0, 0), -1
+    bounds = struct.pack("@12QIi", *code, *data, *heap, stack, *arguments, *environment, *no_auxv, same_executable)
+    if libc.prctl(_PR_SET_MM, ctypes.c_ulong(_PR_SET_MM_MAP), bounds, ctypes.c_ulong(len(bounds)), ctypes.c_ulong(0)):
+        return False
+    libc.prctl(_PR_SET_NAME, os.fsencode(Path(command[0]).name))
+    return True

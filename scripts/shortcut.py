@@ -1,0 +1,20 @@
+"""Runs `threefold serve` without importing the other commands, which would occupy 7 MB for as long as a host runs."""
+
+import importlib
+import sys
+
+from common import startup
+
+
+def serve_if_named() -> None:
+    """Prepare the imports of `threefold`. If its first argument is `serve`, run that command and exit."""
+    startup.stop_early_as_init()
+    startup.speed_up_imports()
+    if sys.argv[1:2] != ["serve"]:
+        return
+    from common import process  # noqa: PLC0415 (after `speed_up_imports`)
+
+    del sys.argv[1]
+    process.entry("threefold", importlib.import_module("scripts.serve").main)(
+        prog_name="threefold serve", **process.HELP
+    )

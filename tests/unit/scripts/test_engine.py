@@ -1,0 +1,108 @@
+"""Which engine `threefold serve` runs. Each start stops where it would run the processes."""
+
+import signal
+
+import pytest
+from click.testing import CliRunner
+from structlog.testing import capture_logs
+
+from common import config
+from common.cluster.roster import Roster
+from common.cluster.settings import shared_settings
+from common.errors import FatalError
+from common.protocol.hosts import HostEntry
+from common.protocol.identity import Profile
+from nodes.hazelcast import java
+from scripts import serve
+
+PEERS = "--host 127.0.0.1 --peers 127.0.0.2"
+
+
+class Machine:
+    """A machine with a data folder. `peer_engine` is that of a running peer."""
+
+    def __init__(self, folder):
+        self.folder, self.warnings = folder, []
+        self.has_extra = self.has_java = False
+        self.peer_engine = None
+        self.config = folder / "config.toml"
+        self.config.write_text("[memory]\nbudget_mb = 700")
+
+    def prepare(self, _progress):
+        if not self.has_java:
+            raise FatalError("no Java")
+
+    def enter(self, settings, _folder, peers, stored, _key):
+        own = settings.serve.host
+        roster = (stored or Roster(own)).merged(HostEntry(host) for host in (own, *peers))
+        if stored or not self.peer_engine:
+            return roster, []
+        theirs = shared_settings(config.check({"storage": {"engine": self.peer_engine}}))
+        return roster, [Profile(name="logs", settings=theirs)]
+
+    def start(self, options=""):
+        """The engine of a start."""
+        arguments = [*options.split(), "--config", str(self.config), "--data", str(self.folder / "data")]
+        with capture_logs() as lines:
+            CliRunner().invoke(serve.main, arguments, env={"XDG_STATE_HOME": str(self.folder)}, catch_exceptions=False)
+        self.warnings = [line["event"] for line in lines if line["log_level"] == "warning"]
+        return config.load(self.folder / "data" / "serve.toml").storage.engine
+
+
+@pytest.fixture
+def machine(tmp_path, monkeypatch):
+    made = Machine(tmp_path)
+    for name in ("_run", "_check_listeners"):
+        monkeypatch.setattr(serve, name, lambda *_: None)
+    monkeypatch.setattr(serve, "PROCESSES", 0)
+    monkeypatch.setattr(serve, "prepare", made.prepare)
+    monkeypatch.setattr(serve, "_enter", made.enter)
+    monkeypatch.setattr(java, "is_installed", lambda: made.has_extra)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    return made
+
+
+@pytest.mark.parametrize("has_java", [False, True])
+def test_a_plain_installation_runs_embedded_without_a_warning(machine, has_java):
+    """Also in a checkout, whose config.toml lists the addresses of the demo."""
+    machine.has_java, machine.config = has_java, config.CHECKOUT
+
+    assert ("embedded", []) == (machine.start(), machine.warnings)
+
+
+def test_a_restart_keeps_the_engine_until_another_is_named(machine):
+    """Installing the extra does not open a Hazelcast port."""
+    machine.start()
+    machine.has_extra = machine.has_java = True
+
+    assert ["embedded", "hazelcast", "hazelcast"] == [*map(machine.start, ("", "--engine hazelcast", ""))]
+
+
+def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
+    """Meanwhile it serves the log, and warns at each start."""
+    machine.has_extra = machine.has_java = True
+    assert "hazelcast" == machine.start()
+    machine.has_extra = machine.has_java = False
+    for _ in range(2):
+        assert ("embedded", 1) == (machine.start(), len(machine.warnings))
+    machine.has_java = True
+
+    assert "hazelcast" == machine.start()
+
+
+def test_hazelcast_comes_with_the_first_peers_and_not_later(machine):
+    """A cluster that runs embedded stays so."""
+    machine.start()
+    machine.has_extra = machine.has_java = True
+
+    options = (PEERS, f"{PEERS} --engine embedded", PEERS)
+    assert ["hazelcast", "embedded", "embedded"] == [*map(machine.start, options)]
+
+
+@pytest.mark.parametrize("engine", ["embedded", "hazelcast"])
+def test_a_new_host_takes_the_engine_of_the_cluster(machine, engine):
+    """Hosts must agree on it."""
+    machine.has_extra = machine.has_java = True
+    machine.peer_engine = engine
+
+    assert engine == machine.start(PEERS)
