@@ -87,11 +87,13 @@ def find(environ: Mapping[str, str] = os.environ, *, packaged: Callable[[], Path
 
 
 def is_installed(environ: Mapping[str, str] = os.environ) -> bool:
-    """True if the user has provided for Hazelcast: with `jgo` of the extra `cluster`, or with a jar of their own.
+    """True if the user has provided for Hazelcast: a Java and a source of the jar, as the extra `cluster` has them.
 
     A Java alone does not count, because many machines have one for other programs.
     """
-    return bool(environ.get("HAZELCAST_JAR")) or importlib.util.find_spec("jgo") is not None
+    if not (environ.get("HAZELCAST_JAR") or importlib.util.find_spec("jgo")):
+        return False
+    return any(java_version(home) for _, home in _java_homes(environ, _packaged_java()))
 
 
 def cache(environ: Mapping[str, str] = os.environ) -> Path:

@@ -3,17 +3,21 @@
 Its hash is in a token file in the data folder. That file keeps the host closed at later starts, even if it is empty.
 """
 
+import contextlib
 import os
 import re
 import shlex
 from pathlib import Path
 
 import click
+import structlog
 
 from common import config
-from common.errors import FatalError
+from common.errors import ConfigError, FatalError
 from common.files import read_text
 from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret, write
+
+log = structlog.get_logger()
 
 FILE = "serve-tokens.toml"  # in the data folder
 NAME = "admin"
@@ -57,6 +61,8 @@ class AdminToken:
                 f"the admin token is not in {operators_file}, which this host uses and does not edit: "
                 f"remove {VARIABLE} or admin_token_file, or do without that token file"
             )
+        if self._stored and operators_file:
+            self._warn_of_unused(self._stored)
 
     def check_for_several_hosts(self) -> None:
         """Raise FatalError if this host would make a token, which the other hosts would not accept."""
@@ -78,6 +84,14 @@ class AdminToken:
             self._write(secret)
         elif self._supplied and not self._has_supplied():
             self._write(self._supplied)
+
+    def _warn_of_unused(self, in_use: TokenFile) -> None:
+        """Clients would be locked out without a word when a host with tokens of its own gets `--secrets`."""
+        valid = {token.sha256 for token in in_use.token}
+        with contextlib.suppress(ConfigError):  # usually there is no such file
+            if names := [token.name for token in load(self._own_file).token if token.sha256 not in valid]:
+                advice = f"copy them from {self._own_file} to {self.file}, or delete the former"
+                log.warning("some earlier tokens of this host are no longer valid", names=names, advice=advice)
 
     def _must_be_made(self) -> bool:
         return self.file is not None and self._stored is None and not self._supplied

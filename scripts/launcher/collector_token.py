@@ -5,8 +5,7 @@ from pathlib import Path
 
 from common.errors import FatalError
 from common.files import read_text, write_private
-from common.security.tokens import Scope, Token, digest_of, load, new_secret
-from scripts import tokens
+from common.security.tokens import Scope, Token, digest_of, load, new_secret, write
 
 NAME = "serve-collector"  # not `collector`, which users may have given to a token of their own
 
@@ -26,4 +25,4 @@ def provide_collector_token(file: Path, token_file: Path | None) -> None:
     secret = new_secret()
     write_private(file, secret + "\n")  # first, so that a wrong path changes no token
     others = [token for token in stored.token if token.name != NAME]
-    tokens.write(token_file, [*others, Token(NAME, (Scope.WRITE,), digest_of(secret))], stored.position_key)
+    write(token_file, [*others, Token(NAME, (Scope.WRITE,), digest_of(secret))], stored.position_key)

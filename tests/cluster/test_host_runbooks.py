@@ -183,7 +183,8 @@ def test_one_host_grows_to_four_and_shrinks_to_three_under_load(site):
     """No request fails and nothing is lost, although the first host goes; a restart does not need that host."""
     (_, serve), send, status = commands("One host")
     alone = site.start(1, serve)
-    assert "no Java" in alone.wait_for("running the embedded engine")["reason"]
+    assert "embedded" == alone.wait_for("starting")["engine"]
+    assert [] == alone.events("running the embedded engine")
     assert "http://127.0.0.1:5000/" == alone.wait_for("ready")["url"]
     site.run(*send)
     eventually(lambda: "every message is on one disk" in site.attempt(*status).stdout)
@@ -238,16 +239,19 @@ def test_a_secure_cluster_replaces_a_dead_host_which_later_joins_again(site):
 
 
 def test_the_hazelcast_member_of_a_later_host_joins_and_takes_over_the_map(site, runtime):
-    """The map is complete on both members, and on the later one after the first host is removed."""
+    """The first host began without Java. The map is complete on both members, and on the later one alone."""
+    alone = site.start(*commands("One host")[0])
+    alone.wait_for("ready")
+    site.run(1, "threefold send first")
+    assert 0 == alone.stop()
     del runtime, site.environ["PYTHONPATH"]
-    serve = dict(commands("Add a host"))
+    serve = dict(commands("Grow from one host"))
 
     def has_map(number, members, entries):
         found = (status_of(*site.facades(number)) or {}).get("hazelcast", {"members": [], "entries": 0})
         return [members] * members == [len(one["seen_by"]) for one in found["members"]] and found["entries"] == entries
 
     site.start(1, serve[1]).wait_for("ready")
-    site.post(1, "first")
     eventually(lambda: has_map(1, members=1, entries=1), timeout_s=LONGEST_S)
     site.start(2, serve[2]).wait_for("the Hazelcast port has no authentication")
     eventually(lambda: has_map(2, members=2, entries=1), timeout_s=LONGEST_S)
