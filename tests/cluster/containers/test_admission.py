@@ -27,7 +27,7 @@ def objects_in(call, namespace, kinds):
 
 
 def test_the_secrets_survive_an_upgrade_a_reinstall_and_helm_template(call):
-    """The namespace is too long for the usual name of the headless service."""
+    """The namespace is too long for the usual name of the headless service. No upgrade drops hosts by a slip."""
     release = ["threefold", CHART, "--namespace=observability"]
 
     def secrets():
@@ -38,6 +38,10 @@ def test_the_secrets_survive_an_upgrade_a_reinstall_and_helm_template(call):
     call("helm", "upgrade", *release, "--set=hosts=3,collector.journal=true,tls.existingSecret=tls,config=[storage]")
     eventually(lambda: len(objects_in(call, "observability", "pods")) == 3)
     assert first == secrets()
+    with pytest.raises(ValueError, match="3 hosts run"):
+        call("helm", "upgrade", *release, "--set=image.tag=next")
+    call("kubectl", "scale", "statefulset", "threefold", "--namespace=observability", "--replicas=1")
+    call("helm", "upgrade", *release, "--set=image.tag=next")
 
     call("helm", "uninstall", "threefold", "--namespace=observability")
     call("helm", "install", *release)

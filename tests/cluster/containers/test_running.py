@@ -105,6 +105,8 @@ def test_the_image_needs_only_a_volume_and_prints_its_token_once(start, image, h
     wait_for_texts(f"{url}:5000", token, ["hello"])
     check_refused(f"{url}:5000", "")
     assert (0, "") == second.execute("threefold", "health")
+    _, another = second.execute("threefold", "tokens", "add", "admin-2", "--scope", "admin")
+    wait_for_texts(f"{url}:5000", another, ["hello"])
 
 
 def test_a_module_runs_as_in_the_image_of_0_4_0(start, image, hosts, tmp_path):

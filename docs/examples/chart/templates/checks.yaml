@@ -17,3 +17,11 @@
 {{- fail (printf "resources.limits.memory is %s, but a host needs at least 512Mi" .) }}
 {{- end }}
 {{- end }}
+
+{{- /* An upgrade that forgets an earlier --set would take away two copies. */}}
+{{- $name := include "threefold.statefulSet" . }}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- if gt (int .spec.replicas) (int $.Values.hosts) }}
+{{- fail (printf "%d hosts run, but hosts is %d: add --set hosts=3, or first remove hosts with `threefold cluster remove` and `kubectl scale statefulset %s`" (int .spec.replicas) (int $.Values.hosts) $name) }}
+{{- end }}
+{{- end }}
