@@ -12,6 +12,8 @@ from common.query.dropping import parse_drop
 from common.query.tree import PATTERN_INSTRUCTIONS, compiled
 
 SHOWN_CHARACTERS = 80  # of a wrong value
+MOST_STARS = 2  # in a name; each multiplies the time of a search
+ORDINARY_TEXTS = ("a", "Z", "7", "order")  # a pattern that matches all of them is taken to match any word
 VALUE_GROUP = "value"  # of a pattern; if it has this group, the rest of a match stays
 
 
@@ -35,9 +37,13 @@ def check_filters(config: Config) -> None:
 def _check_name(name: str) -> None:
     if name in sources.DERIVED:
         raise ValueError("this name is derived from other fields; name those, such as host")
+    if name.lower() in ("msg", "message"):
+        raise ValueError("the text of a record is no field; use mask_patterns, or a longer name such as error.message")
     has_letters = all(re.search(r"[^\W_]", part) for part in name.split("."))
-    if not has_letters or name != name.strip() or len(name) > NAME_CHARACTERS or name.count("*") > len("**"):
+    if not has_letters or name != name.strip() or len(name) > NAME_CHARACTERS or name.count("*") > MOST_STARS:
         raise ValueError("it must be the name of a field, with at most two stars, such as user.email or *token*")
+    if name.endswith(":") or re.search(r"""["']""", name):
+        raise ValueError('it must be the name alone, without quotes or a colon, as in ["password"]')
     if re.search(r"[,=\\^$|()\[\]]", name):
         raise ValueError('it must be one name, as in ["password", "token"]; put expressions into mask_patterns')
 
@@ -52,5 +58,8 @@ def _check_pattern(pattern: str) -> None:
         raise ValueError(f"RE2 does not accept this regular expression ({error}). {example}") from error
     if expression.programsize > PATTERN_INSTRUCTIONS:
         raise ValueError("this regular expression is too large; write + instead of a long repetition such as {1,999}")
-    if expression.search(""):
+    matches = [expression.search(text) for text in ("", *ORDINARY_TEXTS)]
+    if any(match and not match[0] for match in matches):
         raise ValueError(f"this regular expression matches the empty text. {example}")
+    if all(matches[1:]):
+        raise ValueError(f"this regular expression would mask every word. {example}")

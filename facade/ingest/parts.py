@@ -71,7 +71,8 @@ class Divider:
     def divided(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
         """The same records, with the parts of each that does not fit in its place."""
         for some in slices(records):
-            if self._encoder.are_ordinary([record.text for record in some], [record.fields for record in some]):
+            texts, fields = [record.text for record in some], [record.fields for record in some]
+            if self._encoder.are_ordinary(texts, fields) and not any(PART in members for members in fields):
                 yield from some
             else:
                 yield from (part for record in some for part in self.parts(record))
@@ -80,6 +81,8 @@ class Divider:
         """The parts of a record. An earlier request has stored `before` of them, and more follow if it `is_cut`."""
         checkpoint()
         is_whole = not before and not is_cut
+        if is_whole and PART in record.fields and self._drops(record):  # it looks like a part, so no later step asks
+            return
         if is_whole and self._encoder.are_ordinary([record.text], [record.fields]):
             yield record
             return

@@ -117,7 +117,7 @@ class _Report:
 
     def __init__(self, form: output.Format) -> None:
         self._form = form
-        self._sent = self._failed = 0
+        self._sent = self._failed = self._dropped = 0
         self._hides_ids = False
 
     def of_file(self, file: IO[Any], store: Store) -> Results:
@@ -138,13 +138,17 @@ class _Report:
     def print(self, results: Results) -> None:
         """Print all results; raises ApiError if a message was not stored."""
         output.results(self._counted(results), self._form)
+        if self._dropped:
+            click.echo(f"note: the topic has dropped {self._dropped} of {self._sent} messages", err=True)
         if self._failed:
             raise ApiError(f"{self._failed} of {self._sent} messages were not stored")
         if self._hides_ids:
-            click.echo(f"{self._sent} messages stored")
+            click.echo(f"{self._sent - self._dropped} messages stored")
 
     def _counted(self, results: Results) -> Results:
         for result in results:
+            if result.get("dropped"):
+                self._dropped += 1
             if "message" in result:
                 self._failed += 1
                 yield result | {"index": self._sent}

@@ -1,4 +1,4 @@
-"""Undoes what may hide a value in a text, one layer at a time: colours, backslash escapes, and the encoding of URLs."""
+"""Undoes what may hide a value, one layer at a time: colours, backslashes, and the escapes of URLs and CSV."""
 
 import json
 from bisect import bisect_right
@@ -22,11 +22,13 @@ class Escaping(NamedTuple):
         mark: every escape has it.
         escape: finds one escape, which stands for one character or none.
         unescape: returns that character.
+        quote: how a double quote is written.
     """
 
     mark: str
     escape: Pattern[str]
     unescape: Callable[[Match[str]], str]
+    quote: str = '"'
 
     def decode(self, text: str) -> str:
         return self.escape.sub(self.unescape, text)
@@ -52,16 +54,20 @@ BACKSLASHES = Escaping(  # of JSON, logfmt, Python and nginx
         + _UTF_8.format(r"(?-i:\\x)")
     ),
     _of_backslash,
+    '\\"',
 )
 PERCENTS = Escaping("%", lazy_regex(_UTF_8.format("%")), lambda escape: _of_bytes(escape[0].replace("%", "")))
-PLUSES = Escaping(
-    "+", lazy_regex(r"\+(?<=\S\+)(?!\d\d:?[03]0\b)"), lambda _: " "
-)  # in a form; not the offset of a time
+# A plus is a blank in a form, but not in the offset of a time.
+PLUSES = Escaping("+", lazy_regex(r"\+(?<=\S\+)(?!\d\d:?[03]0\b)"), lambda _: " ")
+# Two quotes are one in a cell of CSV, but not where they look like an empty string.
+DOUBLED_QUOTES = Escaping(
+    '""', lazy_regex(r"""\"\"(?:(?<![=:,\[(> ]..)|(?![\s,;&|')\]}]|/?>|\Z))"""), lambda _: '"', '""'
+)
 
 
 def outer_layer(text: str) -> Escaping | None:
     """The layer of a text that is to be decoded next; None for a text without escapes."""
-    for layer in (COLOURS, BACKSLASHES, PERCENTS, PLUSES):
+    for layer in (COLOURS, BACKSLASHES, PERCENTS, PLUSES, DOUBLED_QUOTES):
         if layer.mark in text and layer.escape.search(text):
             return layer
     return None

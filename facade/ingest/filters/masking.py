@@ -2,7 +2,7 @@
 
 A value may stand in several parts of a record: in its text, in a field that was parsed from it, in a label, in the line
 that Loki's shipper has pushed, in a time that cannot be stored, and in its key. So a record is masked in two passes.
-The first finds values by names and patterns (`secrets`). The second replaces them, and also each copy of them.
+The first finds values by names and patterns (`secrets`). The second replaces them, and also their `copies`.
 """
 
 import hashlib
@@ -18,8 +18,9 @@ from common.formats.values import unique
 from common.protocol.spellings import as_sent
 from common.query.text import SPELLINGS
 from facade.ingest.fields import json_of
+from facade.ingest.filters.copies import Copies, places
 from facade.ingest.filters.escapes import readings
-from facade.ingest.filters.secrets import MASK, Edit, Masks, copies, edited, merged, places
+from facade.ingest.filters.secrets import MASK, Edit, Masks, edited, merged
 from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import FUTURE_MS, ns_of
@@ -27,11 +28,8 @@ from facade.ingest.members import leaves_of
 from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, Push, RecordRun
 from facade.ingest.turns import checkpoint
 
-MOST_COPIED = 200  # limit on the values of one record whose copies are searched, which takes a pass for each
-SHORTEST_COPIED = 2  # characters
 FIELDS_PER_CHECKPOINT = 32
 
-_COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", MASK))  # their copies reveal nothing
 # The fields that a line has at a position instead of behind their names: those of access logs and of prefixes.
 _UNNAMED = (
     *("vhost", "client", "user", "method", "path", "referer", "agent", "request_id", "upstream"),
@@ -54,9 +52,10 @@ class Masker:
 
     def __init__(self, masks: Masks, defaults: Mapping[str, Any], *, are_read: bool, key_field: str = "") -> None:
         self._masks = masks
+        # A line that the route does not parse may still have a masked field at a position, such as `client`.
         self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
         self._has_masked_keys = masks.names.has(key_field)
-        self.defaults, self._of_defaults = self._masked_common(defaults, ())
+        self.defaults, self._of_defaults = self._masked_common(defaults, Copies(()))
         self._shared: Mapping[str, Any] = NO_FIELDS  # of the previous record
         self._masked_shared, self._of_shared = NO_FIELDS, self._of_defaults
 
@@ -89,13 +88,15 @@ class Masker:
         """The masked record. Its key is replaced by its hash if it has a masked value."""
         shared = self.masked_shared(record.shared)
         text, push, key = record.text, record.push, "" if has_random_key else record.key
-        may_become_field = isinstance(record.time, str) or _becomes_field(record.time)  # parsing a text can wait
+        # A time that cannot be stored becomes a field. Parsing a text is slow, so that waits until there is a match.
+        may_become_field = isinstance(record.time, str) or _becomes_field(record.time)
         of_time = {record.time_field or "time": record.time} if may_become_field else NO_FIELDS
         of_line = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
         texts = [text, push.line] if push and push.line != text else [text]
         objects = [dict(members) for members in (record.fields, of_line, push and push.metadata) if members]
+        # Most records have nothing to mask, which one search in all their parts shows.
         everything = "\n".join([*texts, key, json_of([*objects, dict(of_time)])])
-        has_copy = self._of_shared and copies(self._of_shared, everything)
+        has_copy = bool(self._of_shared.edits(everything))
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             if shared is record.shared:
                 return record
@@ -130,26 +131,22 @@ class Masker:
                 cut = edit.origin
         return cut
 
-    def _masked_common(
-        self, fields: Mapping[str, Any], known: Sequence[str]
-    ) -> tuple[Mapping[str, Any], Sequence[str]]:
+    def _masked_common(self, fields: Mapping[str, Any], known: Copies) -> tuple[Mapping[str, Any], Copies]:
         """Some fields of many records, and the masked values among them, beside the `known` ones."""
-        if not fields or not (known or self._masks.may_match(json_of(dict(fields)))):
+        if not fields or not (known.values or self._masks.may_match(json_of(dict(fields)))):
             return fields, known
         search = _Search(self._masks, [fields], [], known)
-        return search.masked_fields(fields), search.values
+        return search.masked_fields(fields), search.copies
 
 
 class _Search:
     """Finds the masked values in the objects and the texts of one record, and replaces them in any part of it.
 
     Attributes:
-        values: those whose copies are replaced, including the `known` ones.
+        copies: finds those values, and the `known` ones.
     """
 
-    def __init__(
-        self, masks: Masks, objects: Sequence[Mapping[str, Any]], texts: Sequence[str], known: Sequence[str]
-    ) -> None:
+    def __init__(self, masks: Masks, objects: Sequence[Mapping[str, Any]], texts: Sequence[str], known: Copies) -> None:
         self._masks, self._texts = masks, texts
         self._found: list[str] = []
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
@@ -157,10 +154,11 @@ class _Search:
         for members in objects:
             for name, value in _paced(leaves_of(members)):
                 self._edits_of_field(name, value)
-        self._with_pairs = "\0".join(value for value in (*known, *self._found) if "=" in value)[:LINE_CHARACTERS]
+        # The masked values that a parser of the line may have taken for `name=value`.
+        self._with_pairs = "\0".join(value for value in (*known.values, *self._found) if "=" in value)[:LINE_CHARACTERS]
         for text in texts:
             self._edits_of("", text)
-        self.values = _spellings([*known, *self._found])
+        self.copies = Copies([*known.values, *self._found])
 
     def masked_text(self, text: str) -> str:
         return edited(text, self._all_edits(text))
@@ -173,7 +171,8 @@ class _Search:
 
     def _all_edits(self, text: str) -> list[Edit]:
         if text not in self._of_texts:
-            self._of_texts[text] = merged(self._edits_of("", text) + copies(self.values, text))
+            copies = self.copies.edits(text) + self.copies.edits_of_cells(text)
+            self._of_texts[text] = merged(self._edits_of("", text) + copies)
         return self._of_texts[text]
 
     def _masked_name(self, name: str) -> str:
@@ -183,7 +182,7 @@ class _Search:
 
     def _masked_value(self, name: str, value: object) -> object:
         text = _as_text(value)
-        own = self._edits_of_field(name, value) + copies(self.values, text)
+        own = self._edits_of_field(name, value) + self.copies.edits(text)
         edits = own + self._edits_from_line(text, own)
         return edited(text, merged(edits)) if edits else value
 
@@ -233,18 +232,6 @@ def _blanked(text: str, edits: Iterable[Edit]) -> str:
 
 def _has(texts: Sequence[str], value: str) -> bool:
     return any(value in text and next(places(value, text), None) is not None for text in texts)
-
-
-def _spellings(found: Iterable[str]) -> list[str]:
-    """The values whose copies are replaced: each as it was found, decoded, and as in a cell of CSV."""
-    values: dict[str, None] = {}
-    for value in dict.fromkeys(found):
-        for spelling in (*readings(value), value.replace('"', '""')):
-            if len(spelling.strip()) >= SHORTEST_COPIED and spelling.lower() not in _COMMON_WORDS:
-                values[spelling] = None
-        if len(values) >= MOST_COPIED:
-            break
-    return list(values)
 
 
 def _paced(leaves: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:

@@ -20,11 +20,10 @@ from facade.ingest.filters.pairs import Names, name_expression
 from facade.ingest.turns import SLICE_ITEMS, checkpoint
 
 MASK = "[masked]"
+QUOTED_MASK = f'"{MASK}"'  # in place of a number of JSON
 PATH_CHARACTERS = 256  # of the dotted name of a member; a masked name is shorter
 CACHED_CHARACTERS = 40  # names and short values repeat, and a call of RE2 takes microseconds
-WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
 
-_QUOTED_MASK = f'"{MASK}"'  # in place of a number of JSON
 _SURROGATE = lazy_regex("[\ud800-\udfff]")
 _JSON_START = lazy_regex(r'\{\s*+"|\[\s*+["{]|\A\[(?=[-\d\[])')
 _NAME_BEFORE = lazy_regex(r'([\w.-]++)"? ?[:=] ?\Z')
@@ -34,9 +33,6 @@ _JSON_TOKEN = lazy_regex(
     re.DOTALL,
 )
 _NUMBER = lazy_regex(NUMBER)
-_BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')
-_WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[.:])")  # 12 is no word of 10.0.0.12
-_WORD_END = lazy_regex(r"(?![^\W_]|[.:]\d)")
 # The parts of an RE2 expression that have a `^` or a `$` without being anchors, or else an anchor.
 _ANCHOR = lazy_regex(
     r"(\\Q.*?(?:\\E|\Z)|\\[pP]\{[^}]*\}|\\[^Az]|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]])*\])|\\[Az]|[$^]", re.DOTALL
@@ -113,7 +109,7 @@ class Masks:
         if depth > MOST_LAYERS:
             return [Edit(0, len(text), 0)]
         if outer_layer(text) is COLOURS:  # they may stand anywhere in a name, a value or the syntax of JSON
-            return _in_source(COLOURS, text, self.edits(COLOURS.decode(text), found, path, depth + 1))
+            return in_source(COLOURS, text, self.edits(COLOURS.decode(text), found, path, depth + 1))
         json = _JsonScan(self, text, found, depth)
         json.run(path)
         named = (Edit(start, end, origin) for origin, start, end in self.names.values_in(text))
@@ -123,7 +119,7 @@ class Masks:
         edits = json.edits + plain
         rest = json.without_strings()
         if (layer := outer_layer(rest)) and self.may_match(decoded := layer.decode(rest)):
-            edits += _in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
+            edits += in_source(layer, rest, self.edits(decoded, found, path, depth + 1))
         return edits
 
 
@@ -206,33 +202,14 @@ class _JsonScan:
         is_literal = group == "scalar" and (value in ("true", "false") or _NUMBER.fullmatch(value))
         if member.origin is not None:
             self._found.append(value)
-            self.edits.append(Edit(start, end, member.origin, _QUOTED_MASK if is_literal else MASK))
+            self.edits.append(Edit(start, end, member.origin, QUOTED_MASK if is_literal else MASK))
         elif self._masks.may_match(value):
             edits = self._masks.edits(value, self._found, member.path, self._depth + 1)
             if edits and is_literal:
                 edits = [Edit(0, len(value), 0, f'"{edited(value, merged(edits))}"')]
             elif is_escaped:
-                edits = _in_source(BACKSLASHES, source, edits)
+                edits = in_source(BACKSLASHES, source, edits)
             self.edits += (Edit(start + a, start + b, start + origin, new) for a, b, origin, new in edits)
-
-
-def copies(values: Sequence[str], text: str, depth: int = 0) -> list[Edit]:
-    """The edits that replace some values wherever a text has them, also behind escapes."""
-    present = filter(text.__contains__, values)
-    edits = [_copy_edit(text, start, start + len(value)) for value in present for start in places(value, text)]
-    if depth < MOST_LAYERS and (layer := outer_layer(text)):
-        edits += _in_source(layer, text, copies(values, layer.decode(text), depth + 1))
-    return edits
-
-
-def places(value: str, text: str) -> Iterator[int]:
-    """The positions at which a text has a value, which is not empty."""
-    start = text.find(value)
-    while start >= 0:
-        end = start + len(value)
-        if len(value) >= WORD_CHARACTERS or (_WORD_START.match(text, start) and _WORD_END.match(text, end)):
-            yield start
-        start = text.find(value, end)
 
 
 def merged(edits: Iterable[Edit]) -> list[Edit]:
@@ -257,6 +234,20 @@ def edited(text: str, edits: Iterable[Edit]) -> str:
     return "".join(pieces) + text[position:]
 
 
+def in_source(layer: Escaping, source: str, edits: list[Edit]) -> list[Edit]:
+    """Convert the edits of a decoded text to those of the text that had the escapes."""
+    if not edits:
+        return edits
+    span = Locator(layer, source).span
+
+    def escaped(replacement: str) -> str:
+        if layer is BACKSLASHES:
+            replacement = replacement.replace("\\", "\\\\")
+        return replacement.replace('"', layer.quote)
+
+    return [Edit(span(start)[0], span(end - 1)[1], span(origin)[0], escaped(new)) for start, end, origin, new in edits]
+
+
 def _matches(patterns: Sequence[Any], text: str) -> Iterator[Edit]:
     # With bytes, RE2's wrapper converts no positions. It cannot encode a lone surrogate.
     searched = text.encode() if text.isascii() else _SURROGATE.sub("?", text)
@@ -268,20 +259,3 @@ def _matches(patterns: Sequence[Any], text: str) -> Iterator[Edit]:
                 yield Edit(start, end, match.start())
             if not count % SLICE_ITEMS:
                 checkpoint()
-
-
-def _copy_edit(text: str, start: int, end: int) -> Edit:
-    is_member = text[end : end + 1] in ",}" and _BEFORE_MEMBER.search(text, max(start - 4, 0), start)
-    return Edit(start, end, start, _QUOTED_MASK if is_member else MASK)
-
-
-def _in_source(layer: Escaping, source: str, edits: list[Edit]) -> list[Edit]:
-    """Convert the edits of a decoded text to those of the text that had the escapes."""
-    if not edits:
-        return edits
-    span = Locator(layer, source).span
-
-    def escaped(replacement: str) -> str:
-        return replacement.replace("\\", "\\\\").replace('"', '\\"') if layer is BACKSLASHES else replacement
-
-    return [Edit(span(start)[0], span(end - 1)[1], span(origin)[0], escaped(new)) for start, end, origin, new in edits]

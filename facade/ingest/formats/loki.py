@@ -116,7 +116,7 @@ def _labels(text: str) -> dict[str, str]:
         checkpoint()
         if not (match := _LABEL.match(pairs, position)):
             # The error is logged, so it does not repeat the labels, whose values may be masked.
-            raise RequestError(f'expected labels like {{app="web", env="prod"}}, but label {len(labels) + 1} is not')
+            raise RequestError(f'expected labels like {{app="web", env="prod"}}; label {len(labels) + 1} is malformed')
         labels.append((match[1].strip('"'), _unquoted(match[2])))
         position = match.end()
     return object_of(labels)

@@ -70,6 +70,11 @@ def test_the_keys_of_the_collector_do_not_depend_on_what_is_dropped(http):
     assert sorted(texts(http)) == ["noise", "one", "two"]
 
 
+def test_a_line_that_looks_like_a_part_is_dropped_too(http):
+    body = collect_body(b'{"msg":"noise","threefold.part":"1/2"}\n' * 2)
+    assert http.simulate_post("/v1/collect?drop=noise", json=body).json["dropped"] == 2
+
+
 @pytest.mark.parametrize(("query", "parts"), [("noise", 0), ("-noise", 3), ("unrelated", 3)])
 def test_a_long_record_is_dropped_whole_or_not_at_all(http, query, parts):
     """Its first request has two parts, of which the second has the word; the second request has its rest."""

@@ -1,8 +1,10 @@
 """Tests of facade.ingest.filters.masking: a masked value is in nothing that a facade sends to a node."""
 
 import json
+import random
 import time
 from types import SimpleNamespace
+from urllib.parse import quote_plus
 
 import pytest
 
@@ -68,7 +70,22 @@ def stored(http):
         ('{"a":"pin=1","token":[7,true,null],"n":1}', '{"a":"#","token":["#","#",null],"n":1}'),
         (r'{"log":"{\"token\":7,\"k\":\"sk_1\"}\n"}', r'{"log":"{\"token\":\"#\",\"k\":\"#\"}\n"}'),
         ('body="{\\"token\\":\\"a b\\"}" password="open', 'body="{\\"token\\":\\"#\\"}" password="#'),
-        ("token=12 took 12 ms at 10.0.0.12 of 120", "token=# took # ms at 10.0.0.12 of 120"),
+        ("token=123 took 123 ms at 10.0.0.123 of 1230", "token=# took # ms at 10.0.0.123 of 1230"),
+        ("2025-12-30 ERROR token=12 token=2025 token=ERROR n=12", "2025-12-30 ERROR token=# token=# token=# n=12"),
+        ("login password: a b user=ada status=401", "login password: # user=ada status=401"),
+        ('Authorization: Digest a="b", c=d n=1', "Authorization: # n=1"),
+        ("curl -H 'Authorization: Bearer abc' URL; bad abc", "curl -H 'Authorization: #' URL; bad #"),
+        ("Dec 30 04:00:00 web token-service[12]: started", "Dec 30 04:00:00 web token-service[12]: started"),
+        ("[main] a.TokenService : started, token[10]: a", "[main] a.TokenService : started, token[10]: #"),
+        ('msg="bad password=\\"a\\"" token="" n=1', 'msg="bad password=\\"#\\"" token="" n=1'),
+        ("SET `password` = 'it''s a b' WHERE id = 1", "SET `password` = '#' WHERE id = 1"),
+        ("ALTER USER ada PASSWORD 'a b';", "ALTER USER ada PASSWORD '#';"),
+        ("User(name=ada, password=a b, n=1)", "User(name=ada, password=#, n=1)"),
+        ("{'user': {'email': 'ab'}, 'email': 'cd'}", "{'user': {'email': '#'}, 'email': 'cd'}"),
+        ('["token", "name", "id"] [["token", "a"]]', '["token", "name", "id"] [["token", "#"]]'),
+        ('<a:Password Type="t">a b</a:Password>', '<a:Password Type="t">#</a:Password>'),
+        ("password: |\n  a\n  b\nn: 1", "password: #\nn: 1"),
+        ('1,"{""token"":7,""password"":""a b""}",""', '1,"{""token"":""#"",""password"":""#""}",""'),
         ("é \ud800 GET /reset/ab, not sk_1", "é \ud800 GET /reset/#, not sk_1"),
         ('password="" token= n=1', 'password="" token= n=1'),
     ],
@@ -76,6 +93,38 @@ def stored(http):
 def test_only_the_value_is_replaced(text, masked):
     record = Masker(MASKS_OF_TEST, {}, are_read=True).masked(LogRecord(text, {}))
     assert record.text == masked.replace("#", "[masked]")
+
+
+def test_a_value_is_masked_in_any_syntax_within_any_wrappers():
+    syntaxes = (
+        *("password=$", 'token="$"', "password: $", "--password $", "<password>$</password>", "/reset/$"),
+        *('{"user":{"email":"$"}}', "{'user': {'email': '$'}}", "user[email]=$", "(b'authorization', b'$')"),
+        *('{"name":"token","value":"$"}', '["--token","$"]', '["a","authorization","Bearer $"]', "$@corp.example"),
+    )
+    wrappers = (
+        lambda text: f"INFO a {text} b",
+        lambda text: json.dumps({"log": text}),
+        lambda text: f"level=info msg={json.dumps(text)} n=1",
+        lambda text: f"GET /a?next={quote_plus(text)}",
+        lambda text: f"got {text!r}",
+        lambda text: f"\x1b[1m{text}\x1b[0m",
+        lambda text: '1,"' + text.replace('"', '""') + '",2',
+    )
+    chance, masker = random.Random(73), Masker(MASKS_OF_TEST, {}, are_read=True)
+    for _ in range(400):
+        text = chance.choice(syntaxes).replace("$", "s3cr3t")
+        for wrap in chance.sample(wrappers, chance.randint(0, 3)):
+            text = wrap(text)
+        assert "cr3t" not in masker.masked(LogRecord(text, {})).text, text
+
+
+@pytest.mark.parametrize("count", [3, 300])
+def test_each_masked_cell_of_a_row_is_replaced_and_no_other(count):
+    cells = ["7", "true", *(f"s3cr3t{'x' * (number % 5)}{number}" for number in range(count))]
+    fields = {f"token{number}": cell for number, cell in enumerate(cells)} | {"n": 17}
+    record = Masker(MASKS_OF_TEST, {}, are_read=True).masked(LogRecord(",".join([*cells, "17"]), fields))
+    assert record.text == "[masked]," * len(cells) + "17"
+    assert record.fields["n"] == 17
 
 
 @pytest.mark.parametrize("route", ROUTES)
@@ -147,8 +196,8 @@ def test_the_collector_cuts_no_value_in_two(system, http, secret):
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("mask_fields", name) for name in ("", "*", "a,b", "@host")]
-    + [("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab")],
+    [("mask_fields", name) for name in ("", "*", "a,b", "@host", "msg", "password:")]
+    + [("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab", r"\b", ".+", r"\w+")],
 )
 def test_a_wrong_mask_is_refused(key, value):
     with pytest.raises(ConfigError, match=rf"\[storage\] {key} has"):

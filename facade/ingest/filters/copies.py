@@ -1,0 +1,112 @@
+"""Finds the copies of masked values: the places where a record has them without their names or patterns."""
+
+from collections.abc import Iterable, Iterator
+
+from common.query.levels import LEVELS
+from common.regex import lazy_regex
+from facade.ingest.filters.escapes import MOST_LAYERS, outer_layer, readings
+from facade.ingest.filters.pairs import SCHEME
+from facade.ingest.filters.secrets import MASK, QUOTED_MASK, Edit, in_source
+from facade.ingest.turns import checkpoint
+
+WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
+FEW_VALUES = 100  # up to this number, a search for each value is faster than a look-up at each position
+MOST_LENGTHS = 64  # of the values with one head; if they have more, the head is taken for the longest of them
+POSITIONS_PER_CHECKPOINT = 1_024
+
+# Innocent text has these by chance, as it has single characters and small numbers.
+_COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", "warning", MASK, *LEVELS))
+_SMALL_NUMBER = lazy_regex(r"\d\d")
+_WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[-.:/])")  # 100 is no word of 10.0.0.100, and 2026 none of a date
+_WORD_END = lazy_regex(r"(?![^\W_]|[-.:/]\d)")
+_CELL = lazy_regex(r'(?:\A|(?<=[,;|\t]))[ "]*+(?P<value>[^\s,;|"]++)[ "]*+(?=[,;|\t]|\Z)')
+_BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')
+
+
+class Copies:
+    """Searches for some masked values, in time that grows with the length of a text but not with their number.
+
+    Attributes:
+        values: those that are searched everywhere.
+    """
+
+    def __init__(self, found: Iterable[str]) -> None:
+        spellings = {spelling for value in set(found) for spelling in _spellings(value) if spelling.strip()}
+        self.values = {spelling for spelling in spellings if not _is_common(spelling)}
+        self._common = spellings - self.values
+        self._lengths: dict[str, set[int]] = {}  # by the head of a value, which is its first WORD_CHARACTERS
+        if len(self.values) > FEW_VALUES:
+            for value in self.values:
+                self._lengths.setdefault(value[:WORD_CHARACTERS], set()).add(len(value))
+        self._head_lengths = set(map(len, self._lengths))
+
+    def edits(self, text: str, depth: int = 0) -> list[Edit]:
+        """The edits that replace the values wherever a text has them, also behind escapes."""
+        if not self.values:
+            return []
+        edits = [_edit(text, start, end) for start, end in self._spans(text)]
+        if depth < MOST_LAYERS and (layer := outer_layer(text)):
+            edits += in_source(layer, text, self.edits(layer.decode(text), depth + 1))
+        return edits
+
+    def edits_of_cells(self, row: str) -> list[Edit]:
+        """The edits for the values that are too common for `edits`, where they fill a cell of a row of CSV."""
+        if not self._common or row.startswith(("{", "[")):
+            return []
+        cells = (cell for cell in _CELL.finditer(row) if cell["value"] in self._common)
+        return [Edit(*cell.span("value"), cell.start()) for cell in cells]
+
+    def _spans(self, text: str) -> Iterator[tuple[int, int]]:
+        if len(self.values) <= FEW_VALUES:
+            for value in filter(text.__contains__, self.values):
+                yield from ((start, start + len(value)) for start in places(value, text))
+            return
+        end = 0  # of the previous copy
+        for start in range(len(text)):
+            if start >= end:
+                heads = {text[start : start + length] for length in self._head_lengths} & self._lengths.keys()
+                if length := max((self._longest_at(text, start, self._lengths[head]) for head in heads), default=0):
+                    end = start + length
+                    yield start, end
+            if not (start + 1) % POSITIONS_PER_CHECKPOINT:
+                checkpoint()
+
+    def _longest_at(self, text: str, start: int, lengths: set[int]) -> int:
+        """The length of the longest copy at a position; 0 if there is none."""
+        if len(lengths) > MOST_LENGTHS:
+            return min(max(lengths), len(text) - start)
+        texts = (text[start : start + length] for length in lengths)
+        return max((len(value) for value in texts if value in self.values and _is_copy(value, text, start)), default=0)
+
+
+def places(value: str, text: str) -> Iterator[int]:
+    """The positions at which a text has a value, which is not empty."""
+    start = text.find(value)
+    while start >= 0:
+        if _is_copy(value, text, start):
+            yield start
+        start = text.find(value, start + len(value))
+
+
+def _is_copy(value: str, text: str, start: int) -> bool:
+    """False if a short value at a position is only a part of a word."""
+    if len(value) >= WORD_CHARACTERS:
+        return True
+    return bool(_WORD_START.match(text, start) and _WORD_END.match(text, start + len(value)))
+
+
+def _is_common(value: str) -> bool:
+    return len(value.strip()) == 1 or value.lower() in _COMMON_WORDS or bool(_SMALL_NUMBER.fullmatch(value))
+
+
+def _spellings(value: str) -> Iterator[str]:
+    """A value as it was found, decoded, as in a cell of CSV, and without a scheme such as `Bearer`."""
+    yield from readings(value)
+    yield value.replace('"', '""')
+    if scheme := SCHEME.match(value):
+        yield value[scheme.end() :]
+
+
+def _edit(text: str, start: int, end: int) -> Edit:
+    is_member = text[end : end + 1] in ",}" and _BEFORE_MEMBER.search(text, max(start - 4, 0), start)
+    return Edit(start, end, start, QUOTED_MASK if is_member else MASK)
