@@ -91,9 +91,10 @@ class _Loop:
             self._post_nothing(general)
             for query, name in queries.items():
                 if query != general and (error := self._refusal(query)):
-                    is_old = error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query)
-                    reason = f"--drop and --since need a server newer than release 0.4.0: {error}" if is_old else error
-                    raise RefusedError(error.status, f"{name}: {reason}" if name else str(reason)) from error
+                    reason = str(error).removeprefix(f"{error.status}: ")
+                    if error.status == HTTPStatus.BAD_REQUEST and self._is_too_old(general, query):
+                        reason = f"--drop and --since need a server newer than release 0.4.0; {reason}"
+                    raise RefusedError(error.status, f"{name}: {reason}" if name else reason) from error
         except UnavailableError as error:
             self._reports.warn(f"{error}; retrying", "delivery")
 
