@@ -46,11 +46,11 @@ def run(host):
     return Run(commands.url(host))
 
 
-def write_journal(path, *messages, boot="1"):
+def write_journal(path, *messages, boot="1", behind_s=0):
     """Append errors of the unit billing on the host db-1 to a real journal file."""
     path.parent.mkdir(exist_ok=True)
     export = b""
-    for now_us, message in enumerate(messages, time.time_ns() // 1_000):
+    for now_us, message in enumerate(messages, time.time_ns() // 1_000 - behind_s * 10**6):
         export += f"__REALTIME_TIMESTAMP={now_us}\n__MONOTONIC_TIMESTAMP={now_us}\n_BOOT_ID={boot * 32}\n".encode()
         export += b"_SYSTEMD_UNIT=billing.service\n_HOSTNAME=db-1\nPRIORITY=3\n"
         export += b"MESSAGE\n" + struct.pack("<Q", len(message)) + message + b"\n\n"
@@ -139,6 +139,26 @@ def test_the_journal_is_stored_once_and_its_losses_are_reported(run, tmp_path):
     *whole, huge, last = run.texts("@service=billing")
     assert (texts, "huge huge", "last") == (whole, huge[:9], last)
     assert 1 == len(run.texts("@service=threefold-collect level=warning vacuumed"))
+
+
+@needs_journal
+def test_boots_with_different_clocks_are_followed_side_by_side(run, tmp_path):
+    """One cursor would skip the entries of the machine whose clock is behind."""
+    ahead, behind = tmp_path / "journal/remote-a.journal", tmp_path / "journal/remote-b.journal"
+    options = [*run.options, "--journal-dir", ahead.parent, "--since", "1h"]
+    write_journal(ahead, b"ancient", behind_s=7_200)
+    write_journal(ahead, b"one")
+    with collecting(tmp_path, *options):
+        run.wait_for("one")
+        write_journal(behind, b"two", boot="2", behind_s=7_200)
+        write_journal(ahead, b"three")
+        run.wait_for("two")
+        run.wait_for("three")
+    write_journal(behind, b"four", boot="2", behind_s=7_200)
+    with collecting(tmp_path, *options, "--once") as collector:
+        assert 0 == collector.wait()
+
+    assert ["four", "one", "three", "two"] == sorted(run.texts("@service=billing"))
 
 
 def test_sigterm_stores_the_queue_of_syslog(run, tmp_path):
