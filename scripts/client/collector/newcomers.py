@@ -53,14 +53,23 @@ class Newcomers:
             assignments.skip(file)
             return
         similar = assignments.streams.starting_like(file)
-        if any(stream in assignments.searches and stream.agrees_with(file) for stream in similar):
-            return  # it may still become the file of that stream
+        if any(self._may_move_here(stream, file) for stream in similar):
+            return
         if not is_wanted:
             assignments.skip(file)
         elif repeated := self._longest_repeated(file, similar):
             self._decide_repeat(file, repeated)
         else:
             self._begin(file)
+
+    def _may_move_here(self, stream: Stream, file: OpenFile) -> bool:
+        """True if a stream is being searched for, or will be as soon as its deleted file has been idle for a moment."""
+        if stream in self._assignments.searches:
+            return stream.agrees_with(file)
+        original = self._assignments.file_of.get(stream)
+        if not original or not original.is_deleted() or file.length() < stream.length:
+            return False
+        return stream.agrees_with(file) and self._waited_s(file, stream) < copies.SLOW_ROTATION_S
 
     def _longest_repeated(self, file: OpenFile, similar: list[Stream]) -> Stream | None:
         """The stream that has the most of a file's content. One without a file counts only if the content is unique."""
@@ -80,15 +89,12 @@ class Newcomers:
 
     def _decide_repeat(self, file: OpenFile, stream: Stream) -> None:
         if stream in self._assignments.searches:
-            return
+            return  # its file has just been truncated
         original = self._assignments.file_of.get(stream)
         is_proven = self._is_proven_copy(file, stream)
         is_longer = file.length() > stream.length
-        is_original_deleted = original is not None and original.is_deleted()
         if is_proven and not is_longer:
             self._assignments.skip(file, stream)
-        elif is_original_deleted and self._waited_s(file, stream) < copies.SLOW_ROTATION_S:
-            return  # the stream moves here when the original has been idle for a moment
         elif is_proven:
             self._begin(file, offset=stream.length)
         elif is_longer or not original:
