@@ -65,7 +65,11 @@ class Sink(Protocol):
 
 
 class BootReader:
-    """Reads from `positions`, by boot. `ends` has the last cursor of each boot that is over."""
+    """Reads from `positions`, by boot. `ends` has the last cursor of each boot that is over.
+
+    Attributes:
+        has_looked: a pass has reached the end of the journal, or has failed.
+    """
 
     def __init__(
         self,
@@ -82,16 +86,24 @@ class BootReader:
         self._headers: set[Header] | None = None  # at the start of the last complete pass
         self._watched: set[Header] = set()  # at the last call of `watch`
         self._numbers: dict[tuple[str, str], int] = {}  # of the last entry that was seen, by boot and sequence
+        self._earlier_file: Path | None = None  # the last that `_is_vacuumed` has found; it tries that first
         self._is_following = self._is_interrupted = False
         self._lock = threading.Lock()  # an interruption must not hit the next pass
         self._watch_at_s = 0.0
+        self.has_looked = False
 
     def read(self, *, follows: bool) -> bool:
         """Make one pass; False if it was interrupted, and the next one is due. Raises OSError and ValueError."""
-        if not (survey := self._survey()):
+        try:
+            survey = self._survey()
+            if survey and not self._catch_up(survey):
+                return False
+        except (OSError, ValueError):
+            self.has_looked = True
+            raise
+        self.has_looked = True
+        if not survey:
             return True
-        if not self._catch_up(survey):
-            return False
         self._headers, self._watched = survey.headers, set()
         return self._follow(survey.latest) if follows else True
 
@@ -135,7 +147,8 @@ class BootReader:
         if latest not in boots:
             latest = headers[max(headers, key=_recency)].last_boot
         if self._start:
-            self._place(self._start, boots, latest if len(set(map(machine_of, files))) == 1 else "")
+            is_one_machine = len(set(map(machine_of, files))) == 1
+            self._place(self._start, boots, latest if is_one_machine else "")
         return _Survey(set(headers.values()), listed, boots, latest)
 
     def _read_headers(self, files: list[Path]) -> dict[Path, Header]:
@@ -152,22 +165,29 @@ class BootReader:
 
     def _place(self, start: Start, boots: set[str], latest: str) -> None:
         """Give the existing boots positions. `latest` is after all others, or is "" if they are of several machines."""
-        positions = []
-        old_boot = Cursor.parse(start.cursor).boot
-        for boot in boots | {old_boot} if start.cursor else boots - self._positions.keys():
-            if not start.cursor:
-                last = self._first(boot, "--lines=1")  # before the search, so that no new entry falls between them
-                if first := self._first(boot, f"--since=@{start.since_us // 10**6}.{start.since_us % 10**6:06}"):
-                    positions.append(Position(boot, first.text, 0))
-                elif last:
-                    positions.append(Position(boot, last.text, 1))
-            elif boot == old_boot:
-                positions.append(Position(boot, start.cursor, 1))
-            elif boot != latest and not self._is_finished(boot):
-                positions.append(Position(boot, start.cursor, 0))
+        if start.cursor:
+            positions = list(self._positions_at_cursor(start.cursor, boots - {latest}))
+        else:
+            positions = list(self._positions_at_time(start.since_us, boots - self._positions.keys()))
         self._positions |= {position.boot: position for position in positions}
         self._start = None
         self._sink.placed(positions)
+
+    def _positions_at_cursor(self, cursor: str, earlier_boots: set[str]) -> Iterator[Position]:
+        """Release 0.4.0 has read up to its cursor in journalctl's order, so the other boots start there, too."""
+        own_boot = Cursor.parse(cursor).boot
+        yield Position(own_boot, cursor, 1)
+        for boot in earlier_boots - {own_boot}:
+            if not self._is_finished(boot):
+                yield Position(boot, cursor, 0)
+
+    def _positions_at_time(self, since_us: int, boots: set[str]) -> Iterator[Position]:
+        for boot in boots:
+            last = self._first(boot, "--lines=1")  # before the search, so that no new entry falls between them
+            if first := self._first(boot, f"--since=@{since_us // 10**6}.{since_us % 10**6:06}"):
+                yield Position(boot, first.text, 0)
+            elif last:
+                yield Position(boot, last.text, 1)
 
     def _due(self, survey: _Survey) -> set[str]:
         """The boots that may have unread entries."""
@@ -239,11 +259,16 @@ class BootReader:
             previous, rank = Cursor.parse(position.cursor), position.rank
             with closing(self._journal.entries(boot, *self._from_position(boot), *options)) as entries:
                 unread = self._skip_read(position, entries) if rank else []
+                may_lack_entries = bool(rank) and not unread  # between `previous` and the next one, without a report
                 for entry, cursor in itertools.chain(unread, entries):
                     is_new_sequence = (boot, cursor.sequence) not in self._numbers
                     self._numbers[boot, cursor.sequence] = cursor.number
                     if is_new_sequence and rank:
                         break  # journalctl repeats or skips entries while they move from /run to /var, so seek again
+                    has_jumped = cursor.sequence == previous.sequence and cursor.number > previous.number + 1
+                    if may_lack_entries and has_jumped and self._is_vacuumed(previous):
+                        self._report_gap(previous, cursor)  # journald has overtaken journalctl
+                    may_lack_entries = True
                     rank = rank + 1 if cursor.has_same_times(previous) else 1
                     previous = cursor
                     whole = entry or self._shortened(boot, cursor)
@@ -271,6 +296,19 @@ class BootReader:
         if consumed:
             self._report_gap(last, consumed[0][1])
         return consumed
+
+    def _is_vacuumed(self, cursor: Cursor) -> bool:
+        """True if an entry's file is gone. Without that, numbers also jump over files that are not read here."""
+
+        def starts_before(file: Path) -> bool:
+            with suppress(PermissionError):
+                if header := header_of(file):
+                    return header.sequence == cursor.sequence and header.first_number <= cursor.number
+            return False
+
+        if not (self._earlier_file and starts_before(self._earlier_file)):
+            self._earlier_file = next(filter(starts_before, self._journal.files()), None)
+        return not self._earlier_file
 
     def _shortened(self, boot: str, cursor: Cursor) -> bytes:
         entry = self._journal.shortened(boot, cursor)

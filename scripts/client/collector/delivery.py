@@ -2,6 +2,9 @@
 
 A request is saved with its idempotency key before it is sent. It is repeated unchanged, also by the next run, until a
 server acknowledges it. One commit then moves the position and deletes the request.
+
+A refusal, such as for a topic that was removed, may concern only one query string. So a request that is certainly not
+stored makes way for those with other query strings. Its lines stay with their source, and are read again later.
 """
 
 import json
@@ -21,6 +24,8 @@ from .state import State, StateError
 REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
 FEWEST_BYTES = 256
 GROW_AFTER = 1_000  # a 413 halves the request size; it doubles again every so many requests
+REFUSED_S = 60.0  # for which a refused query string makes way; each new request costs a write to the state
+REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)  # the statuses that a query string can cause
 KEYS_S = 23 * 3_600  # nodes remember a key for 24 hours
 
 Post = Callable[[str, bytes], dict[str, Any]]  # takes a query string and a body; raises as `Connection.answer`
@@ -43,11 +48,18 @@ class Delivery:
         self._pending: dict[str, Any] | None = state.load("pending")
         self._may_be_stored = self._pending is not None
         self._most_bytes, self._requests = REQUEST_BYTES, 0
+        self._refused_at: dict[str, float] = {}  # by query string
+        self._may_withdraw = False  # the pending request
         self.stored = self.dropped = 0
 
     @property
     def is_sending(self) -> bool:
         return self._pending is not None
+
+    @property
+    def has_refusals(self) -> bool:
+        """True if some lines wait because their query string is refused."""
+        return bool(self._refused_at)
 
     def poll(self) -> None:
         for source in self._sources.values():
@@ -61,9 +73,14 @@ class Delivery:
 
     def step(self, post: Post) -> bool:
         """Make one attempt to store the next batch; False if none is due. Raises StateError, and as `post`."""
+        if self._pending and self._may_withdraw and (other := self._next_request()):
+            self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
+            self._pending = other
+        self._may_withdraw = False
         pending = self._pending = self._pending or self._next_request()
         self._state.commit()
         if not pending:
+            self._refused_at = self._recent_refusals()
             return False
         try:
             answer = post(pending["query"], json.dumps({"key": pending["key"], "chunks": pending["chunks"]}).encode())
@@ -73,12 +90,16 @@ class Delivery:
         except RefusedError as error:
             self._may_be_stored |= error.may_be_stored
             if not self._amend(pending, error.status):
+                if error.status in REFUSALS and not self._may_be_stored:
+                    self._refused_at[pending["query"]] = self._now()
+                    self._may_withdraw = True
                 raise
             return True
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold facade")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report(pending, answer)
+        self._refused_at.pop(pending["query"], None)
         self._forget()
         self.stored += answer["stored"]
         self.dropped += answer.get("dropped", 0)
@@ -89,14 +110,20 @@ class Delivery:
         return True
 
     def _next_request(self) -> dict[str, Any] | None:
+        refused = set(self._recent_refusals())
+        if self._query in refused:
+            refused.add("")
         for _ in self._sources:
             self._turns.rotate(-1)
-            if batch := self._sources[name := self._turns[-1]].read(self._most_bytes):
+            if batch := self._sources[name := self._turns[-1]].read(self._most_bytes, refused):
                 request = {"source": name, "key": new_key(), "at": self._now(), **batch._asdict()}
                 request["query"] = batch.query or self._query
                 self._state.set("pending", request)
                 return request
         return None
+
+    def _recent_refusals(self) -> dict[str, float]:
+        return {query: at for query, at in self._refused_at.items() if 0 <= self._now() - at < REFUSED_S}
 
     def _amend(self, pending: dict[str, Any], status: int) -> bool:
         """Change a refused request so that it may pass; False if there is no way."""
@@ -105,10 +132,11 @@ class Delivery:
             self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
                 self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
+            self._sources[pending["source"]].withdraw(_batch_of(pending))
             self._forget()
             return True
         query = self._sources[pending["source"]].query_for(_batch_of(pending)) or self._query
-        if status in (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN) and pending["query"] != query:
+        if status in REFUSALS and pending["query"] != query:
             pending["query"] = query  # the options of the previous run were wrong
             self._state.set("pending", pending)
             self._reports.doubt("the last run's open request is sent with the new options, so it may be stored twice")

@@ -1,7 +1,7 @@
 """Cuts the streams of files into chunks. A server answers how many bytes of each were complete entries."""
 
 import base64
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -52,7 +52,7 @@ class Files(Source):
         self._updated_s = self._clock()
         self._tracker.update(is_sending=is_sending)
 
-    def read(self, most_bytes: int) -> Batch | None:
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
         unread = self._unread()
         turns = self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
         batch, room, turn = Batch([], []), most_bytes, max(turns.values(), default=0) + 1
@@ -61,7 +61,7 @@ class Files(Source):
             if file.compression and self._decompressing in unread and self._decompressing is not file:
                 continue
             query = self._queries.get(stream.pattern, "")
-            if batch.chunks and query != batch.query:
+            if query in refused or (batch.chunks and query != batch.query):
                 continue
             if batch.chunks and stream.length - stream.offset > room:
                 break

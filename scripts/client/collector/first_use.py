@@ -4,6 +4,7 @@ import time
 from collections.abc import Mapping, Sequence
 
 from .content import BLOCK_BYTES, OpenFile
+from .listing import matches_path
 from .state import State
 
 NOW_NS = 10**9  # a `since` that is so close to the first use means "now"
@@ -16,7 +17,8 @@ class FirstUse:
         since: for each pattern that had such a time, that time in seconds since 1970.
     """
 
-    def __init__(self, patterns: Sequence[str], since: Mapping[str, float], state: State) -> None:
+    def __init__(self, patterns: Sequence[str], since: Mapping[str, float], state: State, last_look_ns: int) -> None:
+        self._last_look_ns = last_look_ns  # of the previous run
         used_before: dict[str, int] = state.load("patterns", {})
         self._used_ns = dict.fromkeys(patterns, time.time_ns()) | used_before
         self._new_patterns = set(patterns) - set(used_before)
@@ -37,6 +39,8 @@ class FirstUse:
 
     def is_backlog(self, file: OpenFile) -> bool:
         """True if a file is older than the first use of its pattern. It may also have been moved here since."""
+        if self._was_wanted_before(file):
+            return False
         used_ns = self._used_ns.get(file.name.pattern, 0)
         if file.compression or not file.birth_ns:
             return file.mtime_ns < used_ns or file.name.pattern in self._new_patterns
@@ -54,9 +58,19 @@ class FirstUse:
             end += 1
         return tail_start + end if end or tail_start == start else file.old_bytes
 
+    def _was_wanted_before(self, file: OpenFile) -> bool:
+        """True if `since` must spare a file, because it came unseen under an earlier pattern, which was then edited."""
+        made_ns = file.created_ns or file.mtime_ns
+        if file.name.pattern not in self.since or made_ns < self._last_look_ns:
+            return False
+        return any(
+            used_ns < min(made_ns, self._used_ns[file.name.pattern]) and matches_path(pattern, file.name.label)
+            for pattern, used_ns in self._used_ns.items()
+        )
+
     def _is_before_since(self, file: OpenFile) -> bool:
         pattern = file.name.pattern
-        if pattern not in self.since or not file.old_bytes:
+        if pattern not in self.since or not file.old_bytes or self._was_wanted_before(file):
             return False
         since_ns, used_ns = self.since[pattern] * 10**9, self._used_ns[pattern]
         if pattern in self._new_patterns and since_ns > used_ns - NOW_NS:

@@ -1,7 +1,7 @@
 """Several sources of one kind under one name, so that a saved request finds its source whatever the options are."""
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import Any
 
 from .source import Batch, Source
@@ -17,16 +17,23 @@ class Group(Source):
         for member in self._members:
             member.poll(is_sending=is_sending)
 
-    def read(self, most_bytes: int) -> Batch | None:
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
         for _ in range(len(self._members)):
             self._members.rotate(-1)
-            if batch := self._members[-1].read(most_bytes):
+            if batch := self._members[-1].read(most_bytes, refused):
                 return batch
         return None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         if owner := self._owner_of(batch):
             owner.acknowledge(batch, results)
+
+    def withdraw(self, batch: Batch) -> None:
+        if owner := self._owner_of(batch):
+            owner.withdraw(batch)
+
+    def is_starting(self) -> bool:
+        return any(member.is_starting() for member in self._members)
 
     def is_drained(self) -> bool:
         return all(member.is_drained() for member in self._members)

@@ -1,6 +1,7 @@
 """A record at fixed intervals that says how far the collector is behind. A rule notices when it is missing.
 
 A heartbeat is true only when it is made. So it bypasses the delivery: it is sent once, and never saved or repeated.
+The time at which the collector last kept up is saved, so that one that restarts again and again cannot look healthy.
 """
 
 import json
@@ -13,9 +14,11 @@ from ..keys import new_key
 from .delivery import REQUEST_BYTES, Post
 from .reports import Reports
 from .source import SERVICE, Source, entries_chunk
+from .state import State
 
 NAME = "threefold-heartbeat"  # not the service of the reports, so that no rule on those matches it
 RETRY_S = 5.0  # after a failure, a new heartbeat is made at most so much later
+FIRST_S = 5.0  # the first heartbeat waits at most so long for the collector to catch up
 
 
 class Heartbeat:
@@ -26,22 +29,33 @@ class Heartbeat:
         interval_s: float | None,
         query: str,
         sources: Iterable[Source],
+        state: State,
         reports: Reports,
+        *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._interval_s, self._query, self._sources = interval_s, query, list(sources)
-        self._reports, self._clock = reports, clock
-        self._due_s = self._caught_up_s = clock()
+        self._state, self._reports, self._clock = state, reports, clock
+        self._is_first = True
+        self._due_s = clock() + min(interval_s or 0.0, FIRST_S)
+        self._caught_up_s = clock() - max(0.0, time.time() - state.load("caught up at", time.time()))
+        self._save()
 
     def note_step(self, *, has_sent: bool) -> None:
         """Note a step of the delivery that has not failed. A busy collector keeps up if one more request suffices."""
-        if self._interval_s and (not has_sent or self._backlog_bytes() <= REQUEST_BYTES):
+        if not self._interval_s or any(source.is_starting() for source in self._sources):
+            return
+        if not has_sent or self._backlog_bytes() <= REQUEST_BYTES:
             self._caught_up_s = self._clock()
+            if self._is_first:
+                self._due_s = self._caught_up_s
 
     def send_if_due(self, post: Post) -> None:
         now_s = self._clock()
         if not self._interval_s or now_s < self._due_s:
             return
+        self._is_first = False
+        self._save()
         record = {
             "time": datetime.now(UTC).isoformat(),
             "msg": "heartbeat",
@@ -58,6 +72,10 @@ class Heartbeat:
             self._reports.warn(f"a heartbeat is not stored: {error}", subject)
         else:
             self._due_s = max(now_s + self._interval_s, self._clock() + self._interval_s / 2)
+
+    def _save(self) -> None:
+        behind_s = self._clock() - self._caught_up_s
+        self._state.set("caught up at", int(time.time() - behind_s) if self._interval_s else None)
 
     def _backlog_bytes(self) -> int:
         return sum(source.backlog_bytes() for source in self._sources)

@@ -1,6 +1,7 @@
 """Opens the sources of a plan."""
 
 import time
+from collections import Counter
 from contextlib import ExitStack, closing
 from typing import NamedTuple
 
@@ -8,6 +9,7 @@ from .files import Files
 from .group import Group
 from .journal import JournalOptions, open_journals
 from .labels import report_other_drivers
+from .listing import REPEAT
 from .options import DOCKER_FOLDER
 from .plan import Plan
 from .reports import Reports
@@ -35,6 +37,7 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     """Open the sources until `stack` ends. Raises Error if an address cannot be bound."""
     now_s, follows = time.time(), not plan.general.once
     listeners, journals, owners = [], {}, dict[str, str]()
+    uses = Counter[str]()  # of each pattern
     since_s: dict[str, float] = {}  # by the name of a source
     for name, source in plan.sources.items():
         if (age_s := source.since_s()) is not None and age_s < now_s:
@@ -44,11 +47,13 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
             listeners.append(stack.enter_context(closing(listener)))
         if (folder := source.journal_folder()) is not None:
             journals[folder] = JournalOptions(source.source_query(), int(since_s.get(name, 0) * 10**6))
-        for pattern in source.file_patterns():
-            owners.setdefault(pattern, name)
+        for pattern in dict.fromkeys(source.file_patterns()):
+            owners[pattern + REPEAT * uses[pattern]] = name  # a later source gets what the earlier ones exclude
+            uses[pattern] += 1
     for source in plan.sources.values():
         if source.docker or source.docker_dir:
             report_other_drivers(source.docker_dir or DOCKER_FOLDER, reports, reads_journal=bool(journals))
+    _warn_of_changed_since(plan, state, reports)
 
     tracker = Tracker(
         list(owners),
@@ -78,3 +83,17 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
         "syslog": Group(listeners, lambda batch: next((each for each in listeners if each.has_made(batch)), None)),
     }
     return Inputs(sources, listeners, queries)
+
+
+def _warn_of_changed_since(plan: Plan, state: State, reports: Reports) -> None:
+    """Say so if a pattern or a journal has got another --since than at its first start, because that has no effect."""
+    first_ages: dict[str, float | None] = state.load("first since", {})
+    ages: dict[str, float | None] = {}
+    for source in reversed(plan.sources.values()):
+        ages |= dict.fromkeys(source.file_patterns(), source.since_s())
+        if (folder := source.journal_folder()) is not None:
+            ages[folder or "the journal"] = source.since_s()
+    for name, age_s in ages.items():
+        if first_ages.setdefault(name, age_s) != age_s and age_s is not None:
+            reports.warn(f"this --since has no effect on {name}: only that of the first start with this --state counts")
+    state.set("first since", first_ages)

@@ -9,7 +9,7 @@ import math
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -30,6 +30,7 @@ PAUSE_S = 1.0  # without a new entry, after which a stack trace is complete
 LEFT_SHARE = 0.9  # of a batch; left entries that need more are stored as they are
 
 _FIELDS = {SERVICE: "journal"}
+_BOOTS = "boots"  # a key in the position of a batch; the other keys are folders
 
 
 class JournalOptions(NamedTuple):
@@ -70,16 +71,10 @@ def open_journals(
 ) -> Iterator[Group]:
     """The journals in some folders ("": this machine's). With `follows`, they wait for new entries."""
     now_us = time.time_ns() // 1_000
-    known = {saved["folder"]: Progress(**saved) for saved in state.load_all("journal progress ")}
-    # Earlier releases kept one cursor for each folder, and followed one folder at a time.
-    cursors, backlogs, histories = (
-        state.load(name, {}) for name in ("cursors", "journal backlogs", "journal histories")
-    )
-    for folder in (cursors | backlogs).keys() - known.keys():
-        known[folder] = Progress(folder, backlogs.get(folder, now_us), histories.get(folder, False))
-    for folder, cursor in cursors.items():
-        if cursor != known[folder].old_cursor:
-            known[folder].start, known[folder].old_cursor = list(Start(cursor=cursor)), cursor
+    cursors = state.load("cursors", {})
+    cursors.pop(_BOOTS, None)  # release 0.4.0 saves it if it finishes a request of this one
+    known = _load_progress(state, cursors, now_us)
+    # Release 0.4.0 followed one folder at a time, so its left entries and its requests may name none.
     old_folder = next((folder for folder in wanted if folder in known), next(iter(known or wanted), ""))
     old_left = state.load("left entries", [])
     state.set("left entries", None)
@@ -98,11 +93,36 @@ def open_journals(
             journals[folder] = Journal(progress, wanted.get(folder), left, state, reports, follows=follows)
         return journals[folder]
 
+    def owner_of(batch: Batch) -> Journal:
+        return journal_of(next(iter(_by_folder(batch)), old_folder))
+
     members = [journal_of(folder) for folder in known]
-    with closing(Group(members, lambda batch: journal_of(next(iter(batch.position), old_folder)))) as group:
+    with closing(Group(members, owner_of)) as group:
         yield group
     for journal in members:  # so that a return to release 0.4.0 stores nothing again
         journal.export_cursor(cursors)
+    if len(journals) == 1:
+        journals[old_folder].export_left()
+
+
+def _load_progress(state: State, cursors: dict[str, str], now_us: int) -> dict[str, Progress]:
+    """The progress by folder. Earlier releases kept it under other names, with one of the `cursors` for each folder."""
+    known = {saved["folder"]: Progress(**saved) for saved in state.load_all("journal progress ")}
+    backlogs = state.load("journal backlogs", {})
+    histories = state.load("journal histories", {})
+    for folder in (cursors | backlogs).keys() - known.keys():
+        known[folder] = Progress(folder, backlogs.get(folder, now_us), histories.get(folder, False))
+    for folder, cursor in cursors.items():
+        if cursor != known[folder].old_cursor:
+            known[folder].start = list(Start(cursor=cursor))
+            known[folder].old_cursor = cursor
+    return known
+
+
+def _by_folder(batch: Batch) -> dict[str, Any]:
+    """The positions that a batch reaches, under its folder. One of release 0.4.0 has a single cursor instead."""
+    by_folder: dict[str, Any] = batch.position.get(_BOOTS, batch.position)
+    return by_folder
 
 
 class Journal(QueuedSource[Position]):
@@ -118,11 +138,10 @@ class Journal(QueuedSource[Position]):
         *,
         follows: bool,
     ) -> None:
-        super().__init__(QUEUE_BYTES)
+        super().__init__(QUEUE_BYTES, options.query if options else "")
         self._progress, self._options, self._follows = progress, options, follows
         self._state, self._reports = state, reports
         self._folder = folder = progress.folder
-        self._query = options.query if options else ""
         self._position_prefix = f"journal position {json.dumps(folder)} "  # quoted, so that it starts no other's
         self._positions = {saved[0]: Position(*saved) for saved in state.load_all(self._position_prefix)}
         self._ends: dict[str, str] = state.load(f"journal ends {folder}", {})
@@ -141,9 +160,8 @@ class Journal(QueuedSource[Position]):
         super().poll(is_sending=is_sending)
         if self._reader:
             self._reader.watch()
-        elif self._options and (
-            self._options.is_new or not is_sending
-        ):  # the previous run's request may move the positions
+        elif self._options and (self._options.is_new or not is_sending):
+            # Only now, because the previous run's request may move the positions.
             start = Start(*self._progress.start) if self._progress.start else None
             self._reader = BootReader(
                 self._journalctl, self, self._reports, positions=self._positions, ends=self._ends, start=start
@@ -155,7 +173,9 @@ class Journal(QueuedSource[Position]):
             self._thread.start()
         self._apply_changes()
 
-    def read(self, most_bytes: int) -> Batch | None:
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
+        if self._query in refused:
+            return None
         left_bytes = sum(map(len, self._left)) * 3 // 4  # they are in Base64
         if self._entries:
             is_final = left_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(self._entries[0][0]))
@@ -167,7 +187,7 @@ class Journal(QueuedSource[Position]):
             self._sent = 0
             backlog = len(entries) if self._progress.backlog_end_us else 0
             chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
-            return Batch([chunk], {self._folder: []}, self._query)
+            return Batch([chunk], {_BOOTS: {self._folder: []}}, self._query)
         return super().read(most_bytes - left_bytes) if self._entries else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
@@ -175,7 +195,7 @@ class Journal(QueuedSource[Position]):
         self._apply_changes()
         sent, progress = batch.chunks[0]["entries"], self._progress
         self._save_left([sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :])
-        positions = batch.position.get(self._folder, [])
+        positions = _by_folder(batch).get(self._folder, [])
         if isinstance(positions, str):  # the cursor in a request of an earlier release
             progress.start = list(Start(cursor=positions))
             self._save_progress()
@@ -192,11 +212,11 @@ class Journal(QueuedSource[Position]):
             self._save_progress()
         self._active_s = time.monotonic()
 
+    def is_starting(self) -> bool:
+        return not self._has_ended() and not (self._reader and self._reader.has_looked)
+
     def is_drained(self) -> bool:
         return self._has_ended() and super().is_drained() and not self._left and not self._changes
-
-    def query_for(self, batch: Batch) -> str:  # noqa: ARG002
-        return self._query
 
     def close(self) -> None:
         self._closed.set()
@@ -209,6 +229,11 @@ class Journal(QueuedSource[Position]):
             cursors[self._folder] = self._progress.old_cursor = self._last_cursor
             self._state.set("cursors", cursors)
             self._save_progress()
+
+    def export_left(self) -> None:
+        """Move the left entries to where release 0.4.0 keeps them. The next start of this one takes them back."""
+        self._state.set("left entries", self._left)
+        self._save_left([])
 
     def put(self, entry: bytes, position: Position) -> bool:
         self._put(entry, position)
@@ -249,7 +274,9 @@ class Journal(QueuedSource[Position]):
             chunk["backlog"] = len(self._left) + len(list(older))
             chunk["is_history"] = self._progress.is_history
         last_by_boot = {position.boot: position for _, position in entries}
-        return Batch([chunk], {self._folder: list(last_by_boot.values())}, self._query)
+        # Release 0.4.0 needs the plain cursor if it finishes this request.
+        reached = {_BOOTS: {self._folder: list(last_by_boot.values())}, self._folder: entries[-1][1].cursor}
+        return Batch([chunk], reached, self._query)
 
     def _apply_changes(self) -> None:
         while self._changes:

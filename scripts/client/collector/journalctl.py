@@ -18,7 +18,7 @@ FOLDERS = ("/var/log/journal", "/run/log/journal")
 
 _CURSOR = re.compile(rb'"__CURSOR" ?: ?"([^"]+)"')
 _CURSOR_BYTES = 512
-_HEADER = struct.Struct("<56x16s16s64xQQ")  # tail_entry_boot_id, seqnum_id, n_entries and tail_entry_seqnum
+_HEADER = struct.Struct("<56x16s16s64xQQQ")  # tail_entry_boot_id, seqnum_id, n_entries, tail_ and head_entry_seqnum
 
 
 class Cursor(NamedTuple):
@@ -44,10 +44,11 @@ class Cursor(NamedTuple):
 
 
 class Header(NamedTuple):
-    """What a file says about its last entry."""
+    """What a file says about its entries."""
 
     last_boot: str
     sequence: str
+    first_number: int
     last_number: int
 
 
@@ -133,12 +134,12 @@ def header_of(file: Path) -> Header | None:
     """None if the file has no entries, or is gone. Raises PermissionError."""
     try:
         with file.open("rb", buffering=0) as opened:
-            boot, sequence, entries, number = _HEADER.unpack(opened.read(_HEADER.size))
+            boot, sequence, entries, last_number, first_number = _HEADER.unpack(opened.read(_HEADER.size))
     except PermissionError:
         raise
     except (OSError, struct.error):
         return None
-    return Header(boot.hex(), sequence.hex(), number) if entries else None
+    return Header(boot.hex(), sequence.hex(), first_number, last_number) if entries else None
 
 
 def running_boot() -> str:

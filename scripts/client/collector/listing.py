@@ -18,6 +18,8 @@ RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within
 MAX_ENTRIES = 100_000  # limit on the files in and below a folder that the search for a copy looks at
 MAX_NEIGHBOURS = 10_000  # limit on those among them that it reads; the ones that changed last
 
+REPEAT = "\0"  # after a pattern, it makes another one that matches the same files, but has exclusions of its own
+
 _Entries = list[os.DirEntry[str]]
 _COMPRESSION = re.compile(r"\.(?:gz|bz2|xz|zst)$")
 _DATE = r"[-_.]\d{4}-?\d\d-?\d\d[-_.T:\d]*"
@@ -75,12 +77,13 @@ class Listing:
         scanned: dict[str, _Entries] = {}
         for pattern in self._patterns:
             count = len(names)
-            folders, wanted = os.path.split(f"{pattern}/*" if pattern.endswith("/**") else pattern)
-            self._scan(os.path.dirname(re.split(r"[*?[]", pattern)[0]), scanned)  # to notice new folders in it
+            text = pattern.rstrip(REPEAT)
+            folders, wanted = os.path.split(f"{text}/*" if text.endswith("/**") else text)
+            self._scan(os.path.dirname(re.split(r"[*?[]", text)[0]), scanned)  # to notice new folders in it
             for folder in glob.glob(os.path.join(folders, ""), recursive=True):
                 names += self._in_folder(os.path.normpath(folder), wanted, pattern, scanned)
             if self._is_first and count == len(names):
-                self._reports.warn(f"no file matches {pattern} yet")
+                self._reports.warn(f"no file matches {text} yet")
         self._is_first = False
         return [name for name in names if not self._is_excluded(name.path, name.label, name.pattern)]
 
@@ -96,7 +99,7 @@ class Listing:
 
     def pattern_of(self, label: str, earlier: str) -> str:
         """The pattern that asks for the lines of a label, even if they have moved; "" if none does any more."""
-        asking = (pattern for pattern in self._patterns if pattern == earlier or _matches_path(pattern, label))
+        asking = (pattern for pattern in self._patterns if pattern == earlier or matches_path(pattern, label))
         return next((pattern for pattern in asking if not self._is_excluded(label, pattern=pattern)), "")
 
     def _in_folder(self, folder: str, wanted: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
@@ -164,7 +167,8 @@ def without_numbers(path: str) -> str:
     return re.sub(r"\d+", "0", uncompressed(path))
 
 
-def _matches_path(pattern: str, path: str) -> bool:
+def matches_path(pattern: str, path: str) -> bool:
+    pattern = pattern.rstrip(REPEAT)
     if "/**" in pattern:
         return fnmatch.fnmatchcase(path, pattern.replace("/**/", "/*"))
     return pattern.count("/") == path.count("/") and fnmatch.fnmatchcase(path, pattern)

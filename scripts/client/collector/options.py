@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlencode
 
+from ..durations import typed_ns
 from .source import HOST
 
 HELP = "Follow log files by PATTERNS, the journal, Docker's logs and syslog, and store each line."
@@ -21,10 +22,8 @@ DOCKER_FOLDER = "/var/lib/docker"
 POD_LOGS = "/var/log/pods/*/*/*.log*"  # with the copies that the kubelet has rotated
 INPUTS = ("patterns", "journal", "journal_dir", "docker", "docker_dir", "kubernetes", "syslog")  # what to collect
 PORTS = range(1, 65_536)
-UNITS_S = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800, "y": 31_536_000}
 
 _SIZE = re.compile(r"(?i)([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([kmgt])(i?)b?|b)|0")
-_AMOUNT = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?) ?([smhdwy]) ?")
 
 
 class Option(NamedTuple):
@@ -71,40 +70,37 @@ class Settings:
     journal_dir: str | None = None
     docker: bool = False
     docker_dir: str | None = None
-    kubernetes: bool = False
     syslog: Sequence[str] = ()
-    sources: str | None = None
     exclude: Sequence[str] = ()
-    drop: Sequence[str] = ()
-    since: str | None = None
-    heartbeat: str | None = None
-    keep_deleted: str | None = None
     state: str | None = None
     field: Sequence[str] = ()
     tz: str | None = None
     topic: str | None = None
     once: bool = False
+    kubernetes: bool = False
+    sources: str | None = None
+    drop: Sequence[str] = ()
+    since: str | None = None
+    heartbeat: str | None = None
+    keep_deleted: str | None = None
 
     def __post_init__(self) -> None:
-        if "" in (
-            *self.patterns,
-            *map(str.strip, self.drop),
-            *vars(self).values(),
-        ):  # such as a variable that is not set
+        texts = (*self.patterns, *map(str.strip, self.drop), *vars(self).values())
+        if "" in texts:  # such as a variable that is not set
             raise ValueError("a pattern or the value of an option is empty")
+        if not self.has_input() and not self.sources:
+            raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
         if self.once and self.syslog:
             raise ValueError("--syslog has no end, so it cannot be used with --once")
         if self.journal_folder() is not None and not shutil.which("journalctl"):
             raise ValueError("--journal needs the program journalctl, which is not in PATH")
-        for parse in (
-            self.file_patterns,
-            self.addresses,
-            self.since_s,
-            self.heartbeat_s,
-            self.deleted_bytes,
-            self.query,
-        ):
-            parse()
+        # Each of these raises ValueError for a value that it cannot parse.
+        self.file_patterns()
+        self.addresses()
+        self.since_s()
+        self.heartbeat_s()
+        self.deleted_bytes()
+        self.query()
 
     def has_input(self) -> bool:
         return any(getattr(self, key) for key in INPUTS)
@@ -148,7 +144,7 @@ class Settings:
         """The age of the oldest record that a first start stores; None for no limit."""
         if self.since is None:
             return None
-        if (seconds := 0.0 if self.since == "now" else _seconds(self.since)) is None:
+        if (seconds := 0.0 if self.since.lower() == "now" else _seconds(self.since)) is None:
             raise ValueError(f"--since needs `now` or a duration, such as 30m, 1h or 7d, not {self.since!r}")
         return seconds
 
@@ -188,10 +184,8 @@ class Settings:
 
 
 def _seconds(text: str) -> float | None:
-    """The value of a duration such as 90s or 1h30m. The light client lacks the server's parser."""
-    if not text or _AMOUNT.sub("", text):
-        return None
-    return sum(float(amount) * UNITS_S[unit] for amount, unit in _AMOUNT.findall(text))
+    nanoseconds = typed_ns(text)
+    return None if nanoseconds is None else nanoseconds / 10**9
 
 
 def _absolute(path: str) -> str:

@@ -56,8 +56,6 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
     """The plan for the values of a command line. Raises ValueError for wrong usage."""
     given = Settings(**flags)
     if not given.sources:
-        if not given.has_input():
-            raise ValueError("name what to collect, such as '/var/log/nginx/*.log', --journal or --sources FILE")
         return Plan(given, {"": given})
 
     path = os.path.abspath(os.path.expanduser(given.sources))

@@ -4,7 +4,7 @@ import json
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from typing import Any
 
@@ -72,14 +72,14 @@ class Reports(Source):
         with suppress(OSError):  # a full disk or a closed pipe must not stop the shipping
             sys.stderr.write(f"threefold collect: {printable(text)}\n")
 
-    def read(self, most_bytes: int) -> Batch | None:
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
         """A batch of losses and then doubts. Its position is the number of losses."""
         count = 1 + most_bytes // REPORT_BYTES
         losses = self._losses[:count]
         doubts = self._doubts[: count - len(losses)]
         records = [{"msg": text, "level": "error"} for text in losses]
         records += [{"msg": text, "level": "warning"} for text in doubts]
-        if not records:
+        if not records or "" in refused:
             return None
         entries = (json.dumps(record).encode() for record in records)
         return Batch([entries_chunk(entries, {SERVICE: "threefold-collect"})], len(losses))

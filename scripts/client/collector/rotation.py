@@ -70,7 +70,7 @@ class Tracker:
         self._files = OpenFiles(listing, reports, clock)
         self._assignments = Assignments(self._files, self.streams, reports, clock)
         self._assignments.updated_ns = state.load("last look", 0)
-        self._first_use = FirstUse(patterns, since or {}, state)
+        self._first_use = FirstUse(patterns, since or {}, state, self._assignments.updated_ns)
         self._missing = MissingStreams(self._assignments)
         self._newcomers = Newcomers(self._assignments, self._first_use, destinations or {})
         self._deleted_files = DeletedFiles(deleted_bytes, clock)

@@ -19,7 +19,8 @@ from ..keys import new_key
 from .delivery import Delivery
 from .heartbeat import Heartbeat
 from .inputs import open_inputs
-from .plan import Plan
+from .options import Settings
+from .plan import Plan, plan_of
 from .reports import Reports
 from .state import State, StateError
 from .syslog import Syslog
@@ -31,12 +32,14 @@ RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
 NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a right value
 
 
-def collect(connection: Connection, plan: Plan) -> int:
+def collect(connection: Connection, settings: Settings | Plan) -> int:
     """Run until SIGTERM or SIGINT, or with `once` until all is stored, and return the exit code.
 
     Raises:
         Error: the state or an address is not usable, or the servers refuse the first requests.
+        ValueError: the file of sources that the settings name is wrong.
     """
+    plan = settings if isinstance(settings, Plan) else plan_of(vars(settings))
     general = plan.general
     with suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -46,7 +49,7 @@ def collect(connection: Connection, plan: Plan) -> int:
         reports = Reports(state)
         inputs = open_inputs(plan, state, reports, stack)
         delivery = Delivery({**inputs.sources, "reports": reports}, state, reports, general.query())
-        heartbeat = Heartbeat(general.heartbeat_s(), general.query(), inputs.sources.values(), reports)
+        heartbeat = Heartbeat(general.heartbeat_s(), general.query(), inputs.sources.values(), state, reports)
         loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports)
         for number in (signal.SIGTERM, signal.SIGINT):
             stack.callback(signal.signal, number, signal.signal(number, loop.stop))
@@ -111,13 +114,13 @@ class _Loop:
                 self._heartbeat.send_if_due(self._post)
             try:
                 if now_s >= retry_at_s:
-                    has_sent = self._delivery.step(self._post)
-                    self._heartbeat.note_step(has_sent=has_sent)
+                    has_sent = self._step()
                     pauses, worked_s = BACKOFF.pauses(), time.monotonic()
                     if has_sent:
                         self._reports.resolved("records are stored again", "delivery")
                         continue
                     if once and self._delivery.is_drained():
+                        self._heartbeat.send_if_due(self._post)
                         return
             except Error as error:
                 if once and now_s - worked_s > ONCE_S:
@@ -126,6 +129,13 @@ class _Loop:
                 asked_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
                 retry_at_s = time.monotonic() + max(asked_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
+
+    def _step(self) -> bool:
+        """Make a step of the delivery, and tell the heartbeat. While a source is refused, the collector is behind."""
+        has_sent = self._delivery.step(self._post)
+        if not self._delivery.has_refusals:
+            self._heartbeat.note_step(has_sent=has_sent)
+        return has_sent
 
     def _stop_listeners(self) -> bool:
         """True once all that they have received is stored."""

@@ -4,7 +4,7 @@ import base64
 import itertools
 import threading
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Any, Generic, NamedTuple, TypeVar
 
 SERVICE, HOST = "collector.service", "collector.host"  # `@service` and `@host` of records that name none
@@ -33,13 +33,20 @@ class Source:
     def poll(self, *, is_sending: bool) -> None:
         """Look for new input. It is also called during an outage; `is_sending` if a batch is under way."""
 
-    def read(self, most_bytes: int) -> Batch | None:
-        """The next batch, if one is due."""
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
+        """The next batch, if one is due whose query string is not among the `refused`."""
         raise NotImplementedError
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
         """Move the position past a stored batch, which may be that of the previous run."""
         raise NotImplementedError
+
+    def withdraw(self, batch: Batch) -> None:
+        """Note that a batch is no longer under way, and is not stored."""
+
+    def is_starting(self) -> bool:
+        """True until it has looked at the input that has waited for this run."""
+        return False
 
     def is_drained(self) -> bool:
         """True if all input so far is stored."""
@@ -58,10 +65,13 @@ class Source:
 
 
 class QueuedSource(Source, Generic[Label]):
-    """A source whose thread queues entries, each with a label, until they take `capacity` bytes."""
+    """A source whose thread queues entries, each with a label, until they take `capacity` bytes.
 
-    def __init__(self, capacity: int) -> None:
-        self._capacity = capacity
+    `query` is the query string of its batches.
+    """
+
+    def __init__(self, capacity: int, query: str) -> None:
+        self._capacity, self._query = capacity, query
         self._entries: deque[tuple[bytes, Label]] = deque()
         self._changed = threading.Condition()
         self._bytes = 0
@@ -71,8 +81,8 @@ class QueuedSource(Source, Generic[Label]):
     def poll(self, *, is_sending: bool) -> None:  # noqa: ARG002
         self._due = len(self._entries)
 
-    def read(self, most_bytes: int) -> Batch | None:
-        if self._due <= 0 and self._bytes < most_bytes:
+    def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
+        if self._query in refused or (self._due <= 0 and self._bytes < most_bytes):
             return None
         with self._changed:
             sizes = itertools.accumulate(len(entry) + ENTRY_OVERHEAD for entry, _ in self._entries)
@@ -87,8 +97,14 @@ class QueuedSource(Source, Generic[Label]):
             self._due, self._sent = self._due - self._sent, 0
             self._changed.notify()
 
+    def withdraw(self, batch: Batch) -> None:  # noqa: ARG002
+        self._sent = 0
+
     def is_drained(self) -> bool:
         return not self._entries
+
+    def query_for(self, batch: Batch) -> str:  # noqa: ARG002
+        return self._query
 
     def backlog_bytes(self) -> int:
         return self._bytes - ENTRY_OVERHEAD * len(self._entries)

@@ -76,9 +76,9 @@ class Syslog(QueuedSource[str]):
     def __init__(
         self, addresses: Sequence[tuple[str, int]], reports: Reports, capacity: int = QUEUE_BYTES, query: str = ""
     ) -> None:
-        super().__init__(capacity)
+        super().__init__(capacity, query)
         self._addresses = [list(address) for address in addresses]  # as they return from JSON
-        self._reports, self._query = reports, query
+        self._reports = reports
         self._selector = selectors.DefaultSelector()
         self._listeners: list[socket.socket] = []
         self._connections: dict[socket.socket, tuple[Framer, str]] = {}  # least recently active first
@@ -103,9 +103,6 @@ class Syslog(QueuedSource[str]):
     def has_made(self, batch: Batch) -> bool:
         """True for a batch from one of these addresses. One of release 0.4.0 names none."""
         return not batch.position or any(address in self._addresses for address in batch.position)
-
-    def query_for(self, batch: Batch) -> str:  # noqa: ARG002
-        return self._query
 
     def stop(self) -> None:
         """Queue what has arrived, and close the sockets."""

@@ -35,15 +35,19 @@ def entry_at(number, text, *, boot=1, sequence=1, time_us=NOW_US, monotonic_us=N
 
 
 class ListedJournal(Journalctl):
-    """Seeks as journalctl does: by the number in the same sequence, else by the clock of the boot, else by the time."""
+    """Seeks as journalctl does: by the number in the same sequence, else by the clock of the boot, else by the time.
 
-    def __init__(self, file, entries):
+    The entries before the number `oldest` are vacuumed while they are being read.
+    """
+
+    def __init__(self, file, entries, oldest):
         super().__init__(str(file.parent), print)
         entries = [{"__CURSOR": entry_at(index, "")["__CURSOR"]} | entry for index, entry in enumerate(entries, 1)]
         self._entries = [(json.dumps(entry).encode(), Cursor.parse(entry["__CURSOR"])) for entry in entries]
         for _, last in self._entries[-1:]:
             ids = bytes.fromhex(last.boot + last.sequence)
-            file.write_bytes(bytes(56) + ids + bytes(64) + struct.pack("<QQ", len(entries), last.number))
+            numbers = struct.pack("<QQQ", len(entries), last.number, oldest or self._entries[0][1].number)
+            file.write_bytes(bytes(56) + ids + bytes(64) + numbers)
 
     def boots(self):
         return {cursor.boot for _, cursor in self._entries}
@@ -64,14 +68,14 @@ class ListedJournal(Journalctl):
         yield from selected[-1:] if "--lines" in given else selected
 
 
-def collect(machine, entries, requests=100, since_us=0):
+def collect(machine, entries, requests=100, since_us=0, oldest=0):
     """Run a collector, and kill it after some requests. True if it has stored everything."""
 
     def thread(target, args, **_):
         return SimpleNamespace(start=lambda: target(*args), is_alive=lambda: False)
 
     with closing(State(machine.logs / "state")) as state, pytest.MonkeyPatch.context() as patch, ExitStack() as stack:
-        patch.setattr(journal, "Journalctl", lambda *_: ListedJournal(machine.logs / "system.journal", entries))
+        patch.setattr(journal, "Journalctl", lambda *_: ListedJournal(machine.logs / "system.journal", entries, oldest))
         patch.setattr(journal, "threading", SimpleNamespace(Thread=thread, Event=threading.Event))
         wanted, reports = {str(machine.logs): journal.JournalOptions(since_us=since_us)}, Reports(state)
         journals = stack.enter_context(journal.open_journals(wanted, state, reports, follows=False))
@@ -124,6 +128,27 @@ def test_a_vacuum_is_an_error_only_if_entries_are_known_to_be_missing(machine, f
     assert collect(machine, [following], requests=6)
     assert ["a", "b"] == machine.texts()
     assert levels == reports(machine)
+
+
+@pytest.mark.parametrize(("oldest", "levels"), [(1, []), (5, ["error"])])
+def test_a_jump_in_the_numbers_is_a_loss_if_a_vacuum_has_overtaken_the_reader(machine, oldest, levels):
+    assert collect(machine, [entry_at(1, "a"), entry_at(5, "b")], requests=6, oldest=oldest)
+    assert levels == reports(machine)
+
+
+def test_release_0_4_0_can_finish_an_open_request(machine):
+    entries = [entry_at(1, "sent by 0.4.0"), entry_at(2, "later")]
+    machine.fault = "outage"
+    collect(machine, entries[:1])
+    machine.fault = None
+    with closing(State(machine.logs / "state")) as state:  # what that release does with the acknowledged request
+        state.set("cursors", cursors := state.load("pending")["position"])
+        state.set("pending", None)
+        state.commit()
+
+    assert entries[0]["__CURSOR"] == cursors[str(machine.logs)]
+    assert collect(machine, entries, requests=4)
+    assert ["later"] == machine.texts()
 
 
 def test_the_cursor_of_release_0_4_0_is_continued(machine):

@@ -2,7 +2,7 @@
 
 import os
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import UTC, datetime, timedelta, timezone
 from types import SimpleNamespace
 from urllib.parse import urlsplit
@@ -11,11 +11,13 @@ import pytest
 
 from scripts.client import RefusedError
 from scripts.client.collector import files, run
-from scripts.client.collector.delivery import REQUEST_BYTES
+from scripts.client.collector.delivery import REFUSED_S, REQUEST_BYTES, Delivery
 from scripts.client.collector.heartbeat import Heartbeat
+from scripts.client.collector.options import Settings
 from scripts.client.collector.plan import plan_of
 from scripts.client.collector.reports import Reports
 from scripts.client.collector.state import State
+from scripts.client.collector.syslog import Syslog
 
 WEB = '[[source]]\npatterns = ["web*.log"]\ntz = "+02:00"\nfields = { team = "web", k8s.ready = true }\n'
 REST = '[[source]]\npatterns = "*.log"\ndrop = ["noise"]\n'
@@ -35,8 +37,8 @@ def collect(machine, monkeypatch):
         if sources:
             (machine.logs / "sources.toml").write_text(sources)
             flags["sources"] = str(machine.logs / "sources.toml")
-        plan = plan_of({"state": str(machine.state_file.parent), "once": True, **flags})
-        return run.collect(SimpleNamespace(answer=answer, facades=1), plan)
+        settings = Settings(state=str(machine.state_file.parent), once=True, **flags)
+        return run.collect(SimpleNamespace(answer=answer, facades=1), settings)
 
     return collect
 
@@ -55,11 +57,12 @@ def test_each_file_gets_the_settings_of_the_first_source_that_matches_it(machine
     assert "2 records stored, 1 dropped" in capsys.readouterr().err
 
 
-def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect):
+@pytest.mark.parametrize("second", [REST, '[[source]]\npatterns = "web*.log"'])
+def test_a_file_that_one_source_excludes_goes_to_the_next(machine, collect, second):
     machine.write("first\n", "web.log")
     machine.write("second\n", "web-debug.log")
 
-    assert 0 == collect(f'{WEB}exclude = "*debug*"\n{REST}')
+    assert 0 == collect(f'{WEB}exclude = "*debug*"\n{second}')
     assert ["first"] == machine.texts("team=web")
     assert ["first", "second"] == machine.texts()
 
@@ -84,6 +87,34 @@ def test_a_source_that_the_server_refuses_ends_the_start(machine, collect, line,
         collect(f"{REST}{WEB}{line}\n")
     assert "newer" not in str(raised.value)
     assert not machine.texts()
+
+
+def test_a_source_that_is_refused_later_does_not_hold_up_the_others(machine):
+    def post(query, body):
+        return machine.post(query.replace("topic=absent", "") if machine.now_s else query, body)
+
+    def send():
+        for _ in range(5):
+            delivery.poll()
+            with suppress(RefusedError):
+                delivery.step(post)
+
+    with closing(State(machine.state_file.parent)) as state:
+        reports = Reports(state)
+        sources = {query: Syslog([], reports, query=query) for query in ("topic=absent", "topic=default")}
+        for query, source in sources.items():
+            source._put(query.encode(), "127.0.0.1")
+        delivery = Delivery(sources, state, reports, "", machine.clock)
+        send()
+        assert ["topic=default"] == machine.texts()
+        assert delivery.has_refusals
+        machine.now_s = REFUSED_S  # the topic exists now
+        send()
+        for source in sources.values():
+            source.close()
+
+    assert ["topic=absent", "topic=default"] == machine.texts()
+    assert not delivery.has_refusals
 
 
 def test_a_server_without_drop_ends_the_start(machine, collect):
@@ -125,6 +156,19 @@ def test_since_now_skips_undated_files(machine, collect):
     assert ["new"] == machine.texts()
 
 
+def test_since_spares_a_file_that_came_before_its_pattern_was_edited(machine, collect, capsys):
+    collect(patterns=[str(machine.logs / "app*.log")], since="now")
+    time.sleep(0.02)  # the clock of the files is coarse
+    machine.write("wanted\n")
+    machine.write("history\n", "other.log")
+    collect(patterns=[str(machine.logs / "*.log")], since="now")
+    assert "no effect" not in capsys.readouterr().err
+    collect(patterns=[str(machine.logs / "*.log")], since="1d")
+
+    assert ["wanted"] == machine.texts()
+    assert "no effect" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_file_from_windows_is_read(tmp_path, encoding):
     (tmp_path / "s.toml").write_text(f'heartbeat = "1m30s"\nkeep-deleted = "1.5 KiB"\n{WEB}', encoding, newline="\r\n")
@@ -158,10 +202,10 @@ def test_a_slip_in_the_file_is_named(tmp_path, text, hint):
 
 
 def test_a_heartbeat_tells_the_backlog_of_its_moment_and_is_never_repeated(machine):
-    source = SimpleNamespace(backlog_bytes=lambda: REQUEST_BYTES + 1)
+    source = SimpleNamespace(backlog_bytes=lambda: REQUEST_BYTES + 1, is_starting=lambda: False)
     with closing(State(machine.state_file.parent)) as state:
-        heartbeat = Heartbeat(60, "", [source], Reports(state), machine.clock)
-        for machine.now_s, machine.fault in ((0, None), (30, None), (60, "outage"), (300, "outage"), (400, None)):
+        heartbeat = Heartbeat(60, "", [source], state, Reports(state), clock=machine.clock)
+        for machine.now_s, machine.fault in ((5, None), (30, None), (65, "outage"), (300, "outage"), (400, None)):
             heartbeat.note_step(has_sent=True)
             heartbeat.send_if_due(machine.post)
         machine.now_s = 460
@@ -169,6 +213,22 @@ def test_a_heartbeat_tells_the_backlog_of_its_moment_and_is_never_repeated(machi
         heartbeat.send_if_due(machine.post)
 
     beats = [message["fields"] for message in machine.messages("@service=threefold-heartbeat")]
-    assert [0, 400, 0] == [beat["behind_s"] for beat in beats]
+    assert [5, 400, 0] == [beat["behind_s"] for beat in beats]
     assert REQUEST_BYTES + 1 == beats[0]["backlog_bytes"]
     assert not machine.texts("@service=threefold-collect OR level>=warning")
+
+
+def test_a_collector_that_restarts_without_catching_up_stays_behind(machine, monkeypatch):
+    monkeypatch.setattr("scripts.client.collector.heartbeat.time", SimpleNamespace(time=machine.clock))
+    source = SimpleNamespace(backlog_bytes=lambda: 0, is_starting=lambda: machine.now_s < 600)
+    for start_s in (0, 200, 400, 600):
+        machine.now_s = start_s
+        with closing(State(machine.state_file.parent)) as state:
+            heartbeat = Heartbeat(60, "", [source], state, Reports(state), clock=machine.clock)
+            machine.now_s += 10
+            heartbeat.note_step(has_sent=False)
+            heartbeat.send_if_due(machine.post)
+            state.commit()
+
+    beats = machine.messages("@service=threefold-heartbeat")
+    assert [10, 210, 410, 0] == [beat["fields"]["behind_s"] for beat in beats]
