@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from .catalog import Catalog
 from .content import OpenFile
+from .labels import fields_of
 from .open_files import OpenFiles
 from .reports import Reports
 from .streams import Gap, Stream
@@ -89,10 +90,14 @@ class Assignments:
     def follow(self, file: OpenFile) -> bool:
         """Note what a file with a stream has gained; False if it has lost the stream."""
         stream, written_s = self.stream_of[file], file.changed_s
+        length = stream.length
         file.refresh(self.clock())
         if file.version != stream.version and not stream.grow_with(file):
             self.lose_to_truncation(file, written_s)
             return False
+        if stream.is_copied and stream.length > length and not file.compression:  # it is a log in its own right
+            stream.label, stream.fields = file.name.label, fields_of(file.name.label)
+            stream.is_copied = stream.is_moved = False
         if file.version != stream.version or file.name.path != stream.path:
             self._save(file, stream)
         return True
@@ -100,7 +105,7 @@ class Assignments:
     def release(self, file: OpenFile) -> None:
         """Close a file that no pattern lists any more, once it is idle and stored."""
         stream = self.stream_of[file]
-        if not stream.is_moved and not file.is_deleted():
+        if not stream.is_moved:
             stream.is_moved = True
             self.streams.save(stream)
         if not self.follow(file) or not self.is_abandoned(file):

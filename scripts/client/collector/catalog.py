@@ -25,8 +25,8 @@ class Catalog:
     def __init__(self, state: State) -> None:
         self._state = state
         self._by_id: dict[str, Stream] = {}
-        self._by_head: list[tuple[str, str]] = []  # the head and the id of each, sorted
-        self._indexed_heads: dict[Stream, str] = {}
+        self._by_prefix: list[tuple[str, str]] = []  # the prefix and the id of each, sorted
+        self._indexed_prefixes: dict[Stream, str] = {}
         contexts = {context["id"]: context for context in state.load_all("context ")}
         for saved in state.load_all("stream "):
             self._index(_loaded(saved | contexts.get(saved["id"], {})))
@@ -39,9 +39,9 @@ class Catalog:
 
     def starting_like(self, file: OpenFile) -> list[Stream]:
         """The streams that start with the same bytes as a file."""
-        start, sample = file.head()
-        head = sample.decode("latin-1")
-        ids = [*self._ids_that_extend(head), *self._ids_that_begin(head)] if head else []
+        start = file.head()[0]
+        prefix = file.prefix()
+        ids = [*self._ids_that_extend(prefix), *self._ids_that_begin(prefix)] if prefix else []
         return [stream for stream in map(self._by_id.__getitem__, ids) if stream.start == start]
 
     def save(self, stream: Stream) -> None:
@@ -62,32 +62,32 @@ class Catalog:
             self._state.set(f"stream {stream.id}", None)
             self._state.set(f"context {stream.id}", None)
 
-    def _ids_that_extend(self, head: str) -> list[str]:
-        """The streams whose head starts with this one. No character of Latin-1 is as high as U+0100."""
-        first, end = bisect_left(self._by_head, (head,)), bisect_left(self._by_head, (f"{head}\u0100",))
-        return [stream_id for _, stream_id in self._by_head[first:end]]
+    def _ids_that_extend(self, prefix: str) -> list[str]:
+        """The streams whose prefix starts with this one. No character of Latin-1 is as high as U+0100."""
+        first, end = bisect_left(self._by_prefix, (prefix,)), bisect_left(self._by_prefix, (f"{prefix}\u0100",))
+        return [stream_id for _, stream_id in self._by_prefix[first:end]]
 
-    def _ids_that_begin(self, head: str) -> Iterator[str]:
-        """The streams whose head is a shorter start of this one. They sort before it, with others between them."""
-        end = bisect_left(self._by_head, (head,))
+    def _ids_that_begin(self, prefix: str) -> Iterator[str]:
+        """The streams whose prefix is a shorter start of this one. They sort before it, with others between them."""
+        end = bisect_left(self._by_prefix, (prefix,))
         while end:
-            earlier, stream_id = self._by_head[end - 1]
-            if head.startswith(earlier):
+            earlier, stream_id = self._by_prefix[end - 1]
+            if prefix.startswith(earlier):
                 yield stream_id
                 end -= 1
             else:
-                shared = os.path.commonprefix([head, earlier])  # noqa: RUF071 (these are no paths)
-                end = bisect_left(self._by_head, (f"{shared}\0",))
+                shared = os.path.commonprefix([prefix, earlier])  # noqa: RUF071 (these are no paths)
+                end = bisect_left(self._by_prefix, (f"{shared}\0",))
 
     def _index(self, stream: Stream) -> None:
-        if self._indexed_heads.get(stream) != stream.head:
+        if self._indexed_prefixes.get(stream) != stream.prefix:
             self._unindex(stream)
-            self._by_id[stream.id], self._indexed_heads[stream] = stream, stream.head
-            insort(self._by_head, (stream.head, stream.id))
+            self._by_id[stream.id], self._indexed_prefixes[stream] = stream, stream.prefix
+            insort(self._by_prefix, (stream.prefix, stream.id))
 
     def _unindex(self, stream: Stream) -> None:
-        if stream in self._indexed_heads:
-            del self._by_head[bisect_left(self._by_head, (self._indexed_heads.pop(stream), stream.id))]
+        if stream in self._indexed_prefixes:
+            del self._by_prefix[bisect_left(self._by_prefix, (self._indexed_prefixes.pop(stream), stream.id))]
 
 
 def _loaded(saved: dict[str, Any]) -> Stream:
@@ -96,5 +96,6 @@ def _loaded(saved: dict[str, Any]) -> Stream:
     saved.setdefault("is_moved", saved["path"] != family)
     stream = Stream(**saved)
     stream.marks = [Mark(*mark) for mark in stream.marks]
+    stream.digest = Mark(*stream.digest)
     stream.gap = Gap(*stream.gap) if stream.gap else None
     return stream

@@ -20,6 +20,9 @@ from .listing import Name
 
 SAMPLE_BYTES = 1_024  # of each place at which contents are compared
 BLOCK_BYTES = 65_536
+COMPARED_BYTES = 1_048_576  # of a file's start, which are compared without gaps
+PREFIX_BYTES, PIECE_BYTES = 4_096, 32  # after the first sample, so much of a file is known by a checksum of each piece
+PIECE_DIGITS = 3  # hexadecimal ones of such a checksum
 COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it
 SETTLED_S = 60.0  # idle time after which a copy counts as complete, and an archive that ends early as damaged
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
@@ -66,6 +69,7 @@ class OpenFile:
         self._blocks: Generator[bytes, None, None] | None = None
         self._length: int | None = None
         self._head: tuple[int, bytes] | None = None
+        self._pieces = ""
         self._reset()
 
     @property
@@ -111,7 +115,7 @@ class OpenFile:
         if idle_s >= SETTLED_S:
             return False
         if not self.compression:
-            start = os.pread(self._descriptor, 8, 0)
+            start = os.pread(self._descriptor, min(self.size, 8), 0)
             return bool(start) and any(signature.startswith(start) for signature in _SIGNATURES)
         if idle_s < COMPRESSING_S:
             return True
@@ -140,9 +144,18 @@ class OpenFile:
                         start = os.lseek(self._descriptor, 0, os.SEEK_DATA)
                 while (block := self.read(start, BLOCK_BYTES)).startswith(b"\0"):
                     start += len(block) - len(block.lstrip(b"\0"))
-            self._head = start, self.read(start, SAMPLE_BYTES).partition(HOLE)[0]
+            count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
+            prefix = self.read(start, count).partition(HOLE)[0]
+            self._head, self._pieces = (start, prefix[:SAMPLE_BYTES]), _checksums_of_pieces(prefix)
             self.release()
         return self._head
+
+    def prefix(self) -> str:
+        """Its head in Latin-1, and then short checksums of the next pieces, which tell logs with one banner apart.
+
+        The prefix of a shorter copy is the start of the whole file's prefix.
+        """
+        return self.head()[1].decode("latin-1") + self._pieces
 
     def read(self, offset: int, count: int) -> bytes:
         """In a compressed file, an offset below that of the previous call starts the decompression again."""
@@ -161,13 +174,19 @@ class OpenFile:
                 return bytes(self._buffer[:count])
             self._buffer += block
 
-    def has_end_of(self, other: "OpenFile") -> bool:
-        """True if it has the last bytes of another file, at the same offset."""
-        count = min(other.length(), SAMPLE_BYTES)
+    def starts_with(self, other: "OpenFile") -> bool:
+        """True if it has the bytes of another file. Of a large one, only the first ones and the last are compared."""
+        length = other.length()
+        offsets = [*range(other.head()[0], min(length, COMPARED_BYTES), BLOCK_BYTES), max(0, length - SAMPLE_BYTES)]
         try:
-            return self.read(other.length() - count, count) == other.read(other.length() - count, count)
+            for offset in sorted(offsets):
+                count = min(BLOCK_BYTES, length - offset)
+                if self.read(offset, count) != other.read(offset, count):
+                    return False
+            return True
         finally:
             self.release()
+            other.release()
 
     def release(self) -> None:
         """Free the memory of the decompressor."""
@@ -216,6 +235,17 @@ class OpenFile:
             yield from iter(partial(process.stdout.read, BLOCK_BYTES), b"")
         if process.returncode:
             self.damage = "zstd cannot decompress all of it"
+
+
+def _checksums_of_pieces(prefix: bytes) -> str:
+    ends = range(SAMPLE_BYTES + PIECE_BYTES, len(prefix) + 1, PIECE_BYTES)
+    return "".join(f"{zlib.crc32(prefix[end - PIECE_BYTES : end]):08x}"[:PIECE_DIGITS] for end in ends)
+
+
+def prefix_bytes(prefix: str) -> int:
+    """The number of bytes that a result of `OpenFile.prefix` stands for."""
+    piece_count = max(0, len(prefix) - SAMPLE_BYTES) // PIECE_DIGITS
+    return min(len(prefix), SAMPLE_BYTES) + piece_count * PIECE_BYTES
 
 
 def _created_ns(descriptor: int) -> int:

@@ -1,72 +1,70 @@
 """Says whether a file that has the bytes of a stream is a copy of it.
 
-Equal bytes prove that if they are unique, which the times in a log make them. Two programs may well write the same
-banner, or `done`. Such a file is a copy only if it takes over from a file that has lost those bytes, as in a rotation.
+Equal bytes prove that if they are unique. If they are not, as in a log without times, it takes more: the file's name
+says that it is a copy of this log, or it takes over from a file that has just lost those bytes, as in a rotation.
 Where a doubt remains, the file is no copy: a line that is stored twice does less harm than a lost one.
 """
 
-import math
 import os
-import re
-from weakref import WeakKeyDictionary
 
-from .content import SAMPLE_BYTES, OpenFile
-from .listing import has_rotated_name, unrotated
+from .content import PIECE_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile
+from .listing import has_rotated_name, rotation_form, uncompressed, unrotated
 from .streams import Stream
+from .uniqueness import is_remarkable, is_unique, repeats_itself
 
 SECOND_NS = 10**9
-PROOF_BYTES = 65_536  # of a file's start, in which its times are looked for
-PROOF_LINES = 8  # with a time in whole seconds; two jobs that start in the same second may share a few
 ROTATION_S = 5.0  # a rotation truncates or deletes the original within this time after copying it
 SLOW_ROTATION_S = 60.0  # the same on a slow machine; a file waits so long only if it is likely to be a copy
 
-_TIME = re.compile(rb"\d\d:\d\d:\d\d|(?<!\d)[12]\d{9}(?!\d)")  # of the day, or in seconds since 1970
-_PRECISE_TIME = re.compile(rb"\d\d:\d\d:\d\d[.,](?!0+\D)\d{3}|(?<!\d)1[6-9]\d{8}\.?(?!0+\D)\d{3}")
-_LINE = re.compile(rb"[^\r\n]+")
-_unique_lengths = WeakKeyDictionary[OpenFile, tuple[list[int], float]]()  # with the version of the file
 
+def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> bool:
+    """True if a file that agrees with a stream is its copy, whatever has become of the original.
 
-def is_unique(file: OpenFile, length: int) -> bool:
-    """True if no two programs would write the first `length` bytes of a file independently."""
-    version, unique_length = _unique_lengths.get(file, ([], math.inf))
-    if version != file.version:
-        unique_length = _unique_length(file)
-        _unique_lengths[file] = file.version, unique_length
-    return unique_length <= length
+    `is_compared` if all their common bytes are known to be equal, and not just the samples.
+    """
+    common_length = min(file.length(), stream.length) if is_compared else stream.sampled_length(file)
+    if is_unique(file, common_length):
+        return True
+    if not _is_named_after(file, stream) or not is_remarkable(file):
+        return False
+    # The next generation of a log may begin with the same banner, and a job may print the same each day.
+    if file.length() >= stream.length:
+        return is_compared and file.length() == stream.length and file.mtime_ns >= _whole_seconds(stream.mtime_ns)
+    is_from_its_time = (
+        _whole_seconds(stream.first_mtime_ns) <= file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS
+    )
+    return is_from_its_time and (is_compared or _is_well_sampled(file, stream))
 
 
 def continues(file: OpenFile, stream: Stream) -> bool:
     """True if a file is the whole copy of a stream whose own file is truncated, deleted or missing."""
-    if file.length() < stream.length:
+    if file.length() < stream.length or not _may_be_read(file, stream):
         return False
-    is_proven = is_unique(file, stream.length) or has_same_time(file, stream)
-    return (is_proven or _takes_over(file, stream)) and stream.agrees_with(file)
+    if stream.gone_at and not stream.identity and file.name.path == stream.path:
+        return False  # the log was emptied a while ago, so a job has printed the same again
+    is_copy = is_unique(file, stream.length) or _has_same_time(file, stream) or _takes_over(file, stream)
+    return is_copy and stream.is_all_in(file)
 
 
 def is_short_copy(file: OpenFile, stream: Stream) -> bool:
     """True if a file is a copy of a missing stream that was made before the last bytes were written."""
     if file.length() >= stream.length or file.name.path == stream.path or not stream.agrees_with(file):
         return False
-    sampled_length = stream.sampled_length(file)
-    if is_unique(file, sampled_length):
+    if is_proven(file, stream):
         return True
     # Another log that has only got as far as the banner looks the same, so the name must say that this is a copy.
-    return sampled_length == file.length() and _is_where_copies_go(file) and _takes_over(file, stream)
+    return _is_well_sampled(file, stream) and _is_where_copies_go(file) and _takes_over(file, stream)
 
 
 def rank(file: OpenFile, stream: Stream) -> tuple[int, ...]:
-    """Orders the pairs of a file and a stream that it `continues`, the likeliest first.
-
-    A deleted file leads, because it hands the stream on to the next copy. A longer stream fits fewer files, so it
-    chooses earlier. Of files that are proven copies, the longest has the most. Of others, one with the
-    stream's length wins, and then the one with the nearest name.
-    """
-    is_proven = is_unique(file, stream.length)
+    """Orders the pairs of a file and a stream that it `continues`, the likeliest first."""
+    has_unique_bytes = is_unique(file, stream.length)
     return (
-        not file.is_deleted(),
-        not (is_proven or has_same_time(file, stream)),
-        -stream.length,
-        -file.length() if is_proven else file.length() != stream.length,
+        not file.is_deleted(),  # it hands the stream on to the next copy
+        not (has_unique_bytes or _has_same_time(file, stream)),
+        -stream.length,  # a longer stream fits fewer files, so it chooses earlier
+        not (file.name.pattern or rotation_form(file.name.path, stream.label)),
+        -file.length() if has_unique_bytes else file.length() != stream.length,
         file.name.path == stream.path,
         -len(os.path.commonprefix([file.name.path, stream.path])),  # noqa: RUF071 (a part of a name counts)
     )
@@ -74,17 +72,11 @@ def rank(file: OpenFile, stream: Stream) -> tuple[int, ...]:
 
 def patience_s(file: OpenFile) -> float:
     """How long a file that repeats another, without proof, waits for the rotation that would show it to be a copy."""
-    if _repeats_itself(file):
+    if repeats_itself(file):
         return ROTATION_S
     is_unfinished = b"\n" not in file.read(max(0, file.length() - 2), 2)
-    if is_unfinished or is_long(file) or _is_where_copies_go(file):
-        return SLOW_ROTATION_S
-    return ROTATION_S
-
-
-def is_long(file: OpenFile) -> bool:
-    """True if a file has so many different lines that another with the same ones is remarkable."""
-    return file.length() - file.head()[0] >= SAMPLE_BYTES and not _repeats_itself(file)
+    is_long = file.length() >= SAMPLE_BYTES
+    return SLOW_ROTATION_S if is_unfinished or is_long or _is_where_copies_go(file) else ROTATION_S
 
 
 def has_waited_for_lines(file: OpenFile) -> bool:
@@ -92,50 +84,54 @@ def has_waited_for_lines(file: OpenFile) -> bool:
     return not file.compression and file.empty_s >= ROTATION_S
 
 
-def has_same_time(file: OpenFile, stream: Stream) -> bool:
-    """Compressors and `cp -p` keep the time of the last write, but bzip2 only its seconds."""
-    whole_seconds_ns = stream.mtime_ns // SECOND_NS * SECOND_NS
-    return file.mtime_ns in (stream.mtime_ns, whole_seconds_ns) and file.length() == stream.length
+def _may_be_read(file: OpenFile, stream: Stream) -> bool:
+    """False if a file that no pattern lists has further bytes, which may be anything that nobody asked for."""
+    if file.name.pattern or file.length() == stream.length:
+        return True
+    has_unique_bytes = is_unique(file, stream.length)
+    # A debug log may have the same first line as this log, but then it already existed when that line was written.
+    is_newer = not file.birth_ns or file.birth_ns > stream.first_mtime_ns
+    if rotation_form(file.name.path, stream.label):
+        return has_unique_bytes or is_newer
+    return has_unique_bytes and is_newer
 
 
 def _takes_over(file: OpenFile, stream: Stream) -> bool:
     """True if a rotation, or a program like rsync, may just have put a stream into this file."""
-    # A file that no pattern lists may be anything with the same header, so it must be new, and not just written to.
-    made_ns = file.mtime_ns if file.name.pattern else file.created_ns or file.mtime_ns
-    if stream.gone_at or made_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
+    if stream.gone_at or file.mtime_ns < stream.mtime_ns - ROTATION_S * SECOND_NS:
         return False
     was_truncated = not stream.identity
     if file.name.path == stream.path:
-        return not was_truncated and file.length() > stream.length and not _repeats_itself(file)
-    if file.compression or not file.name.is_matched or unrotated(file.name.path) == stream.path:
+        is_new_version = file.length() > stream.length or file.length() >= SAMPLE_BYTES
+        return is_new_version and not was_truncated and not repeats_itself(file)
+    if file.compression or not file.name.is_matched or _is_named_after(file, stream):
         return True
     # Any other file that appears while one is deleted is more likely the next run of a daily job.
     return was_truncated and not has_waited_for_lines(file)
+
+
+def _has_same_time(file: OpenFile, stream: Stream) -> bool:
+    """Compressors and `cp -p` keep the time of the last write."""
+    return file.mtime_ns in (stream.mtime_ns, _whole_seconds(stream.mtime_ns)) and file.length() == stream.length
+
+
+def _is_well_sampled(file: OpenFile, stream: Stream) -> bool:
+    """True if the samples of a stream cover a shorter file to its end, or reach beyond any likely banner."""
+    sampled_length = stream.sampled_length(file)
+    return sampled_length >= min(file.length() - PIECE_BYTES, stream.start + PREFIX_BYTES)
+
+
+def _is_named_after(file: OpenFile, stream: Stream) -> bool:
+    """True for `app.log.1` and `app.log.2.gz` if the stream is from `app.log`."""
+    name = os.path.basename(file.name.path)
+    log_names = os.path.basename(stream.label), os.path.basename(stream.path)
+    return name not in log_names and (unrotated(name) in log_names or uncompressed(name) in log_names)
 
 
 def _is_where_copies_go(file: OpenFile) -> bool:
     return bool(file.compression) or not file.name.is_matched or has_rotated_name(file.name.path)
 
 
-def _unique_length(file: OpenFile) -> float:
-    """The length at which the start of a file has a time with a fraction, or enough different lines with a time."""
-    start = file.head()[0]
-    data = file.read(start, PROOF_BYTES)
-    file.release()
-    timed_lines = set()
-    for match in _LINE.finditer(data):
-        line = match[0].replace(b"\0", b"")  # UTF-16
-        if _TIME.search(line):
-            timed_lines.add(line)
-        if _PRECISE_TIME.search(line) or len(timed_lines) >= PROOF_LINES:
-            return start + match.end()
-    return math.inf
-
-
-def _repeats_itself(file: OpenFile) -> bool:
-    """True if most of its first and last lines are repeats, as in a log of `ok`."""
-    start, head = file.head()
-    tail_start = max(start + len(head), file.length() - SAMPLE_BYTES)
-    lines = head.split(b"\n")[:-1] + file.read(tail_start, SAMPLE_BYTES).split(b"\n")[1:-1]
-    file.release()
-    return 2 * len(set(lines)) < len(lines)
+def _whole_seconds(time_ns: int) -> int:
+    """The time that bzip2 would give its archive."""
+    return time_ns // SECOND_NS * SECOND_NS

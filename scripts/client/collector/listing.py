@@ -21,6 +21,7 @@ MAX_NEIGHBOURS = 10_000  # limit on those among them that it reads; the ones tha
 REPEAT = "\0"  # after a pattern, it makes another one that matches the same files, but has exclusions of its own
 
 _Entries = list[os.DirEntry[str]]
+_OLD_FOLDER = re.compile(r"(?i)old(?:dir|[-_]?logs)?|archive[sd]?|rotated")  # such as the `olddir` of logrotate
 _COMPRESSION = re.compile(r"\.(?:gz|bz2|xz|zst)$")
 _DATE = r"[-_.]\d{4}-?\d\d-?\d\d[-_.T:\d]*"
 _INFIX = re.compile(rf"(?<=.)(?:\.\d+|{_DATE})(?=\.[a-z]+$)")
@@ -110,18 +111,30 @@ class Listing:
                 earlier_name = next(filter(matches, (unrotated(entry.name), uncompressed(entry.name))), None)
                 if earlier_name:
                     yield Name(real + entry.name, shown + earlier_name, pattern)
+                elif _OLD_FOLDER.fullmatch(entry.name) and os.path.isdir(entry.path):
+                    logs = {log.name for log in scanned[folder] if matches(log.name)}
+                    yield from self._in_old_folder(entry.path, logs, pattern, scanned)
             elif entry.is_symlink():
                 yield from self._behind_link(entry.path, pattern, scanned)
             else:
                 yield Name(real + entry.name, shown + uncompressed(entry.name), pattern, is_matched=True)
+
+    def _in_old_folder(self, old: str, logs: set[str], pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
+        """The rotated copies of the logs in the folder above."""
+        real, shown = os.path.join(os.path.realpath(old), ""), os.path.join(os.path.dirname(old), "")
+        for entry in self._scan(old, scanned):
+            if has_rotated_name(entry.name) and unrotated(entry.name) in logs:
+                yield Name(real + entry.name, shown + unrotated(entry.name), pattern)
 
     def _behind_link(self, link: str, pattern: str, scanned: dict[str, _Entries]) -> Iterator[Name]:
         """The target of a link and its rotated copies, which may be in another folder, as in Kubernetes."""
         target = os.path.realpath(link)
         yield Name(target, link, pattern, is_matched=True)
         folder, name = os.path.split(target)
+        # A link to the file of the day has pointed to the other days' files.
+        log_names = (name, unrotated(name)) if re.search(_DATE, name) else (name,)
         for entry in self._scan(folder, scanned):
-            if entry.name != name and unrotated(entry.name) == name:
+            if entry.name != name and unrotated(entry.name) in log_names:
                 yield Name(entry.path, link, pattern)
 
     def _scan(self, folder: str, scanned: dict[str, _Entries]) -> _Entries:
@@ -162,9 +175,17 @@ def has_rotated_name(path: str) -> bool:
     return unrotated(name) != name
 
 
-def without_numbers(path: str) -> str:
-    """What `app-1.log` and `app-2.log.gz` have in common."""
-    return re.sub(r"\d+", "0", uncompressed(path))
+def rotation_form(path: str, log: str) -> str | None:
+    """What the rotated files of a log have in common, such as `app-0.log` for `app-12.log.gz` and `app.log`.
+
+    None if the name does not begin with the log's. The numbers in that part stay: `web2.log.1` is not from `web1.log`.
+    """
+    stem = os.path.splitext(os.path.basename(log))[0]
+    name = uncompressed(os.path.basename(path))
+    rest = name.removeprefix(stem)
+    if rest == name or rest[:1].isalnum():
+        return None
+    return stem + re.sub(r"\d+", "0", rest)
 
 
 def matches_path(pattern: str, path: str) -> bool:

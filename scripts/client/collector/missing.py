@@ -13,7 +13,7 @@ from . import copies
 from .assignments import Assignments, Search
 from .content import OpenFile
 from .copies import SECOND_NS
-from .listing import Name, without_numbers
+from .listing import Name, rotation_form
 from .streams import Gap, Stream
 
 SEARCH_S = 2.0  # how long a stream is searched for before it is gone
@@ -90,8 +90,14 @@ class MissingStreams:
                 stream.identity = []
 
     def _move(self, stream: Stream, file: OpenFile) -> None:
-        if self._assignments.assign(file, stream) and not file.is_listed:
-            self._assignments.release(file)  # a deleted copy hands the stream on at once
+        is_elsewhere = file.name.path != stream.path
+        stream.is_copied = False  # this copy may be longer than the previous one
+        if self._assignments.assign(file, stream):
+            stream.is_copied = is_elsewhere
+            stream.is_moved = is_elsewhere or not file.name.is_matched
+            self._assignments.streams.save(stream)
+            if not file.is_listed:
+                self._assignments.release(file)  # a deleted copy hands the stream on at once
 
     def _search_neighbours(self, streams: list[Stream]) -> None:
         assignments = self._assignments
@@ -130,32 +136,34 @@ class MissingStreams:
     def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
         """Logs were rotated to unlisted names. If that happened twice, no known content finds the second file."""
         assignments = self._assignments
-        by_form = {without_numbers(stream.path): stream for stream in rotated}
+        forms = {stream: rotation_form(stream.path, stream.label) for stream in rotated}
+        unrelated = [stream for stream, form in forms.items() if not form]  # nothing tells the next such name
         unknown_paths = []
 
         def is_later_rotation(file: OpenFile) -> bool:
             if file.mtime_ns < after_ns or not file.head()[1]:
                 return False
-            if without_numbers(file.name.path) in by_form:
-                return True
+            for stream, form in forms.items():
+                if form and form == rotation_form(file.name.path, stream.label):
+                    file.name = Name(file.name.path, stream.label, stream.pattern)
+                    return True
             is_new = not file.birth_ns or file.birth_ns >= after_ns
             if is_new and not any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
                 unknown_paths.append(file.name.path)
             return False
 
-        for file in assignments.files.open_neighbours(folder, after_ns, is_later_rotation):
-            earlier = by_form[without_numbers(file.name.path)]
-            file.name = Name(file.name.path, earlier.label, earlier.pattern)
-            assignments.undecided.add(file)
-        if unknown_paths:
+        assignments.undecided.update(assignments.files.open_neighbours(folder, after_ns, is_later_rotation))
+        if unrelated and unknown_paths:
             assignments.reports.doubt(
-                f"{rotated[0].label} was rotated to {rotated[0].path}, which no pattern matches. "
+                f"{unrelated[0].label} was rotated to {unrelated[0].path}, which no pattern matches. "
                 f"If it was rotated once more, such as to {unknown_paths[0]}, add a pattern to collect those lines"
             )
 
     def _end_search(self, stream: Stream) -> None:
         assignments = self._assignments
         if stream not in assignments.file_of:
+            if assignments.each(partial(self._may_become_copy, stream), assignments.undecided):
+                return
             short_copies = assignments.each(partial(self._is_useful_short_copy, stream), assignments.undecided)
             assignments.each(partial(self._shorten, stream), sorted(short_copies, key=OpenFile.length)[-1:])
         assignments.searches.pop(stream, None)
@@ -163,18 +171,20 @@ class MissingStreams:
             stream.gone_at = time.time()
             assignments.set_gap(stream, None if self._is_out_of_reach(stream) else stream.gap)
 
+    def _may_become_copy(self, stream: Stream, file: OpenFile) -> bool:
+        return stream.starts_like(file) and file.is_being_compressed(self._assignments.clock())
+
     def _is_useful_short_copy(self, stream: Stream, file: OpenFile) -> bool:
-        """One that is stored and has unique content needs no stream: it is skipped, and a whole copy may still come."""
-        if not stream.starts_like(file) or file.is_being_compressed(self._assignments.clock()):
+        """A proven one that is stored needs no stream: it is skipped, and a whole copy may still come."""
+        if not stream.starts_like(file) or not copies.is_short_copy(file, stream):
             return False
-        is_skipped_anyway = file.length() <= stream.offset and copies.is_unique(file, stream.sampled_length(file))
-        return not is_skipped_anyway and copies.is_short_copy(file, stream)
+        return file.length() > stream.offset or not copies.is_proven(file, stream)
 
     def _shorten(self, stream: Stream, copy: OpenFile) -> None:
         gap = Gap(copy.length(), stream.length, f"the end of {stream.path} is missing in its copy {copy.name.path}")
         self._assignments.set_gap(stream, gap)
         stream.shorten_to(copy)
-        self._assignments.assign(copy, stream)
+        self._move(stream, copy)
 
     def _is_out_of_reach(self, stream: Stream) -> bool:
         """True if the file of a stream is still there, but could not be opened. That has a report of its own."""

@@ -16,10 +16,11 @@ from weakref import WeakKeyDictionary
 
 from . import copies
 from .assignments import Assignments
-from .content import OpenFile
+from .content import SAMPLE_BYTES, OpenFile
 from .first_use import FirstUse
 from .labels import fields_of
 from .streams import Stream
+from .uniqueness import is_remarkable, is_unique
 
 
 @dataclass
@@ -67,23 +68,24 @@ class Newcomers:
         if stream in self._assignments.searches:
             return stream.agrees_with(file)
         original = self._assignments.file_of.get(stream)
-        if not original or not original.is_deleted() or file.length() < stream.length:
+        if not original or original.is_listed or not original.is_deleted() or file.length() < stream.length:
             return False
         return stream.agrees_with(file) and self._waited_s(file, stream) < copies.SLOW_ROTATION_S
 
     def _longest_repeated(self, file: OpenFile, similar: list[Stream]) -> Stream | None:
-        """The stream that has the most of a file's content. One without a file counts only if the content is unique."""
-        similar.sort(key=lambda stream: (min(stream.length, file.length()), not stream.gone_at), reverse=True)
+        """The stream that has the most of a file's content. One without a file counts only with proof."""
+        length = file.length() if similar else 0  # an archive is decompressed for it
+        similar.sort(key=lambda stream: (min(stream.length, length), not stream.gone_at), reverse=True)
         for stream in similar:
             original = self._assignments.file_of.get(stream)
             if not original:
-                if copies.is_unique(file, file.length()) and copies.is_short_copy(file, stream):
+                if copies.is_short_copy(file, stream) and copies.is_proven(file, stream):
                     return stream
             elif stream.agrees_with(file):
                 # The original was looked at before this file, so it may have grown since, or have been truncated.
                 if not self._assignments.follow(original):
                     return stream
-                if original.has_end_of(file) if file.length() <= stream.length else stream.agrees_with(file):
+                if stream.is_all_in(file) if length > stream.length else original.starts_with(file):
                     return stream
         return None
 
@@ -100,7 +102,7 @@ class Newcomers:
         elif is_longer or not original:
             self._begin(file)
         elif self._waited_s(file, stream) >= copies.patience_s(file):
-            if copies.is_long(file) and not copies.is_unique(file, file.length()):
+            if file.length() >= SAMPLE_BYTES and is_remarkable(file) and not is_unique(file, file.length()):
                 self._assignments.reports.doubt(
                     f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
                     "so it is stored, too"
@@ -108,7 +110,8 @@ class Newcomers:
             self._begin(file)
 
     def _is_proven_copy(self, file: OpenFile, stream: Stream) -> bool:
-        if not copies.is_unique(file, min(file.length(), stream.length)):
+        is_compared = stream in self._assignments.file_of
+        if not copies.is_proven(file, stream, is_compared=is_compared):
             return False
         if file.compression or not file.name.is_matched:
             return True
@@ -129,6 +132,7 @@ class Newcomers:
         offset = max(offset, self._first_use.first_offset(file))
         stream = Stream(file.name.label, start, head.decode("latin-1"), offset)
         stream.fields = fields_of(stream.label)
+        stream.first_mtime_ns = file.mtime_ns
         stream.is_moved = not file.name.is_matched
         stream.is_history = self._first_use.is_backlog(file)
         stream.backlog_end = None if stream.is_history else 0

@@ -7,6 +7,7 @@ import json
 import secrets
 import sqlite3
 import threading
+import zlib
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -36,9 +37,9 @@ class State:
         self._lock = threading.Lock()
         self._changes: dict[str, Any] = {}
         self._needs_checkpoint = True  # what a start saves, such as the first use of a pattern, must be on disk
-        self._db, self._saved = _open_sqlite(folder, lock_s)
+        self._db, self._saved, self._row_checksums = _open_sqlite(folder, lock_s)
         try:
-            self._recent = RecentChanges(folder / "state.recent", self.load("seed", 0))
+            self._recent = RecentChanges(folder / "state.recent", _seed(self._row_checksums))
             recent_values = _replayed(self._recent.read())
         except OSError as error:
             self._db.close()
@@ -109,19 +110,24 @@ class State:
         return True
 
     def _checkpoint(self, texts: dict[str, str]) -> None:
-        seed = secrets.randbits(32)
+        texts = texts | {"salt": str(secrets.randbits(32))}  # the seed changes even if no value does
         with self._db:
-            for name, text in (texts | {"seed": str(seed)}).items():
+            for name, text in texts.items():
                 if text == "null":
                     self._db.execute("DELETE FROM state WHERE name = ?", (name,))
                 else:
                     self._db.execute("REPLACE INTO state VALUES (?, ?)", (name, text))
         self._not_in_sqlite, self._needs_checkpoint = {}, False
-        self._recent.clear(seed)
+        for name, text in texts.items():
+            if text == "null":
+                self._row_checksums.pop(name, None)
+            else:
+                self._row_checksums[name] = zlib.crc32(text.encode())
+        self._recent.clear(_seed(self._row_checksums))
 
 
-def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any]]:
-    """The locked database and its values."""
+def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[str, Any], dict[str, int]]:
+    """The locked database, its values, and the checksums of their JSON."""
     path = folder / "state.sqlite"
     try:
         folder.mkdir(0o700, parents=True, exist_ok=True)
@@ -134,7 +140,8 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;"
             "CREATE TABLE IF NOT EXISTS state (name TEXT PRIMARY KEY, value TEXT)"
         )
-        values = {name: json.loads(value) for name, value in db.execute("SELECT * FROM state")}
+        texts = dict(db.execute("SELECT * FROM state"))
+        values = {name: json.loads(text) for name, text in texts.items()}
     except (sqlite3.Error, ValueError) as error:
         db.close()
         if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_BUSY:
@@ -143,7 +150,12 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     if values.pop("version", VERSION) != VERSION:
         db.close()
         raise StateError(f"{path} was written by a newer release; upgrade this collector")
-    return db, values
+    return db, values, {name: zlib.crc32(text.encode()) for name, text in texts.items()}
+
+
+def _seed(row_checksums: dict[str, int]) -> int:
+    """Recent changes hold only for the rows on which they were made. Release 0.4.0 may have changed these since."""
+    return sum(row_checksums.values()) % 2**32
 
 
 def _replayed(entries: list[bytes]) -> dict[str, Any]:

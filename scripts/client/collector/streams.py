@@ -5,7 +5,7 @@ import zlib
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from .content import SAMPLE_BYTES, OpenFile
+from .content import COMPARED_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile, prefix_bytes
 
 RECENT_MARKS = 4
 
@@ -41,12 +41,16 @@ class Stream:
     Attributes:
         label: the path that its records get.
         start, head: the offset of its first text, and a sample of that in Latin-1.
+        pieces: the rest of `OpenFile.prefix`.
+        digest: a mark of all its bytes up to COMPARED_BYTES.
         offset: all bytes before it are stored.
         length: the bytes that it had when it was last seen.
         marks: samples of the bytes that were seen: at each power of two, and the latest ones.
         pattern: decides its topic and its further fields.
         path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
         is_moved: it has left the file or the name at which it was written.
+        is_copied: its file is a copy, which was complete when the stream moved there.
+        first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
         gone_at: when the search for its file was given up, in seconds since 1970; else 0.
@@ -64,12 +68,16 @@ class Stream:
     fields: dict[str, str] = field(default_factory=dict)
     length: int = 0
     marks: list[Mark] = field(default_factory=list)
+    pieces: str = ""
+    digest: Mark = Mark(0, 0, 0)  # noqa: RUF009 (immutable)
+    first_mtime_ns: int = 0
     pattern: str = ""
     path: str = ""
     identity: list[int] = field(default_factory=list)
     version: list[int] = field(default_factory=list)
     is_compressed: bool = False
     is_moved: bool = False
+    is_copied: bool = False
     is_refused: bool = False
     is_finished: bool = False
     gone_at: float = 0.0
@@ -84,6 +92,10 @@ class Stream:
         return self.version[1]
 
     @property
+    def prefix(self) -> str:
+        return self.head + self.pieces
+
+    @property
     def unsent_bytes(self) -> int:
         return 0 if self.is_refused else max(0, self.length - self.offset)
 
@@ -92,7 +104,10 @@ class Stream:
         length = file.length()
         if length < self.length:
             return False
-        head = file.head()[1].decode("latin-1") if len(self.head) < SAMPLE_BYTES else self.head
+        if self.is_copied and not file.name.is_matched:  # such as an archive to which the next log is appended
+            return self.is_still_in(file)
+        prefix = file.prefix() if prefix_bytes(self.prefix) < PREFIX_BYTES else self.prefix
+        digest = self._digest_of(file, length)
         powers = (1 << bits for bits in range(max(self.length, SAMPLE_BYTES).bit_length(), length.bit_length()))
         ends = sorted({*powers, length}) if length > self.length else []
         new_marks = _marks_of(file, ends)
@@ -100,7 +115,8 @@ class Stream:
         if len(new_marks) < len(ends) or not self.is_still_in(file):
             return False
         self.length = length
-        self.head = max(self.head, head, key=len)
+        self._set_prefix(max(self.prefix, prefix, key=len))
+        self.digest = digest
         marks = self.marks + new_marks
         older = [mark for mark in marks[:-RECENT_MARKS] if mark.end.bit_count() == 1]
         self.marks = older + marks[-RECENT_MARKS:]
@@ -109,22 +125,27 @@ class Stream:
     def shorten_to(self, file: OpenFile) -> None:
         """Forget the last bytes, which a copy lacks."""
         self.length = file.length()
-        self.head = self.head[: self.length - self.start]
+        self._set_prefix(file.prefix())
+        self.digest = Mark(0, 0, 0)  # `grow_with` computes it again
         self.marks = [mark for mark in self.marks if mark.end < self.length] + _marks_of(file, [self.length])
 
     def starts_like(self, file: OpenFile) -> bool:
-        start, head = file.head()
-        own_head = self.head.encode("latin-1")
-        return start == self.start and bool(head) and (head.startswith(own_head) or own_head.startswith(head))
+        prefix = file.prefix()
+        agrees = prefix.startswith(self.prefix) or self.prefix.startswith(prefix)
+        return bool(prefix) and agrees and file.head()[0] == self.start
 
     def agrees_with(self, file: OpenFile) -> bool:
         """True if a file has the content of this stream, as far as both reach."""
         return self.starts_like(file) and _has_marks(file, [mark for mark in self.marks if mark.end <= file.length()])
 
+    def is_all_in(self, file: OpenFile) -> bool:
+        """True if a file has all that is known of this stream."""
+        return file.length() >= self.length and self.agrees_with(file) and _has_marks(file, [self.digest])
+
     def sampled_length(self, file: OpenFile) -> int:
         """How far `agrees_with` compares a file. The bytes after the last sample that it reaches may differ."""
-        head_end = min(self.start + len(self.head), file.length())
-        return max([head_end, *(mark.end for mark in self.marks if mark.end <= file.length())])
+        prefix_end = self.start + prefix_bytes(min(self.prefix, file.prefix(), key=len))
+        return max([prefix_end, *(mark.end for mark in self.marks if mark.end <= file.length())])
 
     def is_archived_in(self, file: OpenFile) -> bool:
         """True if its own compressed file is unchanged, which spares a start from decompressing every archive."""
@@ -134,6 +155,13 @@ class Stream:
         """False if its own file was truncated or overwritten. It reads the disk, so it vouches for earlier reads."""
         head = self.head.encode("latin-1")
         return file.read(self.start, len(head)) == head and _has_marks(file, self.marks[-RECENT_MARKS:])
+
+    def _set_prefix(self, prefix: str) -> None:
+        self.head, self.pieces = prefix[:SAMPLE_BYTES], prefix[SAMPLE_BYTES:]
+
+    def _digest_of(self, file: OpenFile, length: int) -> Mark:
+        added = file.read(self.digest.end, max(0, min(length, COMPARED_BYTES) - self.digest.end))
+        return Mark(0, self.digest.end + len(added), zlib.crc32(added, self.digest.checksum))
 
 
 def _marks_of(file: OpenFile, ends: list[int]) -> list[Mark]:

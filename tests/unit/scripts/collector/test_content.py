@@ -42,13 +42,20 @@ def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, r
     assert [] == machine.reports()
 
 
-@pytest.mark.parametrize(("later", "expected", "doubts"), [("app-2.log", [0, 1, 2], 0), ("other", [0, 2], 1)])
-def test_a_second_unseen_rotation_to_an_unlisted_name_is_stored_or_named(machine, later, expected, doubts):
+@pytest.mark.parametrize(
+    ("first", "later", "expected", "doubts"),
+    [
+        ("app-1.log", "app-2.log", [0, 1, 2], 0),
+        ("app-1.log", "app2-1.log", [0, 2], 0),
+        ("kept", "other", [0, 2], 1),
+    ],
+)
+def test_a_second_unseen_rotation_to_an_unlisted_name_is_stored_or_named(machine, first, later, expected, doubts):
     path = machine.write(lines(0))
     machine.start("app.log")
     machine.run(2)
     machine.kill()
-    path.rename(machine.logs / "app-1.log")
+    path.rename(machine.logs / first)
     machine.write(lines(1), later)
     machine.write(lines(2))
     machine.start("app.log")
@@ -175,5 +182,80 @@ def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
             catalog.save(Stream("label", 0, head, 0))
 
     for head in heads:
-        file = SimpleNamespace(head=lambda head=head: (0, head.encode("latin-1")))
+        file = SimpleNamespace(head=lambda: (0, b""), prefix=lambda head=head: head)
         assert Counter(stream for stream in catalog if stream.starts_like(file)) == Counter(catalog.starting_like(file))
+
+
+BUILT = "built 2025-03-01T10:11:12.345Z\n"
+SAME_SECOND = "".join(f"2025/11/24 08:00:00 [notice] worker {number} starts\n" for number in range(10))
+RESULT = "".join(f"row {number} of 2025-03-01 10:11:{number % 60:02}\n" for number in range(400))
+
+
+@pytest.mark.parametrize("is_first_gone", [False, True])
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [(BUILT, BUILT), (SAME_SECOND, SAME_SECOND), (RESULT, RESULT.replace("row 170", "bad 170"))],
+    ids=["a time in a banner", "replicas", "a difference between the samples"],
+)
+def test_a_time_that_two_programs_print_does_not_make_a_copy(machine, first, second, is_first_gone):
+    path = machine.write(first, "a.log")
+    machine.start()
+    machine.run(2)
+    if is_first_gone:
+        path.unlink()
+        machine.run(4)
+    os.utime(machine.write(second, "b.log"), (2e9, 2e9))
+    machine.run(3, 40)
+
+    assert sorted((first + second).splitlines()) == sorted("\n".join(machine.texts()).splitlines())
+
+
+def test_an_unlisted_log_with_the_same_first_line_is_not_collected(machine):
+    machine.write(lines(0, 1), "debug.txt")
+    path = machine.write(lines(0))
+    machine.start()
+    machine.run(2)
+    path.write_text("")
+    machine.run(3)
+
+    assert [0] == stored_numbers(machine)
+
+
+def test_an_archive_to_which_each_log_is_appended_repeats_nothing(machine):
+    machine.start()
+    for number in range(3):
+        path = machine.write(lines(number))
+        machine.run(2)
+        machine.write(path.read_bytes(), "app.all")
+        path.write_text("")
+        machine.run(2)
+
+    assert [0, 1, 2] == stored_numbers(machine)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_archive_that_lacks_the_last_line_of_a_log_without_times_is_a_copy(machine, restarts):
+    texts = [f"step {number:03} is done" for number in range(100)]
+    path = machine.write("\n".join([*texts, ""]))
+    machine.start()
+    machine.run(2)
+    machine.write(gzip.compress(path.read_bytes()[: -len(texts[-1]) - 1]), "app.log.1.gz")
+    path.unlink()
+    machine.run(4)
+    if restarts:
+        machine.start()
+    machine.run(3, 40)
+
+    assert (texts, []) == (machine.texts(), machine.reports())
+
+
+def test_a_log_that_was_rotated_unseen_into_the_old_folder_is_stored(machine):
+    machine.write("")
+    machine.start()
+    machine.run(1)
+    time.sleep(0.02)  # the clock of file systems lags by a tick
+    machine.write(lines(0), "old/app.log.1")
+    machine.write(lines(1), "old/other.log.1")
+    machine.run(3)
+
+    assert [0] == stored_numbers(machine)

@@ -139,3 +139,15 @@ def test_by_default_a_full_disk_gets_back_the_space_of_unsent_files(machine, mon
     machine.run(1)
 
     assert [] == held_files(machine)
+
+
+def test_recent_changes_do_not_undo_what_0_4_0_has_saved_since(tmp_path):
+    with closing(State(tmp_path)) as saved:
+        for value in range(2):
+            saved.set("value", value)
+            saved.commit()
+    with closing(sqlite3.connect(tmp_path / "state.sqlite")) as db, db:
+        db.execute("UPDATE state SET value = '2' WHERE name = 'value'")
+
+    with closing(State(tmp_path)) as saved:
+        assert 2 == saved.load("value")

@@ -186,13 +186,16 @@ def test_a_file_from_before_another_is_not_its_copy(machine):
 
 
 def test_a_backup_is_not_stored(machine):
-    path = machine.write("a\nb\n")
+    """Its lines have no times, so its name decides."""
+    texts = [f"step {number:03} is done" for number in range(100)]
+    path = machine.write("\n".join([*texts[:-1], ""]))
     machine.start("*")
+    machine.run(1)
     machine.write(path.read_bytes(), "app.log.bak")
-    machine.write("c\n")
-    machine.run()
+    machine.write(f"{texts[-1]}\n")
+    machine.run(4, 60)
 
-    assert list("abc") == machine.texts()
+    assert texts == machine.texts()
 
 
 def test_a_quiet_file_with_a_rotated_name_is_followed_in_a_busy_folder(machine):

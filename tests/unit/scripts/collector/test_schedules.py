@@ -23,7 +23,8 @@ def run_schedule(machine, chance, banners, *, destroy=None):
     """Return how often each line was written. Sometimes `destroy` is called with a log."""
     banner = chance.choice(banners)
     logs = [Log(machine.logs / name, chance, suffix=".log", banner=banner) for name in ("a.log", "b.log")]
-    pattern, written = chance.choice(["*.log", "*"]), []
+    pattern, written = chance.choice(["*.log", "*.log*"]), []
+    machine.write("\n".join([*banner, "a neighbour that nobody asked for\n"]), "private.txt")
     machine.start(pattern)
     machine.run(1)
     for _ in range(250):
