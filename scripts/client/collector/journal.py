@@ -28,6 +28,7 @@ BLOCKED_S = 5.0  # then journalctl is ended: only a new one reveals that entries
 RESTART_S = 2.0
 PAUSE_S = 1.0  # without a new entry, after which a stack trace is complete
 LEFT_SHARE = 0.9  # of a batch; left entries that need more are stored as they are
+FEW_ENTRIES = 8  # in a batch; then it is worth the time to sort their fields
 
 _FIELDS = {SERVICE: "journal"}
 _BOOTS = "boots"  # a key in the position of a batch; the other keys are folders
@@ -117,6 +118,14 @@ def _load_progress(state: State, cursors: dict[str, str], now_us: int) -> dict[s
             known[folder].start = list(Start(cursor=cursor))
             known[folder].old_cursor = cursor
     return known
+
+
+def _with_sorted_fields(entry: bytes) -> bytes:
+    """The fields come in a random order. In a fixed one, the state compresses an entry better against the last."""
+    try:
+        return json.dumps(json.loads(entry), sort_keys=True, ensure_ascii=False, separators=(",", ":")).encode()
+    except ValueError:
+        return entry
 
 
 def _by_folder(batch: Batch) -> dict[str, Any]:
@@ -262,6 +271,8 @@ class Journal(QueuedSource[Position]):
         return not self._options or bool(self._thread and not self._thread.is_alive())
 
     def _batch(self, entries: list[tuple[bytes, Position]], most_bytes: int) -> Batch:
+        if len(entries) <= FEW_ENTRIES:
+            entries = [(_with_sorted_fields(entry), position) for entry, position in entries]
         first, position = entries[0]
         if len(first) > most_bytes:
             self._reports.loss(

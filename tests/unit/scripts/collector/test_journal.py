@@ -212,6 +212,12 @@ def test_a_trace_that_is_larger_than_a_batch_is_split(machine, monkeypatch):
     assert [FRAME] * 40 == "\n".join(machine.texts()).split("\n")
 
 
+def test_the_fields_of_a_slow_journal_have_one_order(machine):
+    """That keeps the writes to the state small."""
+    assert collect(machine, [{"MESSAGE": "a", "B": "2", "A": "1"}], requests=4)
+    assert ["A", "B"] == [name for name in machine.messages()[0]["fields"] if name in ("A", "B")]
+
+
 def test_a_folder_without_a_journal_is_reported(machine):
     collect(machine, [], requests=4)
 
