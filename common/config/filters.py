@@ -39,12 +39,14 @@ def _check_name(name: str) -> None:
         raise ValueError("this name is derived from other fields; name those, such as host")
     if name.lower() in ("msg", "message"):
         raise ValueError("the text of a record is no field; use mask_patterns, or a longer name such as error.message")
+    if name.startswith(("*.", ".*")) or name.endswith(".*"):
+        raise ValueError("write password or *password*, without the dot: a name applies at any depth and to members")
     has_letters = all(re.search(r"[^\W_]", part) for part in name.split("."))
     if not has_letters or name != name.strip() or len(name) > NAME_CHARACTERS or name.count("*") > MOST_STARS:
         raise ValueError("it must be the name of a field, with at most two stars, such as user.email or *token*")
     if name.endswith(":") or re.search(r"""["']""", name):
         raise ValueError('it must be the name alone, without quotes or a colon, as in ["password"]')
-    if re.search(r"[,=\\^$|()\[\]]", name):
+    if name.startswith("/") or re.search(r"[,=\\^$|?()\[\]]", name):
         raise ValueError('it must be one name, as in ["password", "token"]; put expressions into mask_patterns')
 
 
@@ -52,12 +54,18 @@ def _check_pattern(pattern: str) -> None:
     example = "Example: 'Bearer (?P<value>[A-Za-z0-9._-]+)'"
     if "\b" in pattern:
         raise ValueError("in double quotes, TOML reads \\b as a backspace; write the expression in single quotes")
+    if re.search(r"(?<!\\)\\\\[dswDSW][{+*]", pattern):
+        raise ValueError(f"in single quotes, write each backslash once, as in '\\d+'. {example}")
+    if re.fullmatch(r"/.+/(?:g|i|gi|ig|gm)", pattern):
+        raise ValueError(f"write the expression without slashes around it, and (?i) at its start for /i. {example}")
+    if re.search(r"(?<!\\)\(\?<?[=!]", pattern):
+        raise ValueError(f"RE2 cannot look ahead or behind; put what is to be masked into the group value. {example}")
     try:
         expression = compiled(pattern, captures=True)
     except ValueError as error:
         raise ValueError(f"RE2 does not accept this regular expression ({error}). {example}") from error
     if expression.programsize > PATTERN_INSTRUCTIONS:
-        raise ValueError("this regular expression is too large; write + instead of a long repetition such as {1,999}")
+        raise ValueError(r"this regular expression is too large; write + instead of {1,999}, and \S instead of \p{L}")
     matches = [expression.search(text) for text in ("", *ORDINARY_TEXTS)]
     if any(match and not match[0] for match in matches):
         raise ValueError(f"this regular expression matches the empty text. {example}")
