@@ -12,6 +12,7 @@ from facade.ingest.turns import checkpoint
 WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
 FEW_VALUES = 100  # up to this number, a search for each value is faster than a look-up at each position
 MOST_LENGTHS = 64  # of the values with one head; if they have more, the head is taken for the longest of them
+COMPARED_CHARACTERS = 256  # of a value in such a look-up, which would else take quadratic time for a long one
 POSITIONS_PER_CHECKPOINT = 1_024
 
 # Innocent text has these by chance, as it has single characters and small numbers.
@@ -19,8 +20,9 @@ _COMMON_WORDS = frozenset(("true", "false", "null", "none", "nil", "warning", MA
 _SMALL_NUMBER = lazy_regex(r"\d\d")
 _WORD_START = lazy_regex(r"(?<![^\W_])(?<!\d[-.:/])")  # 100 is no word of 10.0.0.100, and 2026 none of a date
 _WORD_END = lazy_regex(r"(?![^\W_]|[-.:/]\d)")
+# A cell of CSV or TSV that is one word, with or without quotes.
 _CELL = lazy_regex(r'(?:\A|(?<=[,;|\t]))[ "]*+(?P<value>[^\s,;|"]++)[ "]*+(?=[,;|\t]|\Z)')
-_BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')
+_BEFORE_MEMBER = lazy_regex(r'(?<!\\)": ?\Z')  # the end of a name in JSON
 
 
 class Copies:
@@ -34,10 +36,15 @@ class Copies:
         spellings = {spelling for value in set(found) for spelling in _spellings(value) if spelling.strip()}
         self.values = {spelling for spelling in spellings if not _is_common(spelling)}
         self._common = spellings - self.values
-        self._lengths: dict[str, set[int]] = {}  # by the head of a value, which is its first WORD_CHARACTERS
+        # For many values: the head of each is its first WORD_CHARACTERS, and its part is its first COMPARED_CHARACTERS.
+        self._lengths: dict[str, set[int]] = {}  # of the parts with each head
+        self._longest_by_head: dict[str, int] = {}  # the length of the longest value
+        self._longest_by_part: dict[str, int] = {}
         if len(self.values) > FEW_VALUES:
-            for value in self.values:
-                self._lengths.setdefault(value[:WORD_CHARACTERS], set()).add(len(value))
+            for value in sorted(self.values, key=len):
+                head, part = value[:WORD_CHARACTERS], value[:COMPARED_CHARACTERS]
+                self._lengths.setdefault(head, set()).add(len(part))
+                self._longest_by_head[head] = self._longest_by_part[part] = len(value)
         self._head_lengths = set(map(len, self._lengths))
 
     def edits(self, text: str, depth: int = 0) -> list[Edit]:
@@ -61,22 +68,23 @@ class Copies:
             for value in filter(text.__contains__, self.values):
                 yield from ((start, start + len(value)) for start in places(value, text))
             return
-        end = 0  # of the previous copy
+        compared = 0  # the end of the part of the previous copy
         for start in range(len(text)):
-            if start >= end:
+            if start >= compared:
                 heads = {text[start : start + length] for length in self._head_lengths} & self._lengths.keys()
-                if length := max((self._longest_at(text, start, self._lengths[head]) for head in heads), default=0):
-                    end = start + length
-                    yield start, end
+                if length := max((self._longest_at(text, start, head) for head in heads), default=0):
+                    compared = start + min(length, COMPARED_CHARACTERS)
+                    yield start, min(start + length, len(text))
             if not (start + 1) % POSITIONS_PER_CHECKPOINT:
                 checkpoint()
 
-    def _longest_at(self, text: str, start: int, lengths: set[int]) -> int:
-        """The length of the longest copy at a position; 0 if there is none."""
-        if len(lengths) > MOST_LENGTHS:
-            return min(max(lengths), len(text) - start)
-        texts = (text[start : start + length] for length in lengths)
-        return max((len(value) for value in texts if value in self.values and _is_copy(value, text, start)), default=0)
+    def _longest_at(self, text: str, start: int, head: str) -> int:
+        """The length of the longest value whose part is at a position that has a head; 0 if there is none."""
+        if len(self._lengths[head]) > MOST_LENGTHS:
+            return self._longest_by_head[head]
+        parts = (text[start : start + length] for length in self._lengths[head])
+        copies = (part for part in parts if part in self._longest_by_part and _is_copy(part, text, start))
+        return max((self._longest_by_part[part] for part in copies), default=0)
 
 
 def places(value: str, text: str) -> Iterator[int]:

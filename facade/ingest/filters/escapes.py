@@ -12,7 +12,9 @@ from common.regex import lazy_regex
 MOST_LAYERS = 12  # a shipper's JSON around Docker's, an application's and a URL in a URL are six
 
 _SIMPLE = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
+# One character as escaped bytes of UTF-8, or else one byte. {0} stands before each byte, and a dot is a hex digit.
 _UTF_8 = "{0}(?i:[cd].{0}[89ab].|e.(?:{0}[89ab].){{2}}|f.(?:{0}[89ab].){{3}}|..)".replace(".", "[0-9a-f]")
+_SURROGATE_PAIR = r"\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})"
 
 
 class Escaping(NamedTuple):
@@ -49,10 +51,7 @@ def _of_backslash(escape: Match[str]) -> str:
 COLOURS = Escaping(colours.ESCAPE, colours.CODE, lambda _: "")
 BACKSLASHES = Escaping(  # of JSON, logfmt, Python and nginx
     "\\",
-    lazy_regex(
-        r"""\\[ntrbf"'/\\]|\\u(?i:d[89ab][0-9a-f]{2})\\u(?i:d[c-f][0-9a-f]{2})|\\u[0-9a-fA-F]{4}|"""
-        + _UTF_8.format(r"(?-i:\\x)")
-    ),
+    lazy_regex("|".join((r"""\\[ntrbf"'/\\]""", _SURROGATE_PAIR, r"\\u[0-9a-fA-F]{4}", _UTF_8.format(r"(?-i:\\x)")))),
     _of_backslash,
     '\\"',
 )

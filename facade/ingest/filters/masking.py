@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from common.formats.plain import LINE_CHARACTERS
 from common.formats.values import unique
+from common.protocol.search import NAME_CHARACTERS
 from common.protocol.spellings import as_sent
 from common.query.text import SPELLINGS
 from facade.ingest.fields import json_of
@@ -151,6 +152,7 @@ class _Search:
         self._found: list[str] = []
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
         self._of_texts: dict[str, list[Edit]] = {}  # the results of `_all_edits`
+        self._of_pairs = {field for members in objects for field in _values_of_pairs(masks, members)}
         for members in objects:
             for name, value in _paced(leaves_of(members)):
                 self._edits_of_field(name, value)
@@ -196,7 +198,7 @@ class _Search:
         masks, text = self._masks, _as_text(value)
         if (name, text) in self._edits:
             return self._edits[name, text]
-        if not text or not (masks.names.has(name) or masks.match_member(name, value)):
+        if not text or not (masks.names.has(name) or name in self._of_pairs or masks.match_member(name, value)):
             return self._edits_of(name, text)
         self._found.append(text)
         if text.startswith(("[", "{")):
@@ -223,6 +225,15 @@ class _Search:
                 line = text[:LINE_CHARACTERS]
                 lines.append((list(readings(line)), list(readings(_blanked(line, edits))), edits))
         return lines
+
+
+def _values_of_pairs(masks: Masks, members: Mapping[str, Any]) -> Iterator[str]:
+    """The fields that another field gives a masked name, such as `h.value` beside `h.name=password`."""
+    for field, value in _paced(leaves_of(members)):
+        parent, dot, last = field.rpartition(".")
+        is_name = last.lower() in ("name", "key") and isinstance(value, str) and len(value) <= NAME_CHARACTERS
+        if is_name and masks.names.has(value):
+            yield from (f"{parent}{dot}{sibling}" for sibling in ("value", "Value"))
 
 
 def _blanked(text: str, edits: Iterable[Edit]) -> str:

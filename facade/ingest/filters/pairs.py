@@ -1,6 +1,9 @@
 """Finds the values of some names in a text of any syntax: `name=value`, `name: value`, `--name value`, `<name>value`.
 
-Where a value ends is a guess. In doubt it is too long, because a part of a secret must not remain.
+`Names` finds a name with its sign, and `_value_after` decides where its value starts and ends. That end is a guess. In
+doubt the value is too long, because a part of a secret must not remain.
+
+Repetitions are possessive (`*+`, `++`), atomic (`(?>...)`) or bounded, so that no text takes quadratic time.
 """
 
 import re
@@ -12,34 +15,70 @@ from common.regex import lazy_regex
 SCHEME = lazy_regex(r"(?i:bearer|basic|digest|token|negotiate|ntlm|apikey)[ +]++")  # before the credentials in a header
 
 _CLOSERS = ",;)]}\"'\\"  # at the end of an unquoted value, they belong to the text around it
-_PAIR = r"[\w.-]{1,64}=[^\s=]"
-_SIGN = r"[ \t]*+(?:=>|:=|[!=]={1,2}(?=[ \"'])|=|:(?!:))[ \t]*+"
+_PREFIX_CHARACTERS = 200  # before a value, in which _SOURCE_OF_LINE is searched
+
+# Parts of the expressions below.
+_QUOTE = "[\"']"
+_KEY = r"[\w.-]{1,64}"  # any name, masked or not
+_PAIR = rf"{_KEY}=[^\s=]"
+_COMPARISON = r"[!=]={1,2}(?=[ \"'])"  # in `a==b`, the second sign may be a part of the value
+_SIGN = rf"[ \t]*+(?:=>|->(?= )|:=|{_COMPARISON}|=|:(?!:))[ \t]*+"
+
+# What may stand between the sign and the value.
+_LEAD_IN = lazy_regex(
+    r"""(?:[\w.]{1,64}+\(){1,3}(?=b?["'].{0,256}?["'][,)])  # Some("x"), SecretStr('x')
+    | \[\]\w++(?=\{)              # []string{"x"} of Go
+    | string\(\d++\)[ ](?=")      # string(1) "x" of PHP
+    | rejected[ ]value[ ](?=\[)   # field 'password': rejected value [x] of Spring
+    | (?<=\)=)\(                  # Key (password)=(x) of Postgres
+    """,
+    re.VERBOSE,
+)
+
+# The kinds of values. Each matches from the start of a value to its end.
 _QUOTED = lazy_regex(
     r"""[buNE]?(?P<quote>["'`])  # the letters are prefixes of Python and SQL
     (?P<value>(?>(?:
-        [^"'`\\]++ | \\.? | (?!(?P=quote)).
-        | (?P=quote){2}(?![\s,;)\]}]|\Z)  # doubled, as in SQL; but not the end of two nested strings
-        | (?P=quote)\w  # a quote that the program has not escaped
+        [^"'`\\]++
+        | \\.?                                # an escape
+        | (?!(?P=quote)).                     # another kind of quote
+        | (?P=quote){2}(?![\s,;)\]}]|\Z)      # doubled, as in SQL; but not the end of two nested strings
+        | (?P=quote)\w                        # a quote that the program has not escaped
     )*))""",
     re.DOTALL | re.VERBOSE,
 )
-_BRACKET = lazy_regex(r"""[\[{]|[\]}]|"(?>(?:[^"\\]++|\\.)*)"?""", re.DOTALL)
-_WORD = lazy_regex(  # it ends before the next pair of a URL or a list, or the next string of JSON
-    rf"""(?:{SCHEME.pattern})?(?>(?:(?![&,;][\w.%\[\]-]{{1,64}}=|\\{{0,8}}",\\{{0,8}}")\S)*)"""
-)
-_ATTRIBUTE = lazy_regex(r"[^=\r\n]{1,256}?(?=, [\w.-]{1,64}=|[)\]}](?![^\s,]))")  # in `User(a=some words, b=1)`
-_MEMBER = lazy_regex(r"[^\s,\]}]*+")  # after a quoted name
-# After `name: `, a value may have blanks. A pair after a comma or a semicolon is a part of it, as in a cookie.
+_NEXT_PARAMETER = r"(?:&amp;|[&,;])[\w.%\[\]-]{1,64}="  # `&next=`
+_NEXT_STRING = r'\\{0,8}",\\{0,8}"'  # `","` of JSON, at any depth of escapes
+_WORD = lazy_regex(rf"(?:{SCHEME.pattern})?(?>(?:(?!{_NEXT_PARAMETER}|{_NEXT_STRING})\S)*)")  # `password=x`
+_ATTRIBUTE = lazy_regex(rf"[^=\r\n]{{1,256}}?(?=, {_KEY}(?:=| ->)|[)\]}}](?![^\s,]))")  # `User(password=x y, n=1)`
+_MEMBER = lazy_regex(r"[^\s,\]}]*+")  # `{'password': 123}`
+# A pair after a comma or a semicolon does not end a phrase, because a cookie consists of such pairs.
 _END_OF_PHRASE = rf"[,;]? [\w-]{{1,64}}: |(?<![,;]) {_PAIR}"
-_PHRASE = lazy_regex(rf"(?>(?:(?!{_END_OF_PHRASE})[^\r\n])*)")
-_PHRASE_IN_QUOTES = lazy_regex(rf"(?>(?:(?!{_END_OF_PHRASE}|' )[^\r\n])*)")  # as in curl -H 'Name: value' URL
+_PHRASE = lazy_regex(rf"(?>(?:(?!{_END_OF_PHRASE})[^\r\n])*)")  # `password: x y`
+_PHRASE_IN_QUOTES = lazy_regex(rf"(?>(?:(?!{_END_OF_PHRASE}|' )[^\r\n])*)")  # `curl -H 'Password: x y' URL`
+_YAML_BLOCK = lazy_regex(r"[|>][-+]?(?:[\r\n]++[ \t][^\r\n]*+)++")  # `password: |` and the indented lines below it
+_ELEMENT = lazy_regex(r"<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<]*+", re.DOTALL)  # `<password>x y</password>`
+_FORM_PART = lazy_regex(r"(?>(?:(?!\r?\n--).)*)", re.DOTALL)  # up to the next boundary of a multipart body
 _FIRST_WORD = lazy_regex(r"[\w-]++ ++")
-_YAML_BLOCK = lazy_regex(r"[|>][-+]?(?:[\r\n]++[ \t][^\r\n]*+)++")
-_ELEMENT = lazy_regex(r"<!\[CDATA\[.*?(?:\]\]>|\Z)|[^<]*+", re.DOTALL)
+_BRACKET_OR_STRING = lazy_regex(
+    r"""[\[{] | [\]}]
+    | "(?>(?:[^"\\]++|\\.)*)"?
+    | (?<=[\[{ ,])'(?>(?:[^'\\]++|\\.)*)'?  # elsewhere it is an apostrophe
+    """,
+    re.DOTALL | re.VERBOSE,
+)
+
+# What shows that a name has no value.
+_ESCAPED_QUOTE = lazy_regex(rf"\\{{1,8}}{_QUOTE}|\\{{9}}")
 _NEXT_PAIR = lazy_regex(_PAIR)
-# The source of a line looks like a name: `TIME HOST program[pid]: ` of syslog, and `[thread] a.Class : ` of Spring.
-_SOURCE_OF_LINE = lazy_regex(r"(?::\d\d\S*+ \S++ [\w./-]++\[\d{2,}\]|\] (?:\w++\.)++[A-Z]\w*+ ++): ++\Z")
-_PREFIX_CHARACTERS = 200  # of a line, in which that is searched
+_END_OF_STRING = lazy_regex(rf'"(?: {_PAIR}|\Z)')
+_EXCEPTION = lazy_regex(r"[A-Z]\w*(?:Exception|Error): ")
+_SOURCE_OF_LINE = lazy_regex(
+    r"""(?: :\d\d\S*+[ ]\S++[ ][\w./-]++\[\d{2,}\]  # `04:00:00 web token-service[12]` of syslog
+    | \][ ](?:\w++\.)++[A-Z]\w*+[ ]++               # `[main] a.TokenService ` of Spring
+    ):[ ]++\Z""",
+    re.VERBOSE,
+)
 
 
 def name_expression(name: str) -> str:
@@ -55,21 +94,8 @@ class Names:
         choices = "|".join(map(name_expression, names)) or "(?!)"
         name = rf"(?:{choices})(?:_\d++|_extracted){{0,8}}"  # we add these suffixes to a repeated name
         self._in_path = re.compile(rf"(?:\A|[.\[]){name}(?:\Z|[.\[\]])", re.IGNORECASE)
-        in_text = (
-            rf"""{name}(?:\[\d*+\]|\])?(?P<quote>["'`])?(?P<sign>{_SIGN})""",
-            rf"--{name}[ \t]++(?!-)",
-            rf"""{name} (?=["'][^\s,)\]}}])""",  # PASSWORD 'x' of SQL
-            rf"(?<=[<:]){name}(?P<element>(?: [\w:-]++=\"[^\"<>]*+\")*+>)",
-        )
-        self._in_text = re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(in_text)})", re.IGNORECASE)
-        # Here a name is a string itself. A match begins before that string, and ends where the value begins.
-        in_list = (
-            rf"""[\[(]\s*+b?["']{name}["'],\s*+(?=b?(?:"[^"]*+"|'[^']*+')\s*+[\])])""",  # ("name", "value")
-            rf"""[\[,]\s*+["']{name}["'],\s*+(?=["']{SCHEME.pattern})""",  # [..., "name", "Bearer value", ...]
-            rf"""[\[,]\s*+["']--{name}["'],\s*+(?=["'][^-])""",  # ["--name", "value"]
-            rf"""[{{, ]["']?(?:name|key)["']?{_SIGN}["']{name}["'],?\s*+["']?value["']?{_SIGN}(?=["'])""",
-        )
-        self._in_list = re.compile("|".join(in_list), re.IGNORECASE)
+        self._in_text = _name_in_text(name)
+        self._in_list = _name_in_list(name)
         self._nested = [_nested(*name.split(".", 1)) for name in names if "." in name]
         self.has = lru_cache(maxsize=1_024)(self._has)
 
@@ -83,7 +109,8 @@ class Names:
         while name := self._in_text.search(text, position):
             start, end = _value_after(name, text)
             if start < end:
-                yield max(name.start() - bool(name["quote"] or name["element"]), 0), start, end
+                has_opener = name["quote"] or name["element"]  # a quote or `<`, which counts as a part of the name
+                yield max(name.start() - 1, 0) if has_opener else name.start(), start, end
             position = max(end, name.end())
         for name in self._in_list.finditer(text):
             if (quoted := _QUOTED.match(text, name.end())) and quoted["value"]:
@@ -97,35 +124,90 @@ class Names:
                     yield name.start(), opening + start, opening + end
 
 
+def _name_in_text(name: str) -> re.Pattern[str]:
+    """Matches a name at the start of a word, and what follows it up to its value."""
+    index = r"\[\d*+\]|\]|\)(?==\()"  # `password[0]`, `user[password]`, and `Key (password)=(x)` of Postgres
+    attributes = r'(?: [\w:-]++="[^"<>]*+")*+'
+    headers = r"(?:\r?\nContent-[^\r\n]*+){0,4}"
+    forms = (
+        rf"""{name}(?:{index})?(?P<quote>["'`]\]?)?(?P<sign>{_SIGN})""",  # password=x, env['password'] = x
+        rf"--{name}[ \t]++(?!-)",  # --password x
+        rf"{name} ++(?=(?-i:[EN])?{_QUOTE}[^\s,)\]}}])",  # PASSWORD 'x'
+        rf"(?<=[<:]){name}(?P<element>{attributes}>)",  # <password>x
+        rf'(?<=name="){name}(?P<form_part>"{headers}\r?\n\r?\n)',  # name="password", an empty line, and x
+    )
+    return re.compile(rf"(?<!\w)(?<!\w-)(?:{'|'.join(forms)})", re.IGNORECASE)
+
+
+def _name_in_list(name: str) -> re.Pattern[str]:
+    """Matches from before a name that is a string itself up to the string that is its value."""
+    quoted = f"{_QUOTE}{name}{_QUOTE}"
+    last_string = r"""b?(?:"[^"]*+"|'[^']*+')\s*+[\])]"""
+    credentials = rf"{SCHEME.pattern}|{_PAIR}"  # of the headers Authorization and Cookie
+    name_is = rf"{_QUOTE}?(?:name|key){_QUOTE}?{_SIGN}"
+    value_is = rf"{_QUOTE}?value{_QUOTE}?{_SIGN}"
+    forms = (
+        rf"[\[(]\s*+b?{quoted},\s*+(?={last_string})",  # ("password", "x")
+        rf"[\[,]\s*+{quoted},\s*+(?={_QUOTE}(?:{credentials}))",  # [..., "authorization", "Bearer x", ...]
+        rf"[\[,]\s*+{_QUOTE}--{name}{_QUOTE},\s*+(?={_QUOTE}[^-])",  # ["--password", "x"]
+        rf"[{{, ]{name_is}{quoted},?\s*+{value_is}(?={_QUOTE})",  # {"name": "password", "value": "x"}
+    )
+    return re.compile("|".join(forms), re.IGNORECASE)
+
+
 def _nested(parent: str, member: str) -> tuple[re.Pattern[str], Names]:
     """For an object that is not JSON, such as `'user': {'email': 'x'}`: what precedes its brace, and its names."""
-    return re.compile(rf"""(?<!\w){name_expression(parent)}["']?{_SIGN}(?=[\[{{])""", re.IGNORECASE), Names([member])
+    return re.compile(rf"(?<!\w){name_expression(parent)}{_QUOTE}?{_SIGN}(?=[\[{{])", re.IGNORECASE), Names([member])
 
 
 def _value_after(name: re.Match[str], text: str) -> tuple[int, int]:
-    start, sign = name.end(), name["sign"] or ""
+    """The start and the end of the value after a match of `_name_in_text`. They are equal if it has none."""
+    start = name.end()
     if name["element"]:
         return start, _end(_ELEMENT, text, start)
+    if name["form_part"]:
+        return start, _end(_FORM_PART, text, start)
+    if _has_no_value(name, text):
+        return start, start
+    start = _end(_LEAD_IN, text, start)
     if quoted := _QUOTED.match(text, start):
         return quoted.span("value")
-    is_escaped = text.startswith(('\\"', "\\'", "\\\\"), start) and text[start : start + 9].lstrip("\\")[:1] in "\"'"
-    if is_escaped:  # it is found in the decoded text
+    if _ESCAPED_QUOTE.match(text, start):  # the value is found after this layer of escapes is decoded
         return start, start
-    is_empty = sign.startswith("= ") and _NEXT_PAIR.match(text, start)
-    is_source = ":" in sign and _SOURCE_OF_LINE.search(text, max(start - _PREFIX_CHARACTERS, 0), start)
-    if is_empty or is_source:
-        return start, start
-    closed = _end_of_brackets(text, start) if text.startswith(("[", "{"), start) else start
+    return start, _end_of_unquoted(name, text, start)
+
+
+def _has_no_value(name: re.Match[str], text: str) -> bool:
+    """True if what follows a name is the rest of its line."""
+    start, sign = name.end(), name["sign"] or ""
     if name["quote"]:
-        return start, _end(_MEMBER, text, closed)
+        return False
+    if sign.startswith("= "):  # `password= user=ada`, `GET /?password= HTTP/1.1`
+        return bool(_NEXT_PAIR.match(text, start)) or text.startswith("HTTP/", start)
+    if ":" not in sign:
+        return False
+    return bool(
+        _END_OF_STRING.match(text, start)  # `msg="wrong password:" user=ada`
+        or _EXCEPTION.fullmatch(name[0])  # `InvalidPasswordException: too short`
+        or _SOURCE_OF_LINE.search(text, max(start - _PREFIX_CHARACTERS, 0), start)
+    )
+
+
+def _end_of_unquoted(name: re.Match[str], text: str, start: int) -> int:
+    sign = name["sign"] or ""
     before = text[max(name.start() - 2, 0) : name.start()]
+    # A list or an object is a part of the value, whatever it contains.
+    rest = _end_of_brackets(text, start) if text.startswith(("[", "{"), start) else start
+    if name["quote"]:
+        return _end(_MEMBER, text, rest)
     if sign.strip() == ":" and sign.endswith((" ", "\t")):
-        end = _end_of_phrase(name, text, closed, before)
+        end = _end_of_phrase(name, text, rest, before)
     else:
-        end = _end(_WORD, text, closed)
+        end = _end(_WORD, text, rest)
         if before.endswith((", ", "(", "{")):
-            end = max(end, _end(_ATTRIBUTE, text, closed))
-    return start, max(closed + len(text[closed:end].rstrip(_CLOSERS)), min(start + 1, end))
+            end = max(end, _end(_ATTRIBUTE, text, rest))
+    without_closers = rest + len(text[rest:end].rstrip(_CLOSERS))
+    return max(without_closers, min(start + 1, end))  # a value that consists of closers keeps its first character
 
 
 def _end_of_phrase(name: re.Match[str], text: str, start: int, before: str) -> int:
@@ -138,6 +220,7 @@ def _end_of_phrase(name: re.Match[str], text: str, start: int, before: str) -> i
 
 
 def _end(pattern: re.Pattern[str], text: str, start: int) -> int:
+    """The end of a match at `start`; without one, `start`."""
     match = pattern.match(text, start)
     return match.end() if match else start
 
@@ -145,8 +228,11 @@ def _end(pattern: re.Pattern[str], text: str, start: int) -> int:
 def _end_of_brackets(text: str, start: int) -> int:
     """The position after the bracket that closes the one at `start`, or else the end of the text."""
     depth = 0
-    for token in _BRACKET.finditer(text, start):
-        depth += (token[0] in "[{") - (token[0] in "]}")
+    for token in _BRACKET_OR_STRING.finditer(text, start):
+        if token[0] in ("[", "{"):
+            depth += 1
+        elif token[0] in ("]", "}"):
+            depth -= 1
         if not depth:
             return token.end()
     return len(text)

@@ -25,22 +25,44 @@ PATH_CHARACTERS = 256  # of the dotted name of a member; a masked name is shorte
 CACHED_CHARACTERS = 40  # names and short values repeat, and a call of RE2 takes microseconds
 
 _SURROGATE = lazy_regex("[\ud800-\udfff]")
-_JSON_START = lazy_regex(r'\{\s*+"|\[\s*+["{]|\A\[(?=[-\d\[])')
-_NAME_BEFORE = lazy_regex(r'([\w.-]++)"? ?[:=] ?\Z')
+_JSON_START = lazy_regex(
+    r"""\{\s*+"
+    | \[(?!"[\w.-]++"\][ ]?=)\s*+["{]  # but not the index of env["name"] = "x"
+    | \A\[(?=[-\d\[])                  # an array of numbers or arrays, as the value of a field
+    """,
+    re.VERBOSE,
+)
+_NAME_BEFORE = lazy_regex(r'([\w.-]++)"? ?[:=] ?\Z')  # `user=` of `user={"email": "x"}`
 _JSON_TOKEN = lazy_regex(
-    r'\s*+(?:"(?P<string>(?>(?:[^"\\]++|\\.?)*))(?:"\s*+(?P<colon>:)|"(?=\s*+(?:[,\]}]|\Z))|\Z)'
-    r'|(?P<open>[\[{])|(?P<close>[\]}])|,|(?P<scalar>[^\s,"\\\[\]{}]++))',
-    re.DOTALL,
+    r"""\s*+(?:
+        "(?P<string>(?>(?:[^"\\]++|\\.?)*))
+        (?: "\s*+(?P<colon>:)            # the string is a name,
+          | "(?=\s*+(?:[,\]}]|\Z))       # or a value,
+          | \Z                           # or truncated
+        )
+        | (?P<open>[\[{])
+        | (?P<close>\}|\](?![a-z]))      # []string of Go is no JSON
+        | ,
+        | (?P<scalar>[^\s,"\\\[\]{}]++)  # a number, true, false, null, or any other word
+    )""",
+    re.DOTALL | re.VERBOSE,
 )
 _NUMBER = lazy_regex(NUMBER)
-# The parts of an RE2 expression that have a `^` or a `$` without being anchors, or else an anchor.
+# Finds the anchors of an RE2 expression. It also matches what only resembles one, in order to skip that.
 _ANCHOR = lazy_regex(
-    r"(\\Q.*?(?:\\E|\Z)|\\[pP]\{[^}]*\}|\\[^Az]|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]])*\])|\\[Az]|[$^]", re.DOTALL
+    r"""(?P<no_anchor>
+        \\Q.*?(?:\\E|\Z)                         # literal text: \Q^\E
+        | \\[pP]\{[^}]*\}                        # a class of Unicode: \p{^Greek}
+        | \\[^Az]                                # an escape: \$
+        | \[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]])*\]  # a class: [^$[:^alpha:]]
+    )
+    | \\[Az] | [$^]""",
+    re.DOTALL | re.VERBOSE,
 )
 
 
 class Edit(NamedTuple):
-    """Replaces the characters from `start` to before `end`. They are recognised by the text from `origin` on."""
+    """Replaces the characters from `start` to before `end`. `origin` is the start of their name or their match."""
 
     start: int
     end: int
@@ -61,9 +83,10 @@ class Masks:
     def __init__(self, names: Sequence[str], patterns: Sequence[str]) -> None:
         self.names = Names(names)
         self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
-        self._of_members = [found for found in self._patterns if '"' in found.pattern and ":" in found.pattern]
-        # Without anchors, a pattern also matches where a value is only a part of the text.
-        clues = [_ANCHOR.sub(lambda part: part[1] or "(?:)", pattern) for pattern in patterns]
+        self._of_members = [regex for regex in self._patterns if '"' in regex.pattern and ":" in regex.pattern]
+        # A clue is an expression that every text with something to mask matches; see `may_match`. Without its anchors,
+        # a pattern also matches where a value is only a part of the text.
+        clues = [_ANCHOR.sub(lambda part: part["no_anchor"] or "(?:)", pattern) for pattern in patterns]
         clues += ['":'] if self._of_members else []  # the line may have had blanks that its decoded fields lack
         clues += [f"(?i){name_expression(name.rpartition('.')[2].strip('*'))}" for name in names]
         try:
@@ -182,7 +205,8 @@ class _JsonScan:
                     member = self._member(parents[-1], BACKSLASHES.decode(token["string"]), token.start("string") - 1)
             elif token["scalar"] not in (None, "null"):
                 self._search(token, "scalar", member)
-            if not (count := count + 1) % SLICE_ITEMS:
+            count += 1
+            if not count % SLICE_ITEMS:
                 checkpoint()
         if position < len(self._text):  # it only resembles JSON, so its strings must also be searched as plain text
             del self._starts[earlier_strings:], self._strings[earlier_strings:]

@@ -13,6 +13,7 @@ from common.cluster.settings import shared_settings
 from common.errors import ConfigError
 from common.protocol.identity import Profile
 from common.topics import FilterSettings
+from facade.ingest.filters.copies import Copies
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.secrets import Masks
 from facade.ingest.filters.topic import Filters
@@ -35,6 +36,7 @@ HIDING_PLACES = (  # of s3cr3t and 4111…
     "login failed pin=s3cr3t",
     '{"msg":"wrong s3cr3t=Zs3cr3t","password":"s3cr3t=Zs3cr3t"}',
     "got " + repr(json.dumps({"user": {"email": 'a"s3cr3t'}})),
+    '{"msg":"set","header":{"value":"s3cr3t","name":"Password"}}',
     '{"time":"s3cr3t@corp.example","key":"sk_s3cr3t","password":"x"}',
 )
 
@@ -87,6 +89,17 @@ def stored(http):
         ("password: |\n  a\n  b\nn: 1", "password: #\nn: 1"),
         ('1,"{""token"":7,""password"":""a b""}",""', '1,"{""token"":""#"",""password"":""#""}",""'),
         ("é \ud800 GET /reset/ab, not sk_1", "é \ud800 GET /reset/#, not sk_1"),
+        ("env['TOKEN'] = 'a b' Map(token -> c, n -> 1)", "env['TOKEN'] = '#' Map(token -> #, n -> 1)"),
+        ('token=Some("a b") {"Token":[]string{"c d", "e"}}', 'token=Some("#") {"Token":[]string#}'),
+        ("field 'password': rejected value [a b]", "field 'password': rejected value #"),
+        ('env["TOKEN"]="a b" ["token"]=> string(1) "c"', 'env["TOKEN"]="#" ["token"]=> string(1) "#"'),
+        ("{'password': ['a] b'], 'n': 1}", "{'password': #, 'n': 1}"),
+        ("PASSWORD  E'a b'; Key (token)=(c d) exists", "PASSWORD  E'#'; Key (token)=(#) exists"),
+        ('name="password"\r\n\r\na b\r\n--c', 'name="password"\r\n\r\n#\r\n--c'),
+        ("['Host', 'a', 'Token', 'id=b', 'N', '1']", "['Host', 'a', 'Token', '#', 'N', '1']"),
+        ('msg="wrong password:" user=ada err="a"', 'msg="wrong password:" user=ada err="a"'),
+        ("a.BadTokenException: expired", "a.BadTokenException: expired"),
+        ("GET /?token=a&amp;token= HTTP/1.1", "GET /?token=#&amp;token= HTTP/1.1"),
         ('password="" token= n=1', 'password="" token= n=1'),
     ],
 )
@@ -125,6 +138,15 @@ def test_each_masked_cell_of_a_row_is_replaced_and_no_other(count):
     record = Masker(MASKS_OF_TEST, {}, are_read=True).masked(LogRecord(",".join([*cells, "17"]), fields))
     assert record.text == "[masked]," * len(cells) + "17"
     assert record.fields["n"] == 17
+
+
+def test_a_long_value_among_many_takes_linear_time():
+    long_value = "a" * 60_000 + "b"
+    copies = Copies([long_value, *(f"value{number}" for number in range(200))])
+    start = time.process_time()
+    edits = copies.edits(f"{long_value} {'a' * 120_000}")
+    assert time.process_time() - start < 1
+    assert (edits[0].start, edits[0].end) == (0, len(long_value))
 
 
 @pytest.mark.parametrize("route", ROUTES)
@@ -196,8 +218,10 @@ def test_the_collector_cuts_no_value_in_two(system, http, secret):
 
 @pytest.mark.parametrize(
     ("key", "value"),
-    [("mask_fields", name) for name in ("", "*", "a,b", "@host", "msg", "password:")]
-    + [("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab", r"\b", ".+", r"\w+")],
+    [("mask_fields", name) for name in ("", "*", "a,b", "@host", "msg", "password:", "*.pin", "/pin/i")]
+    + [
+        ("mask_patterns", pattern) for pattern in ("", "a|", "(?<=a)b", "\bab", r"\b", ".+", r"\w+", r"\\d{9}", "/ab/g")
+    ],
 )
 def test_a_wrong_mask_is_refused(key, value):
     with pytest.raises(ConfigError, match=rf"\[storage\] {key} has"):
