@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from common import config, hostport, process
+from common import config, hostport, idle_memory, process
 from common.cluster.roster import RosterFile
 from common.config import config_option
 from common.security import keyring
@@ -102,6 +102,7 @@ def _serve(
 
         refresh()  # a worker that replaces another one has inherited the certificate of the start
         scheduler.repeat(RELOAD_S, refresh, stop)
+    scheduler.repeat(idle_memory.CHECK_S, idle_memory.IdleMemory().check, stop)
     facade = Assembly(
         scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=shown, hosts=hosts, path=path
     )

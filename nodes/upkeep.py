@@ -1,4 +1,4 @@
-"""The upkeep of a journal: scrubbing after removals, measuring the keys, and the check for damage."""
+"""The upkeep of a node: scrubbing after removals, measuring the keys, the check for damage, and releasing memory."""
 
 import asyncio
 import contextlib
@@ -6,6 +6,7 @@ import zlib
 
 import structlog
 
+from common import idle_memory
 from common.errors import StoreError
 from common.pacing import Pacer
 from nodes.replication.runtime import Replicator
@@ -46,6 +47,14 @@ async def measure_keys(journal: SqliteJournal) -> None:
             await journal.maintenance.measure_keys()
         await asyncio.sleep(PAUSE_S)
         await journal.changes.wait(seen)
+
+
+async def release_idle_memory() -> None:
+    """Return unused memory whenever the node has become idle, until cancelled."""
+    memory = idle_memory.IdleMemory()
+    while True:
+        await asyncio.sleep(idle_memory.CHECK_S)
+        await asyncio.to_thread(memory.check)  # trimming a large heap would stall the event loop
 
 
 async def check(journal: SqliteJournal, *, pause_s: float = PAUSE_S) -> None:

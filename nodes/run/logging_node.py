@@ -197,6 +197,7 @@ async def _serve(
             upkeep.scrub(journal, replicator),
             upkeep.measure_keys(journal),
             upkeep.check(journal),
+            upkeep.release_idle_memory(),
             *([archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers)] if bucket else []),
         )
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))

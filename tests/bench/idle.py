@@ -82,7 +82,7 @@ def host(program, seconds):
             _measure_host("new", served, seconds)
             records = ({"msg": f"order {number} paid", "took": number % 500} for number in range(RECORDS))
             lines = "\n".join(map(json.dumps, records)).encode()
-            subprocess.run([program, "send"], input=lines, check=True, capture_output=True, **options)
+            subprocess.run([program, "send", "--parse"], input=lines, check=True, capture_output=True, **options)
             for arguments in (["read", "paid took=7"], ["query", "| stats p99(took)"]):
                 subprocess.run([program, *arguments], check=True, capture_output=True, **options)
             _measure_host("used", served, seconds)

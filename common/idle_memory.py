@@ -1,0 +1,78 @@
+"""Lets an idle process return the memory that its last work has left behind. It does nothing without glibc on Linux.
+
+The allocator keeps freed blocks, and the pages of a library stay mapped once they were used: 35 MB of pyarrow after one
+search. Unmapped pages stay in the kernel's cache until it needs room, so the next search does not wait for the disk.
+"""
+
+import contextlib
+import ctypes
+import math
+import mmap
+import re
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+CHECK_S = 3.0
+LEAST_INTERVAL_S = 2.5  # a shorter time says little about idleness; below CHECK_S, because timers may be early
+IDLE_CORES = 0.03  # a process that has used less since the last check is idle
+GROWTH_BYTES = 1_000_000  # since the last release; less is not worth another one
+
+_READ_ONLY_LIBRARY = re.compile(rb"(\w+)-(\w+) r-[x-]p .*\.so[.\d]*\n")  # the first line of a mapping in smaps
+_CHANGED_PAGES = re.compile(rb"^(?:Anonymous|Swap): +[1-9]", re.MULTILINE)
+_NEXT_MAPPING = re.compile(rb"\n(?=[0-9a-f]+-)")
+
+
+class IdleMemory:
+    """Releases memory when this process has grown and is idle again. Call `check` about every CHECK_S."""
+
+    def __init__(
+        self, *, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.process_time
+    ) -> None:
+        self._clock, self._cpu_clock = clock, cpu_clock
+        self._checked_s, self._cpu_s = clock(), cpu_clock()
+        self._least_bytes: float = 0  # the lowest resident size at a check since the last release
+        self._candidates: set[range] = set()
+        self._libc = ctypes.CDLL(None) if sys.platform == "linux" else None
+
+    def check(self) -> None:
+        """Takes a few milliseconds if it releases memory, and next to no time otherwise."""
+        elapsed_s = self._clock() - self._checked_s
+        if elapsed_s < LEAST_INTERVAL_S or not self._libc or not hasattr(self._libc, "malloc_trim"):
+            return
+        if self._cpu_clock() - self._cpu_s < IDLE_CORES * elapsed_s:
+            with contextlib.suppress(OSError):  # a sandbox may hide /proc
+                self._release_if_grown(self._libc)
+        self._checked_s, self._cpu_s = self._clock(), self._cpu_clock()
+
+    def _release_if_grown(self, libc: ctypes.CDLL) -> None:
+        resident_bytes = _resident_bytes()
+        self._least_bytes = min(self._least_bytes, resident_bytes)
+        if resident_bytes < self._least_bytes + GROWTH_BYTES:
+            return
+        # A library that another thread is loading looks unchanged for a moment, and unmapping would then discard its
+        # relocations. So a mapping must look the same at two checks.
+        unchanged = _unchanged_libraries()
+        if not unchanged <= self._candidates:
+            self._candidates = unchanged
+            return
+        self._candidates = set()
+        for mapping in unchanged:
+            libc.madvise(ctypes.c_void_p(mapping.start), ctypes.c_size_t(len(mapping)), mmap.MADV_DONTNEED)
+        libc.malloc_trim(ctypes.c_size_t(0))
+        self._least_bytes = math.inf  # the idle work maps some pages again, which is no growth
+
+
+def _resident_bytes() -> int:
+    return int(Path("/proc/self/statm").read_bytes().split()[1]) * mmap.PAGESIZE
+
+
+def _unchanged_libraries() -> set[range]:
+    """The addresses of the read-only parts of libraries in which every page is as in the file."""
+    unchanged = set()
+    for mapping in _NEXT_MAPPING.split(Path("/proc/self/smaps").read_bytes()):
+        library = _READ_ONLY_LIBRARY.match(mapping)
+        if library and not _CHANGED_PAGES.search(mapping):
+            unchanged.add(range(int(library[1], 16), int(library[2], 16)))
+    return unchanged
