@@ -26,19 +26,12 @@ FAILURE_INTERVAL_S = 60.0  # far above the time in which a shipper sends a line 
 def configure(service: str, stream: TextIO | None = None) -> None:
     """Write all log lines of this process, also those of libraries, to a stream (default: standard error)."""
     stream = stream or sys.stderr
-    global _writer  # noqa: PLW0603 (structlog's configuration is global, too)
+    global _writer, _service  # noqa: PLW0603 (structlog's configuration is global, too)
     _writer = writer = _LineWriter(stream)
-
-    def add_origin(_logger: WrappedLogger, _method: str, line: EventDict) -> EventDict:
-        """Add the service, and the current request context, unless the line names its requests itself."""
-        line["service"] = service
-        if (found := request_context.current()) and "request_id" not in line and "request_ids" not in line:
-            line.update(found.fields())
-        return line
-
+    _service = service
     shared: list[Processor] = [
         structlog.processors.add_log_level,
-        add_origin,
+        _add_origin,
         structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
     ]
     if stream.isatty():
@@ -188,10 +181,19 @@ def _non_blocking_write(stream: TextIO) -> Callable[[bytes], int] | None:
 
 # The writer of this process; None before `configure`. Standard error belongs to the process, and so does its writer.
 _writer: _LineWriter | None = None
+_service = ""  # global, because a fork inherits the loggers that its parent has used, with their processors
 _shows_writes = True
 _failures_due_s: dict[tuple[object, ...], float] = {}
 _LEADING_FIELDS = ("time", "level", "service", "event")
 _encoder = msgspec.json.Encoder(enc_hook=str)
+
+
+def _add_origin(_logger: WrappedLogger, _method: str, line: EventDict) -> EventDict:
+    """Add the service, and the current request context, unless the line names its requests itself."""
+    line["service"] = _service
+    if (found := request_context.current()) and "request_id" not in line and "request_ids" not in line:
+        line.update(found.fields())
+    return line
 
 
 def _json(line: EventDict, **_options: object) -> bytes:

@@ -15,7 +15,7 @@ import signal
 import struct
 import subprocess
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from multiprocessing.connection import Connection
 from pathlib import Path
 
@@ -35,7 +35,8 @@ class Fork:
     def __init__(self, bind_to_parent: Callable[[], None]) -> None:
         reader, self._writer = multiprocessing.Pipe(duplex=False)
         context = multiprocessing.get_context("fork")
-        self._process = context.Process(target=_run_when_told, args=(reader, bind_to_parent))
+        # Without `daemon`, a launcher that fails before it has stopped its forks would wait for them at its exit.
+        self._process = context.Process(target=_run_when_told, args=(reader, bind_to_parent), daemon=True)
         with reader:
             self._process.start()
         self.pid = self._process.pid
@@ -62,12 +63,12 @@ class Fork:
 
 
 class Forks:
-    """Up to `count` waiting forks; none on other systems than Linux, or if this process has threads, as for traces."""
+    """Up to `count` waiting forks; none on other systems than Linux, or if this process is not fit to be copied."""
 
     def __init__(self, count: int) -> None:
         self._waiting: list[Fork] = []
         bind_to_parent = die_with_parent()
-        if bind_to_parent is None or psutil.Process().num_threads() > 1:
+        if bind_to_parent is None or not _is_fit_to_fork():
             return
         for module in SHARED_MODULES:
             importlib.import_module(module)
@@ -94,6 +95,11 @@ class Forks:
             self._waiting.pop().wait()
 
 
+def _is_fit_to_fork() -> bool:
+    """False if this process has threads, as for traces, or PYTHON… variables have changed how it runs code."""
+    return psutil.Process().num_threads() == 1 and not sys.flags.optimize and not sys.warnoptions
+
+
 def _run_when_told(reader: Connection, bind_to_parent: Callable[[], None]) -> None:
     """In a fork: wait for a program, and run it in the surroundings that `processes.spawn` would give it."""
     os.setsid()
@@ -105,7 +111,7 @@ def _run_when_told(reader: Connection, bind_to_parent: Callable[[], None]) -> No
     with Path(os.devnull).open("rb") as nothing:
         os.dup2(nothing.fileno(), 0)
     command = processes.command_line(arguments)
-    if not _show_command_line(command):
+    if not _show_in_proc(command, environ):
         os.execve(command[0], command, environ)  # noqa: S606 (a list, made here)
     os.environ.clear()
     os.environ.update(environ)
@@ -113,24 +119,33 @@ def _run_when_told(reader: Connection, bind_to_parent: Callable[[], None]) -> No
     runpy.run_module(arguments[0], run_name="__main__", alter_sys=True)
 
 
-def _show_command_line(command: Sequence[str]) -> bool:
-    """Replace this process's name and command line in /proc, by which people and commands find it; False if refused.
+def _show_in_proc(command: Sequence[str], environ: Mapping[str, str]) -> bool:
+    """Replace this process's name, command line and environment in /proc; False if the kernel refuses.
 
+    People and commands find a process by its command line, and the launcher's environment may have the admin token.
     PR_SET_MM_MAP needs no privilege, but sets all bounds of the address space at once, so the others are repeated.
     """
     libc = ctypes.CDLL(None)
     libc.sbrk.restype = libc.malloc.restype = ctypes.c_size_t
-    text = b"".join(os.fsencode(argument) + b"\0" for argument in command)
-    address = libc.malloc(len(text))  # never freed, because the kernel reads it from now on
-    ctypes.memmove(address, text, len(text))
+    arguments = _c_strings(libc, command)
+    environment = _c_strings(libc, (f"{name}={value}" for name, value in environ.items()))
     after_name = Path("/proc/self/stat").read_bytes().rpartition(b")")[2]
     stat = dict(enumerate(after_name.split(), 3))  # by the numbers in proc_pid_stat(5)
-    code, data, environment = ((int(stat[first]), int(stat[first + 1])) for first in (26, 45, 50))
+    code = (int(stat[26]), int(stat[27]))
+    data = (int(stat[45]), int(stat[46]))
     heap = (int(stat[47]), libc.sbrk(ctypes.c_ssize_t(0)))
-    stack, arguments = int(stat[28]), (address, address + len(text))
+    stack = int(stat[28])
     no_auxv, same_executable = (0, 0), -1
     bounds = struct.pack("@12QIi", *code, *data, *heap, stack, *arguments, *environment, *no_auxv, same_executable)
     if libc.prctl(_PR_SET_MM, ctypes.c_ulong(_PR_SET_MM_MAP), bounds, ctypes.c_ulong(len(bounds)), ctypes.c_ulong(0)):
         return False
     libc.prctl(_PR_SET_NAME, os.fsencode(Path(command[0]).name))
     return True
+
+
+def _c_strings(libc: ctypes.CDLL, texts: Iterable[str]) -> tuple[int, int]:
+    """Copy texts into memory, each with a final NUL, and return its first and its end address."""
+    joined = b"".join(os.fsencode(text) + b"\0" for text in texts)
+    address = libc.malloc(ctypes.c_size_t(len(joined)))  # never freed, because the kernel reads it from now on
+    ctypes.memmove(address, joined, len(joined))
+    return address, address + len(joined)

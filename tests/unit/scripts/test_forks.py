@@ -8,29 +8,50 @@ from scripts.launcher.processes import ROOT
 
 PROGRAM = """
 import json, os, sys, psutil
-print(json.dumps([psutil.Process().cmdline()[1:], sys.argv[1:], os.environ.get("SECRET"), os.getsid(0) == os.getpid()]))
-print(json.dumps("scripts.launcher.forks" in sys.modules))
+from common import process
+from common.telemetry import logs
+logs.configure("program", sys.stdout)
+process.log.info(
+    "running",
+    command=psutil.Process().cmdline()[1:],
+    arguments=sys.argv[1:],
+    variables=[sorted({"SECRET", "OWN"} & {*environ}) for environ in (os.environ, psutil.Process().environ())],
+    has_session=os.getsid(0) == os.getpid(),
+    is_fork="scripts.launcher.forks" in sys.modules,
+)
 sys.exit(3)
 """
 LAUNCHER = """
-import os, sys
+import sys
+from common import process
+from common.telemetry import logs
 from scripts.launcher import forks, processes
-processes.ROOT, os.environ["SECRET"] = sys.argv[1], "x"
+logs.configure("launcher", sys.stdout)
+process.log.bind()  # as its first line would, this fixes the configuration of a logger
+processes.ROOT = sys.argv[1]
 sys.path.append(sys.argv[1])
 waiting = forks.Forks(1)
 for _ in range(2):
-    child = waiting.start(["program", "a b", "c" * 2_000], {})
+    child = waiting.start(["program", "a b", "c" * 2_000], {"OWN": "x"})
     child.wait(60)
-    print(child.poll(), flush=True)
+    assert 3 == child.poll()
+forgotten = forks.Forks(1)
 """
 
 
-def test_a_fork_has_the_command_line_and_environment_of_its_program(tmp_path):
-    """It shares the imports of the launcher. A program for which no fork waits gets a new interpreter."""
+def test_a_fork_has_the_command_line_environment_and_log_of_its_program(tmp_path):
+    """A program for which no fork waits gets a new interpreter. A fork that still waits does not delay the exit."""
     (tmp_path / "program.py").write_text(PROGRAM)
+    (tmp_path / "common").symlink_to(ROOT / "common")
     command = [sys.executable, "-c", LAUNCHER, str(tmp_path)]
-    output = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, check=True, timeout=120).stdout
+    ended = subprocess.run(command, capture_output=True, cwd=ROOT, env={"SECRET": "x"}, check=True, timeout=120)
 
-    arguments = ["a b", "c" * 2_000]
-    seen = [["-E", "-m", "program", *arguments], arguments, None, True]
-    assert [seen, True, 3, seen, False, 3] == [json.loads(line) for line in output.splitlines()]
+    forked, spawned = map(json.loads, ended.stdout.splitlines())
+    assert forked["is_fork"]
+    assert not spawned["is_fork"]
+    for line in (forked, spawned):
+        assert ["a b", "c" * 2_000] == line["arguments"]
+        assert ["-E", "-m", "program", *line["arguments"]] == line["command"]
+        assert [["OWN"], ["OWN"]] == line["variables"]
+        assert "program" == line["service"]
+        assert line["has_session"]
