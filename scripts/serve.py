@@ -16,7 +16,6 @@ from pathlib import Path
 import click
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from common import config, hostport, memory, process, processor
 from common.cluster.ids import NO_ID, ClusterId
@@ -35,7 +34,7 @@ from common.cluster.roster import (
 from common.cluster.settings import shared_settings
 from common.config import config_option, data_folder, expanded
 from common.errors import FatalError, StoreError
-from common.protocol.identity import Profile
+from common.idle_memory import IdleMemory
 from common.rpc.client import SingleTransport
 from common.security import keyring
 from facade.server import certificate
@@ -46,7 +45,7 @@ from scripts.launcher.admin_token import AdminToken
 from scripts.launcher.admission import MOVE_MESSAGES, check_own_archive
 from scripts.launcher.cluster import ENGINES, Cluster, journal_name
 from scripts.launcher.collector_token import provide_collector_token
-from scripts.launcher.engine import EngineChoice
+from scripts.launcher.engine import choose_engine
 from scripts.launcher.forks import Forks
 from scripts.launcher.hosts import HostsClient
 from scripts.launcher.notify_relay import NotifyRelay
@@ -89,7 +88,7 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--engine",
     type=click.Choice(ENGINES),
-    help="Default: [storage] engine, else that of the last start, else hazelcast if the extra `cluster` is installed.",
+    help="Default: [storage] engine, else hazelcast if the extra `cluster` is installed, else embedded.",
 )
 @click.option("--secrets", type=_folder, help="Folder made by `threefold keys init`: enables encryption and tokens.")
 @click.option(
@@ -146,20 +145,16 @@ def main(
         if earlier and not (stored or others):  # it would found a new cluster
             raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
         admin = AdminToken(given, path, folder, _token_file(given, path, secrets), require=require_token)
-        had_peers, names_peers = bool(stored and len(stored.active) > 1), any(peer != own for peer in others)
-        if had_peers or names_peers:
+        if {*others, *(stored.active if stored else ())} - {own, earlier}:
             admin.check_for_several_hosts()
-        choice = EngineChoice(engine, given, path, folder, own, prepare_java=partial(prepare, log.info))
-        choice.decide(gets_first_peers=names_peers and not had_peers)
-        settings = _settings(given, path, own, folder, engine=choice.engine, secrets=secrets, tokens=admin.file)
+        if engine is None and config.is_set(path, os.environ, "storage", "engine"):
+            engine = given.storage.engine
+        engine = choose_engine(engine, given, folder, own, prepare_java=partial(prepare, log.info))
+        settings = _settings(given, path, own, folder, engine=engine, secrets=secrets, tokens=admin.file)
         _check_listeners(settings)
         if stored:
             host_files.keep_earlier_limits(folder, stored)
-        roster, joined = _enter(settings, folder, others, stored, key)
-        _store_roster(folder, roster)
-        choice.follow(joined)
-        choice.remember()
-        settings = replace(settings, storage=replace(settings.storage, engine=choice.engine))
+        _store_roster(folder, _enter(settings, folder, others, stored, key))
         _warn_if_open(settings)
         if shortage := memory.why_too_small(settings):
             log.warning("the memory of this host does not suffice, so its processes may be killed", reason=shortage)
@@ -190,7 +185,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     )
     watch = RemovalWatch(hosts, cluster.hosts_client)
     signal.signal(UNSTORED_SIGNAL, lambda *_: watch.doubt())
-    pause = SignalPause()
+    pause, idle_memory = SignalPause(), IdleMemory()
     try:
         while not signals:
             roster = watch.roster()
@@ -203,6 +198,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
             if is_starting and cluster.all_are_ready():
                 is_starting = False
                 log.info("ready", url=settings.facade.local_url, hosts=len(hosts.roster.active))
+            idle_memory.check()
             is_quiet = not is_starting and supervisor.all_run and len(roster.hosts) == 1
             pause.wait(QUIET_CHECK_S if is_quiet else CHECK_S)
     finally:
@@ -307,11 +303,8 @@ def _address(option: str, text: str, port: int) -> str:
 
 def _enter(
     settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
-) -> tuple[Roster, list[Profile]]:
-    """Ask the other hosts; raises FatalError if this one must not start.
-
-    Returns: the roster with which it starts and, if it is a new host, the profiles of the running peers that it joins.
-    """
+) -> Roster:
+    """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
     own, shared = settings.serve.host, shared_settings(settings)
     journal = folder / journal_name(ports_of(own).node)
     journal_id, former = _origin_of(journal)
@@ -324,14 +317,12 @@ def _enter(
         roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
         if settings.archive.url and roster.cluster_id != journal_id.text:
             check_own_archive(journal_id.text, shared, client.profiles(former - {*roster.active}))
-        joined = []
         if not stored and roster.has_joined:
-            joined = [*client.profiles([peer for peer in peers if peer != own]).values()]
             client.announce(roster, peers)
     if stored and stored.cluster_id != roster.cluster_id:
         _prepare_merge(journal)
         log.info("joining the cluster that lists this host; its messages are kept", cluster_id=roster.cluster_id)
-    return roster, joined
+    return roster
 
 
 def _prepare_merge(journal: Path) -> None:

@@ -11,7 +11,6 @@ from common.config import Config, TopicSettings
 from common.protocol.admin import ConfirmedLimit, LimitKey
 
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
-ENGINE = "[storage] engine"
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 ROLES = "[roles]"  # a digest, because they may be long
 DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"  # digests, too; they include `[storage]`

@@ -1,6 +1,7 @@
 """The admin token of a host that has no token file of the operator: it is supplied, or made at the first start.
 
-Its hash is in a token file in the data folder. That file keeps the host closed at later starts, even if it is empty.
+Its hash is in a token file in the data folder. The host stays closed at later starts, even if that file is emptied or
+deleted.
 """
 
 import contextlib
@@ -16,6 +17,7 @@ from common import config
 from common.errors import ConfigError, FatalError
 from common.files import read_text
 from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret, write
+from scripts.launcher import host_files
 
 log = structlog.get_logger()
 
@@ -51,7 +53,7 @@ class AdminToken:
             require = given.security.require_token
         if require is None:
             # An empty admin_token is usually a variable that a template has not filled in.
-            require = os.path.lexists(self._own_file) or config.is_set(path, os.environ, "security", "admin_token")
+            require = _has_required_token(folder) or config.is_set(path, os.environ, "security", "admin_token")
         self.file = operators_file or (self._own_file if require or self._supplied else None)
 
         has_file = self.file is not None and (self.file == operators_file or os.path.lexists(self.file))
@@ -116,6 +118,12 @@ class AdminToken:
             )
         except OSError as error:
             raise FatalError(f"cannot print the new admin token: {error.strerror}; or set {VARIABLE}") from error
+
+
+def _has_required_token(folder: Path) -> bool:
+    """True if the host has a token file of its own, or had one at its last start: people delete it for a new token."""
+    last_file = str(host_files.table_of_last_start(folder, "security").get("tokens", ""))
+    return os.path.lexists(folder / FILE) or Path(last_file).name == FILE
 
 
 def _supplied(given: config.Config, path: Path) -> str:

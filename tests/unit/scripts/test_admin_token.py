@@ -65,6 +65,15 @@ def test_the_first_start_prints_a_token_and_later_ones_require_it(host):
     assert host.tokens() is None
 
 
+def test_a_host_whose_token_file_was_deleted_makes_a_new_token(host):
+    """It does not become open, even without the option."""
+    host.start("--require-token")
+    (host.data / admin_token.FILE).unlink()
+
+    (secret,) = host.start()
+    assert ("admin",) == host.tokens().find(secret).scopes
+
+
 def test_a_host_without_its_last_token_stays_closed_until_one_is_added(host):
     """That is also the way out if the token is lost."""
     host.start(require_token=True)

@@ -8,10 +8,8 @@ from structlog.testing import capture_logs
 
 from common import config
 from common.cluster.roster import Roster
-from common.cluster.settings import shared_settings
 from common.errors import FatalError
 from common.protocol.hosts import HostEntry
-from common.protocol.identity import Profile
 from nodes.hazelcast import java
 from scripts import serve
 
@@ -19,12 +17,11 @@ PEERS = "--host 127.0.0.1 --peers 127.0.0.2"
 
 
 class Machine:
-    """A machine with a data folder. `peer_engine` is that of a running peer."""
+    """A machine with a data folder."""
 
     def __init__(self, folder):
         self.folder, self.warnings = folder, []
         self.has_extra = self.has_java = False
-        self.peer_engine = None
         self.config = folder / "config.toml"
         self.config.write_text("[memory]\nbudget_mb = 700")
 
@@ -34,11 +31,7 @@ class Machine:
 
     def enter(self, settings, _folder, peers, stored, _key):
         own = settings.serve.host
-        roster = (stored or Roster(own)).merged(HostEntry(host) for host in (own, *peers))
-        if stored or not self.peer_engine:
-            return roster, []
-        theirs = shared_settings(config.check({"storage": {"engine": self.peer_engine}}))
-        return roster, [Profile(name="logs", settings=theirs)]
+        return (stored or Roster(own)).merged(HostEntry(host) for host in (own, *peers))
 
     def start(self, options=""):
         """The engine of a start."""
@@ -67,15 +60,27 @@ def test_a_plain_installation_runs_embedded_without_a_warning(machine, has_java)
     """Also in a checkout, whose config.toml lists the addresses of the demo."""
     machine.has_java, machine.config = has_java, config.CHECKOUT
 
-    assert ("embedded", []) == (machine.start(), machine.warnings)
+    for _ in range(2):
+        assert ("embedded", []) == (machine.start(), machine.warnings)
 
 
-def test_a_restart_keeps_the_engine_until_another_is_named(machine):
-    """Installing the extra does not open a Hazelcast port."""
-    machine.start()
+@pytest.mark.parametrize("options", ["", PEERS])
+def test_hazelcast_comes_with_the_extra_unless_the_other_engine_is_named(machine, options):
+    """Each start chooses anew, alone or in a cluster, as in 0.4.0."""
+    assert "embedded" == machine.start(options)
     machine.has_extra = machine.has_java = True
 
-    assert ["embedded", "hazelcast", "hazelcast"] == [*map(machine.start, ("", "--engine hazelcast", ""))]
+    assert "hazelcast" == machine.start(options)
+    assert "embedded" == machine.start(f"{options} --engine embedded")
+    assert "hazelcast" == machine.start(options)
+
+
+def test_a_host_keeps_hazelcast_without_the_extra(machine):
+    """It has run on the machine's Java, with a jar from the cache."""
+    machine.has_java = True
+    machine.start("--engine hazelcast")
+
+    assert "hazelcast" == machine.start()
 
 
 def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
@@ -88,21 +93,3 @@ def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
     machine.has_java = True
 
     assert "hazelcast" == machine.start()
-
-
-def test_hazelcast_comes_with_the_first_peers_and_not_later(machine):
-    """A cluster that runs embedded stays so."""
-    machine.start()
-    machine.has_extra = machine.has_java = True
-
-    options = (PEERS, f"{PEERS} --engine embedded", PEERS)
-    assert ["hazelcast", "embedded", "embedded"] == [*map(machine.start, options)]
-
-
-@pytest.mark.parametrize("engine", ["embedded", "hazelcast"])
-def test_a_new_host_takes_the_engine_of_the_cluster(machine, engine):
-    """Hosts must agree on it."""
-    machine.has_extra = machine.has_java = True
-    machine.peer_engine = engine
-
-    assert engine == machine.start(PEERS)
