@@ -6,7 +6,6 @@ search. Unmapped pages stay in the kernel's cache until it needs room, so the ne
 
 import contextlib
 import ctypes
-import math
 import mmap
 import re
 import sys
@@ -18,6 +17,7 @@ CHECK_S = 3.0
 LEAST_INTERVAL_S = 2.5  # a shorter time says little about idleness; below CHECK_S, because timers may be early
 IDLE_CORES = 0.03  # a process that has used less since the last check is idle
 GROWTH_BYTES = 1_000_000  # since the last release; less is not worth another one
+REMAPPED_BYTES = 10_000_000  # limit on the pages that even an idle process maps again after a release
 
 _READ_ONLY_LIBRARY = re.compile(rb"(\w+)-(\w+) r-[x-]p .*\.so[.\d]*\n")  # the first line of a mapping in smaps
 _CHANGED_PAGES = re.compile(rb"^(?:Anonymous|Swap): +[1-9]", re.MULTILINE)
@@ -32,7 +32,7 @@ class IdleMemory:
     ) -> None:
         self._clock, self._cpu_clock = clock, cpu_clock
         self._checked_s, self._cpu_s = clock(), cpu_clock()
-        self._least_bytes: float = 0  # the lowest resident size at a check since the last release
+        self._least_bytes = 0  # the lowest resident size since the last release, with what an idle process needs
         self._candidates: set[range] = set()
         self._libc = ctypes.CDLL(None) if sys.platform == "linux" else None
 
@@ -61,7 +61,7 @@ class IdleMemory:
         for mapping in unchanged:
             libc.madvise(ctypes.c_void_p(mapping.start), ctypes.c_size_t(len(mapping)), mmap.MADV_DONTNEED)
         libc.malloc_trim(ctypes.c_size_t(0))
-        self._least_bytes = math.inf  # the idle work maps some pages again, which is no growth
+        self._least_bytes = _resident_bytes() + REMAPPED_BYTES
 
 
 def _resident_bytes() -> int:

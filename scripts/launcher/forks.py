@@ -24,8 +24,16 @@ import psutil
 from common.process import die_with_parent
 from scripts.launcher import processes
 
-# Several programs import these, and the launcher does not.
-SHARED_MODULES = ("uvloop", "common.rpc.server", "common.client.discovery", "common.client.log")
+# Several programs import these, and the launcher does not. The last two belong to small programs, whose own imports
+# would copy more shared pages than they add.
+SHARED_MODULES = (
+    "uvloop",
+    "common.rpc.server",
+    "common.client.discovery",
+    "common.client.log",
+    "registry.gossip",
+    "nodes.run.messages_node",
+)
 _PR_SET_NAME, _PR_SET_MM, _PR_SET_MM_MAP = 15, 35, 14  # <sys/prctl.h>
 
 
