@@ -3,6 +3,7 @@
 import enum
 import hashlib
 import json
+import math
 import re
 import secrets
 import time
@@ -27,8 +28,11 @@ NAME = "^[A-Za-z0-9._-]{1,64}$"  # of a token
 TOKEN_BYTES = 32  # of randomness in a token: it cannot be guessed, so a fast hash is enough
 KEY_BYTES = 32  # of the key that seals positions
 MOST_TOKENS = 10_000
+PRINTED_PREFIX = "FACADE_TOKEN="  # before the admin token in the output of a host's first start
 
 _HEX = "[0-9a-f]{64}"
+_SECRET_CHARACTERS = math.ceil(TOKEN_BYTES * 4 / 3)  # in Base64
+_PRINTED = re.compile(rf"{PRINTED_PREFIX}[\w-]{{{_SECRET_CHARACTERS}}}(?![\w-])".encode())
 _TopicName = Annotated[str, Meta(pattern=rf"^{TOPIC_NAME}\Z")]
 # A file without limited tokens has its key in a comment. Users keep such files, so that form stays valid.
 _KEY_IN_COMMENT = re.compile(f'^# position_key = "({_HEX})"', re.MULTILINE)
@@ -148,6 +152,11 @@ class Tokens:
 def new_secret() -> str:
     """A random token, as a client sends it."""
     return secrets.token_urlsafe(TOKEN_BYTES)
+
+
+def mask_printed(output: bytes) -> bytes:
+    """Replace each token that a host has printed with asterisks. The length stays, so offsets in a file stay valid."""
+    return _PRINTED.sub(PRINTED_PREFIX.encode() + b"*" * _SECRET_CHARACTERS, output)
 
 
 def digest_of(token: str) -> str:

@@ -25,7 +25,7 @@ services:
     <<: *common
     pull_policy: never # `host` builds the image; in a public registry the name belongs to somebody else
     depends_on: { host: { condition: service_healthy } }
-    # The output of these two containers is dropped: it has the admin token, and storing a line may cause another.
+    # The output of these two containers is dropped, because storing a line may cause another.
     command: ["collect", "--docker", "--state", "/state", "--drop", "container_image=threefold"]
     environment: { FACADE_URL: "http://host:5000", FACADE_TOKEN_FILE: /tokens/collector }
     uts: host # so that `@host` is this machine

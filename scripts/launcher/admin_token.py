@@ -16,7 +16,7 @@ import structlog
 from common import config
 from common.errors import ConfigError, FatalError
 from common.files import read_text
-from common.security.tokens import Scope, Token, TokenFile, digest_of, load, new_secret, write
+from common.security.tokens import PRINTED_PREFIX, Scope, Token, TokenFile, digest_of, load, new_secret, write
 from scripts.launcher import host_files
 
 log = structlog.get_logger()
@@ -112,7 +112,7 @@ class AdminToken:
         folder = shlex.quote(str(self._own_file.parent))
         try:
             click.echo(
-                f"FACADE_TOKEN={secret}\n"
+                f"{PRINTED_PREFIX}{secret}\n"
                 f"# This admin token is shown only once. Enter it at {url}, or export it for `threefold` commands.\n"
                 f"# If you lose it: threefold tokens add admin-2 --scope admin --data {folder}"
             )

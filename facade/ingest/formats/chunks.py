@@ -27,6 +27,7 @@ from common.formats.decoding import text_lines
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
+from common.security.tokens import mask_printed
 from facade.ingest.arrivals import ChunkDater
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.topic import UploadFilter
@@ -152,7 +153,7 @@ class ChunkReader:
     def records(self, storable: StorableTimes, filters: UploadFilter) -> Iterator[RecordRun]:
         """The records of all chunks, with their keys. Their lines are read, and each fits a message."""
         count = 0
-        for chunk in self._chunks:
+        for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             self.results.append(result := ChunkResult())
             for parts in slices(self._of_chunk(chunk, result, storable, filters)):
@@ -451,3 +452,9 @@ def _decoded(data: bytes) -> list[str]:
 
 def _texts(items: Iterable[Item]) -> set[str]:
     return {item.text if isinstance(item, LogRecord) else "" for item in items}
+
+
+def _without_admin_token(chunk: FileChunk) -> FileChunk:
+    """A collector may read the output of a host. Its admin token would make each reader of the log an admin."""
+    entries = tuple(map(mask_printed, chunk.entries))
+    return msgspec.structs.replace(chunk, data=mask_printed(chunk.data), entries=entries)

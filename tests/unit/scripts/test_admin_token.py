@@ -1,15 +1,20 @@
 """The admin token of `threefold serve`. Each start stops where it would run the processes."""
 
+import json
 import re
 import signal
+from datetime import UTC, datetime
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
 from common import config, process
 from common.errors import FatalError
 from scripts import cli, serve
+from scripts.client.keys import new_key
 from scripts.launcher import admin_token
+from tests.support.facade import MemorySystem
 
 SUPPLIED, ROTATED = "0123456789abcdef", "fedcba9876543210"
 
@@ -151,3 +156,19 @@ def test_a_collector_gets_a_token_that_only_writes_and_keeps_it(host):
     assert not host.tokens().find(first)
     assert host.tokens().find(file.read_text().strip())
     assert host.tokens().find(admin)
+
+
+def test_the_printed_token_is_not_stored_when_the_output_is_collected(host):
+    """Every reader of the log would become an admin. The chunks are those of a file, Docker, a kubelet and journald."""
+    output = host.run("serve", "--require-token")
+    line, now = output.splitlines()[0], f"{datetime.now(UTC):%FT%T.%fZ}"
+    files = [output, json.dumps({"log": f"{line}\n", "stream": "stdout"}) + "\n", f"{now} stdout F {line}\n"]
+    chunks = [{"data": text.encode()} for text in files] + [{"entries": [json.dumps({"MESSAGE": line}).encode()]}]
+    http = MemorySystem().http()
+
+    answer = http.simulate_post("/v1/collect", body=msgspec.json.encode({"key": new_key(), "chunks": chunks})).json
+
+    assert [*map(len, files), 0] == [chunk["taken"] for chunk in answer["chunks"]]
+    stored = http.simulate_get("/v1/messages").text
+    assert len(chunks) == stored.count("FACADE_TOKEN=")
+    assert line.partition("=")[2] not in stored
