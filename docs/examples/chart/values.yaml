@@ -69,14 +69,15 @@ collector:
   exclude: [] # patterns, such as /var/log/pods/kube-system_*
   fields: {} # such as { cluster: prod }
   sources: "" # the text of a file for --sources; the pods that none of its sources names are collected as usual
-  extraArgs: []
+  extraArgs: [] # as the args of a pod, so $(NODE_NAME) is expanded
   # Further folders of the node to mount read-only: those of your own patterns, and the targets of symbolic links.
   hostPaths: []
   stateFolder: /var/lib/threefold-collect # on the node; each release has a folder below it
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
-  # The logs of pods belong to root. Under SELinux, add seLinuxOptions: { type: spc_t }.
+  # The logs of pods belong to root. For files of other users, such as Ubuntu's /var/log/syslog, set
+  # capabilities: { add: [DAC_READ_SEARCH] }. Under SELinux, add seLinuxOptions: { type: spc_t }.
   securityContext:
     runAsUser: 0
     runAsGroup: 0

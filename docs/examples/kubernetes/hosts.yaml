@@ -13,7 +13,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: facade
+  name: "facade"
   namespace: "threefold"
   labels: { app: threefold }
 spec:

@@ -1,5 +1,8 @@
 {{- define "threefold.name" -}}
 {{- $name := ternary .Release.Name (print .Release.Name "-threefold") (contains "threefold" .Release.Name) -}}
+{{- if regexMatch "^[0-9]" $name }}{{/* the name of a Service must begin with a letter */}}
+{{- $name = print "threefold-" .Release.Name }}
+{{- end }}
 {{- $name | replace "." "-" | trunc 52 | trimSuffix "-" -}}
 {{- end -}}
 
@@ -25,6 +28,11 @@
 
 {{- define "threefold.secret" -}}
 {{- .Values.existingSecret | default (include "threefold.name" .) -}}
+{{- end -}}
+
+{{- /* An empty `config:` in a file of values is null. */ -}}
+{{- define "threefold.config" -}}
+{{- .Values.config | default "" -}}
 {{- end -}}
 
 {{- define "threefold.url" -}}

@@ -7,7 +7,7 @@
 {{- if and .Values.config .Values.existingConfigMap }}
 {{- fail "config and existingConfigMap are both set: remove one of them" }}
 {{- end }}
-{{- if regexMatch `(?m)^[^#\n]*\btls_cert\s*=` .Values.config }}
+{{- if regexMatch `(?m)^[^#\n]*\btls_cert\s*=` (include "threefold.config" .) }}
 {{- fail "the probes and the collector must know of HTTPS: remove tls_cert from config, and set tls.existingSecret" }}
 {{- end }}
 

@@ -4,7 +4,7 @@
 {{- $hasCa := and .Values.tls.existingSecret .Values.tls.caKey }}
 {{- /* The journal's own folders may be missing, and mounting /var/log/journal would make the journal persistent. */}}
 {{- $journal := ternary (list "/var/log" "/run/log" "/etc/machine-id") list $collector.journal }}
-{{- $hostPaths := concat (list "/var/log/pods") $journal $collector.hostPaths | uniq | sortAlpha }}
+{{- $hostPaths := concat (list "/var/log/pods") $journal ($collector.hostPaths | default list) | uniq | sortAlpha }}
 {{- with $collector.sources }}
 apiVersion: v1
 kind: ConfigMap

@@ -6,5 +6,5 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: { app: {{ include "threefold.name" . }} }
 data:
-  config.toml: {{ print "# The value `config` of the chart.\n" .Values.config | toJson }}
+  config.toml: {{ print "# The value `config` of the chart.\n" (include "threefold.config" .) | toJson }}
 {{- end }}

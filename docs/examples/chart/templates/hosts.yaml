@@ -6,7 +6,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "threefold.service" . }}
+  name: {{ include "threefold.service" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: { app: {{ $name }} }
 spec:
@@ -47,7 +47,7 @@ spec:
       labels: { app: {{ $name }} }
       {{- $annotations := deepCopy (.Values.podAnnotations | default dict) }}
       {{- if $setsConfig }}
-      {{- $_ := set $annotations "checksum/config" (sha256sum .Values.config) }}{{/* so that a change restarts the pods */}}
+      {{- $_ := set $annotations "checksum/config" (include "threefold.config" . | sha256sum) }}{{/* so that a change restarts the pods */}}
       {{- end }}
       {{- with $annotations }}
       annotations: {{ toJson . }}
