@@ -24,7 +24,7 @@ services:
   collector:
     <<: *common
     pull_policy: never # `host` builds the image; in a public registry the name belongs to somebody else
-    depends_on: { host: { condition: service_healthy } }
+    depends_on: { host: { condition: service_healthy } } # takes 30 s before Docker 25
     # The output of these two containers is dropped, because storing a line may cause another.
     command: ["collect", "--docker", "--state", "/state", "--drop", "container_image=threefold"]
     environment: { FACADE_URL: "http://host:5000", FACADE_TOKEN_FILE: /tokens/collector }

@@ -33,9 +33,9 @@ def test_the_secrets_survive_an_upgrade_a_reinstall_and_helm_template(call):
     def secrets():
         return next(item["data"] for item in objects_in(call, "observability", "secrets") if item["type"] == "Opaque")
 
-    call("helm", "install", *release, "--create-namespace")
+    call("helm", "install", *release, "--create-namespace", "--set=config=null,collector.drop=null")
     first = secrets()
-    call("helm", "upgrade", *release, "--set=hosts=3,collector.journal=true,tls.existingSecret=tls,config=[storage]")
+    call("helm", "upgrade", *release, "--reuse-values", "--set=hosts=3,collector.journal=true,tls.existingSecret=tls")
     eventually(lambda: len(objects_in(call, "observability", "pods")) == 3)
     assert first == secrets()
     with pytest.raises(ValueError, match="3 hosts run"):
