@@ -9,6 +9,7 @@ from common import startup
 startup.stop_early_as_init()
 startup.speed_up_imports()
 
+import itertools
 import os
 import runpy
 import sys
@@ -37,10 +38,13 @@ def run() -> None:
         os.environ[TOKEN] = _read_token(os.environ[TOKEN_FILE])
     if arguments and is_module(arguments[0]):
         os.execv(sys.executable, [sys.executable, "-m", *arguments])  # noqa: S606 (no shell, so signals reach it)
+    main = main_arguments()
+    if _command_in(main) == "serve":
+        os.environ |= paths_of_host(main)
     os.environ |= defaults(arguments, os.environ)
     if arguments[:1] != [HEALTH]:
         _run_module("scripts.cli", arguments)
-    elif not _is_collector():  # that has no port to ask
+    elif _command_in(main) != "collect":  # the collector has no port to ask
         _run_module("scripts.launcher.ping", arguments[1:])
 
 
@@ -68,6 +72,20 @@ def defaults(arguments: list[str], environ: Mapping[str, str]) -> dict[str, str]
     return {config.variable_of(*key): settings[key] for key in unset}
 
 
+def main_arguments() -> list[str]:
+    """The arguments of the container. Process 1 has them, even if it is an init process that starts `threefold`."""
+    words = os.fsdecode(INIT_ARGUMENTS.read_bytes()).split("\0")
+    starts = ("serve", "collect", *OPTIONS)
+    return [*itertools.dropwhile(lambda word: word.partition("=")[0] not in starts, words)]
+
+
+def paths_of_host(arguments: list[str]) -> dict[str, str]:
+    """The variables by which the health check and `docker exec` find a host that was started with these arguments."""
+    variables = {"--config": config.CONFIG_FILE, "--data": config.variable_of("storage", "directory")}
+    paths = {variable: process.take_option(option, arguments)[0] for option, variable in variables.items()}
+    return {variable: str(config.expanded(path).absolute()) for variable, path in paths.items() if path}
+
+
 def _command_in(arguments: list[str]) -> str:
     """The first argument that is neither an option nor the value of one."""
     pairs = zip(["", *arguments], arguments, strict=False)
@@ -82,12 +100,6 @@ def _read_token(file: str) -> str:
         return read_text(Path(file)).strip()
     except (OSError, ValueError) as error:  # without the name, which may be the token itself
         sys.exit(f"threefold: cannot read the file in {TOKEN_FILE}: {getattr(error, 'strerror', 'it is not UTF-8')}")
-
-
-def _is_collector() -> bool:
-    """True if this container runs the collector, as process 1 or below an init process that has its arguments."""
-    words = INIT_ARGUMENTS.read_bytes().split(b"\0")
-    return b"collect" in words and b"serve" not in words
 
 
 def _run_module(name: str, arguments: list[str]) -> None:

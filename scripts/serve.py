@@ -270,7 +270,8 @@ def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]
 
 def _check_reachable(own: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
     """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
-    stored = read_roster(folder) if (folder / FILE).exists() else None
+    # If this user may not enter the folder, `Path.exists` would raise. Locking the folder reports that.
+    stored = read_roster(folder) if os.path.exists(folder / FILE) else None  # noqa: PTH110
     known = []
     if stored and stored.own in (own, moved_from):  # for another host's folder, `_stored_roster` has better advice
         known = [host for host in stored.active if host != stored.own]

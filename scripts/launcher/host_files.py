@@ -4,6 +4,7 @@ import contextlib
 import errno
 import fcntl
 import json
+import os
 import stat
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -34,7 +35,10 @@ def locked(folder: Path) -> Iterator[None]:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         file = (folder / LOCK).open("ab")
     except OSError as error:
-        raise FatalError(f"cannot write to {folder}: {error.strerror}; choose another folder with --data") from error
+        advice = "choose another folder with --data"
+        if isinstance(error, PermissionError):
+            advice = f"make user {os.geteuid()} its owner, or {advice}"
+        raise FatalError(f"cannot write to {folder}: {error.strerror}; {advice}") from error
 
     def try_lock() -> bool:
         with contextlib.suppress(BlockingIOError):

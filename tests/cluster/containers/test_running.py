@@ -100,13 +100,21 @@ def test_the_image_needs_only_a_volume_and_prints_its_token_once(start, image, h
     assert 0 == first.stop()
 
     (file := tmp_path / "config.toml").write_text("[storage]\nretention_days = 7\n")
-    second = start(["serve", "--data", "/data"], mounts=[data, Mount(file, "/etc/threefold/config.toml")])
+    mounts = [data._replace(target="/mnt"), Mount(file, "/etc/threefold/config.toml")]
+    second = start(["serve", "--data", "/mnt"], mounts=mounts)
     assert [] == printed_tokens(second)
     wait_for_texts(f"{url}:5000", token, ["hello"])
     check_refused(f"{url}:5000", "")
     assert (0, "") == second.execute("threefold", "health")
     _, another = second.execute("threefold", "tokens", "add", "admin-2", "--scope", "admin")
     wait_for_texts(f"{url}:5000", another, ["hello"])
+
+
+def test_another_user_is_told_who_must_own_the_volume(start, image, tmp_path):
+    container = start([], mounts=[image.new_volume(tmp_path / "data", "/data")], user="1000:1000")
+
+    assert 1 == container.wait()
+    assert "make user 1000 its owner" in container.log.read_text()
 
 
 def test_a_module_runs_as_in_the_image_of_0_4_0(start, image, hosts, tmp_path):
@@ -146,7 +154,7 @@ def test_compose_collects_the_other_containers_with_a_token_that_only_writes(sta
     write("web", "nginx", "first")
     started_s = time.monotonic()
     (token,) = printed_tokens(host := up("host", 1))
-    write("store", services["host"]["image"], f"FACADE_TOKEN={token}")
+    write("store", services["host"]["image"], "own output")
     collector = up("collector", 2)
     wait_for_texts(url, token, ["first"])
     check_start_time(started_s)

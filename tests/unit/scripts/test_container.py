@@ -38,6 +38,19 @@ def test_the_collector_keeps_its_state_in_the_volume():
     assert {"XDG_STATE_HOME": "/data"} == container.defaults(["--url", "http://logs", "collect", "serve"], {})
 
 
+@pytest.mark.parametrize("init", ["python /bin/threefold", "docker-init -- threefold", "python -m scripts.cli"])
+def test_other_commands_in_the_container_find_the_folder_and_the_file_of_its_host(init, tmp_path, monkeypatch):
+    """Else the health check would fail, and `tokens add` would edit another file."""
+    (command_line := tmp_path / "cmdline").write_text(
+        f"{init} --data=/logs serve --config /my.toml ".replace(" ", "\0")
+    )
+    monkeypatch.setattr(container, "INIT_ARGUMENTS", command_line)
+
+    variables = container.paths_of_host(container.main_arguments())
+
+    assert {"THREEFOLD_CONFIG": "/my.toml", "THREEFOLD_STORAGE__DIRECTORY": "/logs"} == variables
+
+
 def test_the_first_argument_may_be_a_module():
     words = ("facade", "nodes", "registry", "scripts.cli", "serve", "--url=http://a.example")
 
