@@ -15,6 +15,7 @@ from .reports import Reports
 from .streams import Gap, Stream
 
 DELETED_S, MOVED_S = 5.0, 300.0  # idle time after which nobody is expected to write to a file that no pattern lists
+COPYING_S = 2.0  # idle time after which a copy is assumed to be complete
 IN_USE_S = 1.0  # a file that was written so shortly before its truncation may have had lines that were never seen
 
 
@@ -41,7 +42,7 @@ class Assignments:
         undecided: the other files without a stream.
         searches: the streams that are being searched for.
         unreported: the streams that have a gap.
-        updated_s, updated_ns: when all files were last looked at, on the clock and since 1970.
+        last_scan_s, last_scan_ns: when all files were last looked at, on the clock and since 1970.
     """
 
     def __init__(self, files: OpenFiles, streams: Catalog, reports: Reports, clock: Callable[[], float]) -> None:
@@ -53,8 +54,8 @@ class Assignments:
         self.undecided: set[OpenFile] = set()
         self.searches: dict[Stream, Search] = {}
         self.unreported = {stream for stream in streams if stream.gap}
-        self.updated_s = clock()
-        self.updated_ns = 0
+        self.last_scan_s = clock()
+        self.last_scan_ns = 0
 
     def each(self, step: Callable[[OpenFile], object], files: Iterable[OpenFile]) -> list[OpenFile]:
         """Apply a step to each open file, and return those for which it is true. An unreadable file stops no other."""
@@ -78,7 +79,7 @@ class Assignments:
         self.searches.pop(stream, None)
         self.undecided.discard(file)
         stream.gone_at, stream.is_finished = 0.0, False
-        if stream.gap and not stream.gap.start:  # the stream was not shortened, so this file has all of it
+        if stream.gap and not stream.gap.has_copy:  # the stream was not shortened, so this file has all of it
             self.set_gap(stream, None)
         if stream.backlog_end is None:
             stream.backlog_end = stream.length if file.compression else file.old_bytes
@@ -89,20 +90,22 @@ class Assignments:
 
     def follow(self, file: OpenFile) -> bool:
         """Note what a file with a stream has gained; False if it has lost the stream."""
-        stream, written_s = self.stream_of[file], file.changed_s
+        stream, written_s = self.stream_of[file], file.written_s
         length = stream.length
+        if stream.is_copied and self.clock() - written_s >= COPYING_S:
+            stream.is_sealed = True
         file.refresh(self.clock())
         if file.version != stream.version and not stream.grow_with(file):
             self.lose_to_truncation(file, written_s)
             return False
-        if stream.is_copied and stream.length > length and not file.compression:  # it is a log in its own right
+        if stream.is_sealed and stream.length > length and not file.compression:  # the copy is a log in its own right
             stream.label, stream.fields = file.name.label, fields_of(file.name.label)
-            stream.is_copied = stream.is_moved = False
+            stream.is_copied = stream.is_sealed = stream.is_moved = False
         if file.version != stream.version or file.name.path != stream.path:
             self._save(file, stream)
         return True
 
-    def release(self, file: OpenFile) -> None:
+    def close_if_done(self, file: OpenFile) -> None:
         """Close a file that no pattern lists any more, once it is idle and stored."""
         stream = self.stream_of[file]
         if not stream.is_moved:
@@ -116,11 +119,11 @@ class Assignments:
             self.close(file)
         elif file.is_deleted() and file not in self.deleted:
             self.deleted[file] = stream
-            self.searches[stream] = Search(self.updated_ns)
+            self.searches[stream] = Search(self.last_scan_ns)
 
     def is_abandoned(self, file: OpenFile) -> bool:
         """True if no pattern lists a file, and it has been idle for long enough."""
-        idle_s = self.clock() - file.changed_s
+        idle_s = self.clock() - file.written_s
         return not file.is_listed and idle_s >= (DELETED_S if file.is_deleted() else MOVED_S)
 
     def needs_file(self, stream: Stream) -> bool:
@@ -129,7 +132,7 @@ class Assignments:
     def lose_to_truncation(self, file: OpenFile, written_s: float) -> None:
         """`written_s` is the last write that was seen before it."""
         stream = self.stream_of[file]
-        idle_s, unseen_s = self.updated_s - written_s, self.clock() - self.updated_s
+        idle_s, unseen_s = self.last_scan_s - written_s, self.clock() - self.last_scan_s
         was_in_use = not stream.is_moved and idle_s < max(unseen_s, IN_USE_S)
         stream.identity = []
         file.old_bytes = 0  # what it holds now was not there when it was opened
@@ -142,7 +145,7 @@ class Assignments:
         del self.file_of[stream]
         self.deleted.pop(file, None)
         self.set_gap(stream, gap)
-        self.searches[stream] = Search(self.updated_ns)
+        self.searches[stream] = Search(self.last_scan_ns)
 
     def set_gap(self, stream: Stream, gap: Gap | None) -> None:
         stream.gap = gap

@@ -6,7 +6,7 @@ from collections.abc import Container, Iterator
 from typing import Any
 
 from .content import OpenFile
-from .listing import unrotated
+from .names import unrotated
 from .state import State
 from .streams import Gap, Mark, Stream
 

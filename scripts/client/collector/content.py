@@ -20,7 +20,7 @@ from .listing import Name
 
 SAMPLE_BYTES = 1_024  # of each place at which contents are compared
 BLOCK_BYTES = 65_536
-COMPARED_BYTES = 1_048_576  # of a file's start, which are compared without gaps
+COMPARED_BYTES = 262_144  # of a file's start, which are compared without gaps
 PREFIX_BYTES, PIECE_BYTES = 4_096, 32  # after the first sample, so much of a file is known by a checksum of each piece
 PIECE_DIGITS = 3  # hexadecimal ones of such a checksum
 COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it
@@ -43,10 +43,10 @@ class OpenFile:
         identity: its inode and the generation of that. Device numbers may change at a reboot.
         size, mtime_ns: its bytes on disk and its modification time, at the last `refresh`.
         birth_ns: when its inode was created, which no program can backdate; 0 if the file system does not tell.
-        created_ns: the same, or when it was last modified if that is earlier.
+        earliest_ns: the same, or when it was last modified if that is earlier.
         old_bytes: how many of its bytes on disk were there when it was opened.
-        changed_s: when it was last written, on the clock of `refresh`.
-        touched_s: the same, but no program can backdate it, and a rename counts.
+        written_s: when it was last written, on the clock of `refresh`.
+        inode_changed_s: the same, but no program can backdate it, and a rename counts.
         empty_s: for how long it was last seen to be empty.
         damage: why decompression ended early, or "".
     """
@@ -59,10 +59,10 @@ class OpenFile:
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
         self.old_bytes = status.st_size
-        self.birth_ns = _created_ns(descriptor)
-        self.created_ns = min(self.birth_ns, status.st_mtime_ns)
-        self.changed_s = now_s - max(0.0, time.time() - status.st_mtime)
-        self.touched_s = now_s - max(0.0, time.time() - status.st_ctime)
+        self.birth_ns = _birth_ns(descriptor)
+        self.earliest_ns = min(self.birth_ns, status.st_mtime_ns)
+        self.written_s = now_s - max(0.0, time.time() - status.st_mtime)
+        self.inode_changed_s = now_s - max(0.0, time.time() - status.st_ctime)
         self.empty_s = 0.0
         self.device, self.key = status.st_dev, (status.st_dev, status.st_ino)
         self.is_listed, self.is_closed = True, False
@@ -80,13 +80,13 @@ class OpenFile:
         """True if the file has changed."""
         status = os.fstat(self._descriptor)
         if not self.size and not status.st_size:
-            self.empty_s = now_s - self.touched_s
+            self.empty_s = now_s - self.inode_changed_s
         if [status.st_size, status.st_mtime_ns] == self.version:
             return False
         if status.st_size < self.size:
             self.empty_s = 0.0
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
-        self.changed_s = self.touched_s = now_s
+        self.written_s = self.inode_changed_s = now_s
         self.old_bytes = min(self.old_bytes, status.st_size)
         self._reset()
         return True
@@ -111,7 +111,7 @@ class OpenFile:
 
     def is_being_compressed(self, now_s: float) -> bool:
         """True if it may be an archive that is not complete yet."""
-        idle_s = now_s - self.changed_s
+        idle_s = now_s - self.written_s
         if idle_s >= SETTLED_S:
             return False
         if not self.compression:
@@ -127,7 +127,7 @@ class OpenFile:
         if not self.compression:
             return self.size
         if self._length is None:
-            self.release()
+            self.free_decompressor()
             length, tail = 0, b""
             for block in self._decompressed():
                 length, tail = length + len(block), (tail + block)[-SAMPLE_BYTES:]
@@ -147,7 +147,7 @@ class OpenFile:
             count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
             prefix = self.read(start, count).partition(HOLE)[0]
             self._head, self._pieces = (start, prefix[:SAMPLE_BYTES]), _checksums_of_pieces(prefix)
-            self.release()
+            self.free_decompressor()
         return self._head
 
     def prefix(self) -> str:
@@ -164,7 +164,7 @@ class OpenFile:
         if self._length is not None and (in_tail := offset - self._length + len(self._tail)) >= 0:
             return self._tail[in_tail : in_tail + count]
         if self._blocks is None or offset < self._offset:
-            self.release()
+            self.free_decompressor()
             self._blocks = self._decompressed()
         while True:
             skipped = min(offset - self._offset, len(self._buffer))
@@ -185,11 +185,10 @@ class OpenFile:
                     return False
             return True
         finally:
-            self.release()
-            other.release()
+            self.free_decompressor()
+            other.free_decompressor()
 
-    def release(self) -> None:
-        """Free the memory of the decompressor."""
+    def free_decompressor(self) -> None:
         if self._blocks:
             self._blocks.close()
         self._blocks, self._buffer, self._offset = None, bytearray(), 0
@@ -200,12 +199,12 @@ class OpenFile:
             self._head = None
 
     def close(self) -> None:
-        self.release()
+        self.free_decompressor()
         self.is_closed = True
         os.close(self._descriptor)
 
     def _reset(self) -> None:
-        self.release()
+        self.free_decompressor()
         signature = _COMPRESSED.match(os.pread(self._descriptor, 8, 0))
         self.compression = (signature and signature.lastgroup) or ""
         self._length = self._head = None
@@ -248,7 +247,7 @@ def prefix_bytes(prefix: str) -> int:
     return min(len(prefix), SAMPLE_BYTES) + piece_count * PIECE_BYTES
 
 
-def _created_ns(descriptor: int) -> int:
+def _birth_ns(descriptor: int) -> int:
     """`os.stat` lacks this time on Linux."""
     status = ctypes.create_string_buffer(_STATX.size)
     if not hasattr(_LIBC, "statx") or _LIBC.statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, status):

@@ -46,10 +46,10 @@ class Files(Source):
         self._heads = WeakKeyDictionary[OpenFile, bytes]()  # of compressed files, which cannot seek back
         self._turns: dict[str, int] = {}  # when each label with a backlog was last read
         self._decompressing: OpenFile | None = None  # one at a time, which bounds the memory
-        self._updated_s = clock()
+        self._last_scan_s = clock()
 
     def poll(self, *, is_sending: bool) -> None:
-        self._updated_s = self._clock()
+        self._last_scan_s = self._clock()
         self._tracker.update(is_sending=is_sending)
 
     def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
@@ -123,7 +123,7 @@ class Files(Source):
         head = self._heads.get(file) or file.read(stream.start, min(HEAD_BYTES, most_bytes))
         if file.compression:
             if self._decompressing and self._decompressing is not file:
-                self._decompressing.release()
+                self._decompressing.free_decompressor()
                 self._heads.clear()
             self._heads[file], self._decompressing = head, file
         data = file.read(stream.offset, min(most_bytes, stream.length - stream.offset))
@@ -148,7 +148,7 @@ class Files(Source):
 
     def _end(self, file: OpenFile, stream: Stream) -> str:
         """What the end of a file means: see `FileChunk.end` in the server."""
-        quiet_s = self._updated_s - file.changed_s
+        quiet_s = self._last_scan_s - file.written_s
         is_retired = not (self._follows and file.is_listed and file.name.is_matched)
         if file.compression or quiet_s >= (DELETED_S if is_retired else UNFINISHED_S):
             return "close"

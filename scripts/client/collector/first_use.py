@@ -17,8 +17,8 @@ class FirstUse:
         since: for each pattern that had such a time, that time in seconds since 1970.
     """
 
-    def __init__(self, patterns: Sequence[str], since: Mapping[str, float], state: State, last_look_ns: int) -> None:
-        self._last_look_ns = last_look_ns  # of the previous run
+    def __init__(self, patterns: Sequence[str], since: Mapping[str, float], state: State, last_scan_ns: int) -> None:
+        self._last_scan_ns = last_scan_ns  # of the previous run
         used_before: dict[str, int] = state.load("patterns", {})
         self._used_ns = dict.fromkeys(patterns, time.time_ns()) | used_before
         self._new_patterns = set(patterns) - set(used_before)
@@ -44,7 +44,7 @@ class FirstUse:
         used_ns = self._used_ns.get(file.name.pattern, 0)
         if file.compression or not file.birth_ns:
             return file.mtime_ns < used_ns or file.name.pattern in self._new_patterns
-        return file.created_ns < used_ns
+        return file.earliest_ns < used_ns
 
     def first_offset(self, file: OpenFile) -> int:
         """Where reading starts: after the last whole line of a file from before `since`, else at its first text."""
@@ -60,8 +60,8 @@ class FirstUse:
 
     def _was_wanted_before(self, file: OpenFile) -> bool:
         """True if `since` must spare a file, because it came unseen under an earlier pattern, which was then edited."""
-        made_ns = file.created_ns or file.mtime_ns
-        if file.name.pattern not in self.since or made_ns < self._last_look_ns:
+        made_ns = file.earliest_ns or file.mtime_ns
+        if file.name.pattern not in self.since or made_ns < self._last_scan_ns:
             return False
         return any(
             used_ns < min(made_ns, self._used_ns[file.name.pattern]) and matches_path(pattern, file.name.label)

@@ -7,7 +7,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from .listing import unrotated
+from .names import unrotated
 from .reports import Reports, printable
 from .source import SERVICE
 

@@ -9,9 +9,9 @@ import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import lru_cache
 from typing import NamedTuple
 
+from .names import has_date, has_rotated_name, uncompressed, unrotated
 from .reports import Reports
 
 RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within the same tick of its clock
@@ -22,10 +22,6 @@ REPEAT = "\0"  # after a pattern, it makes another one that matches the same fil
 
 _Entries = list[os.DirEntry[str]]
 _OLD_FOLDER = re.compile(r"(?i)old(?:dir|[-_]?logs)?|archive[sd]?|rotated")  # such as the `olddir` of logrotate
-_COMPRESSION = re.compile(r"\.(?:gz|bz2|xz|zst)$")
-_DATE = r"[-_.]\d{4}-?\d\d-?\d\d[-_.T:\d]*"
-_INFIX = re.compile(rf"(?<=.)(?:\.\d+|{_DATE})(?=\.[a-z]+$)")
-_SUFFIX = re.compile(rf"(?<=.)(?:\.\d+|{_DATE}|\.old|\.bak)$")
 
 
 class Name(NamedTuple):
@@ -132,7 +128,7 @@ class Listing:
         yield Name(target, link, pattern, is_matched=True)
         folder, name = os.path.split(target)
         # A link to the file of the day has pointed to the other days' files.
-        log_names = (name, unrotated(name)) if re.search(_DATE, name) else (name,)
+        log_names = (name, unrotated(name)) if has_date(name) else (name,)
         for entry in self._scan(folder, scanned):
             if entry.name != name and unrotated(entry.name) in log_names:
                 yield Name(entry.path, link, pattern)
@@ -157,35 +153,6 @@ class Listing:
         folder, _, name = path.rpartition("/")
         spellings = (path, name, label or path, unrotated(name), f"{folder}/{unrotated(name)}")
         return any(map(self._exclusions[pattern].match, spellings))
-
-
-@lru_cache(maxsize=16_384)
-def unrotated(name: str) -> str:
-    """`app.log` for `app.log.1`, `app.log-20261124.gz`, `app.1.log` and `app-2026-11-24.log`."""
-    earlier_name, count = _SUFFIX.subn("", uncompressed(name), count=1)
-    return earlier_name if count else _INFIX.sub("", earlier_name, count=1)
-
-
-def uncompressed(name: str) -> str:
-    return _COMPRESSION.sub("", name)
-
-
-def has_rotated_name(path: str) -> bool:
-    name = os.path.basename(path)
-    return unrotated(name) != name
-
-
-def rotation_form(path: str, log: str) -> str | None:
-    """What the rotated files of a log have in common, such as `app-0.log` for `app-12.log.gz` and `app.log`.
-
-    None if the name does not begin with the log's. The numbers in that part stay: `web2.log.1` is not from `web1.log`.
-    """
-    stem = os.path.splitext(os.path.basename(log))[0]
-    name = uncompressed(os.path.basename(path))
-    rest = name.removeprefix(stem)
-    if rest == name or rest[:1].isalnum():
-        return None
-    return stem + re.sub(r"\d+", "0", rest)
 
 
 def matches_path(pattern: str, path: str) -> bool:

@@ -1,6 +1,6 @@
 """Finds the next file of each stream whose file was truncated or deleted, or is not known because of a restart.
 
-It looks among the listed files without a stream, and then among the neighbours of the last file, whatever their name.
+It looks among the listed files without a stream, and among the neighbours of the last file, whatever their name.
 """
 
 import os
@@ -13,12 +13,14 @@ from . import copies
 from .assignments import Assignments, Search
 from .content import OpenFile
 from .copies import SECOND_NS
-from .listing import Name, rotation_form
+from .listing import Name
+from .names import has_stem_of, series_of
 from .streams import Gap, Stream
 
 SEARCH_S = 2.0  # how long a stream is searched for before it is gone
-IN_USE_NS = 3_600 * SECOND_NS  # a file that was written so shortly before a stop may have got further lines
-CLOCK_STEP_NS = 86_400 * SECOND_NS  # after the clock was corrected, a copy may seem so much older than its stream
+IN_USE_AT_STOP_NS = 3_600 * SECOND_NS  # a file that was written so shortly before a stop may have got further lines
+COPY_AGE_NS = 60 * SECOND_NS  # a copy may have been made so long before the last write to its original
+CLOCK_STEP_NS = 86_400 * SECOND_NS  # the same at a start, before which the clock may have been corrected
 TICK_NS = SECOND_NS // 10  # the times of files lag behind the clock by less than this
 
 
@@ -27,47 +29,84 @@ class MissingStreams:
 
     def __init__(self, assignments: Assignments) -> None:
         self._assignments = assignments
+        self._copy_age_ns = CLOCK_STEP_NS
         for stream in assignments.streams:
             if not stream.gone_at:
                 self._search_after_restart(stream)
 
     def update(self) -> None:
-        searches = self._assignments.searches
+        assignments, searches = self._assignments, self._assignments.searches
         if any(search.ends_s is None for search in searches.values()):
-            for file in self._assignments.each(partial(self._may_hold, searches), self._assignments.skipped):
-                self._assignments.reconsider(file)
-        self._continue_in_undecided_files()
-        now_s = self._assignments.clock()
+            for file in assignments.each(partial(self._may_hold, searches), assignments.skipped):
+                assignments.reconsider(file)
+        self._resume_in_own_files()
+
+        # The neighbours are opened before any copy is chosen, or a stale backup would hide a longer file among them.
+        now_s = assignments.clock()
         starting = [stream for stream, search in searches.items() if search.ends_s is None]
         ending = [stream for stream, search in searches.items() if search.ends_s and now_s >= search.ends_s]
-        self._search_neighbours(starting + ending)
+        wanted = {stream: searches[stream] for stream in starting + ending if stream.pattern and not stream.is_finished}
+        last_paths = {stream: stream.path for stream in wanted}
+        if wanted:
+            self._open_neighbours(wanted)
+            self._resume_in_own_files()
+        self._continue_in_copies()
+        self._look_for_later_rotations(wanted, last_paths)
+
         for stream in searches.keys() & starting:
-            searches[stream].ends_s = self._assignments.clock() + SEARCH_S
-        for stream in ending:
-            if stream in searches:
-                self._end_search(stream)
+            searches[stream].ends_s = assignments.clock() + SEARCH_S
+        for stream in searches.keys() & ending:
+            self._end_search(stream)
         if ending:
-            self._assignments.streams.forget_oldest(needed=set(self._assignments.skipped.values()))
+            assignments.streams.forget_oldest(needed=set(assignments.skipped.values()))
+        self._copy_age_ns = COPY_AGE_NS
 
     def _search_after_restart(self, stream: Stream) -> None:
-        seen_ns = max(self._assignments.updated_ns, stream.mtime_ns)
+        seen_ns = max(self._assignments.last_scan_ns, stream.mtime_ns)
         self._assignments.searches[stream] = Search(seen_ns)
         if stream.pattern and not stream.is_finished and not stream.gap:
             idle_ns, unseen_ns = seen_ns - stream.mtime_ns, time.time_ns() - seen_ns
-            was_in_use = idle_ns < max(unseen_ns, IN_USE_NS) and not stream.is_moved and not stream.is_compressed
+            was_in_use = (
+                idle_ns < max(unseen_ns, IN_USE_AT_STOP_NS) and not stream.is_moved and not stream.is_compressed
+            )
             cause = f"{stream.path} was truncated or removed while no collector ran, and no copy was found"
             self._assignments.set_gap(stream, Gap(0, stream.length, cause, may_be_longer=was_in_use))
 
-    def _continue_in_undecided_files(self) -> None:
+    def _resume_in_own_files(self) -> None:
+        """Give each undecided file the stream that it had before, if it still has that content."""
         assignments = self._assignments
         if not assignments.undecided:
             return
-        by_identity = {
-            tuple(stream.identity): stream for stream in assignments.streams if stream not in assignments.file_of
-        }
-        assignments.each(partial(self._resume, by_identity), assignments.undecided)
+        without_file = (stream for stream in assignments.streams if stream not in assignments.file_of)
+        by_identity = {tuple(stream.identity): stream for stream in without_file}
 
-        pairs: list[tuple[tuple[int, ...], OpenFile, Stream]] = []
+        def resume(file: OpenFile) -> None:
+            if stream := by_identity.get(tuple(file.identity)):
+                has_content = stream.is_archived_in(file) or stream.agrees_with(file)
+                if not (has_content and assignments.assign(file, stream)):
+                    stream.identity = []
+
+        assignments.each(resume, assignments.undecided)
+
+    def _open_neighbours(self, wanted: dict[Stream, Search]) -> None:
+        oldest_ns: dict[str, int] = {}  # by folder
+        for stream, search in wanted.items():
+            has_looked = search.ends_s is not None
+            after_ns = (
+                search.seen_ns - TICK_NS if has_looked else min(stream.mtime_ns, time.time_ns()) - self._copy_age_ns
+            )
+            folder = os.path.dirname(stream.path)
+            oldest_ns[folder] = min(oldest_ns.get(folder, after_ns), after_ns)
+        for folder, after_ns in oldest_ns.items():
+            files = self._assignments.files.open_neighbours(folder, after_ns, partial(self._may_hold, wanted))
+            self._assignments.undecided.update(files)
+
+    def _may_hold(self, streams: Container[Stream], file: OpenFile) -> bool:
+        return any(stream in streams for stream in self._assignments.streams.starting_like(file))
+
+    def _continue_in_copies(self) -> None:
+        assignments = self._assignments
+        pairs: list[tuple[copies.Rank, OpenFile, Stream]] = []
 
         def add_pairs(file: OpenFile) -> None:
             if file.is_being_compressed(assignments.clock()):
@@ -78,85 +117,64 @@ class MissingStreams:
             )
 
         assignments.each(add_pairs, assignments.undecided)
-        for _, file, stream in sorted(pairs, key=lambda pair: pair[0]):
+        for _, file, stream in sorted(pairs, key=lambda pair: pair[0], reverse=True):
             if file in assignments.undecided and assignments.needs_file(stream):
                 assignments.each(partial(self._move, stream), [file])
 
-    def _resume(self, by_identity: dict[tuple[int, ...], Stream], file: OpenFile) -> None:
-        """Give a file the stream that it had before, if it still has that content."""
-        if stream := by_identity.get(tuple(file.identity)):
-            has_content = stream.is_archived_in(file) or stream.agrees_with(file)
-            if not (has_content and self._assignments.assign(file, stream)):
-                stream.identity = []
-
     def _move(self, stream: Stream, file: OpenFile) -> None:
         is_elsewhere = file.name.path != stream.path
-        stream.is_copied = False  # this copy may be longer than the previous one
-        if self._assignments.assign(file, stream):
-            stream.is_copied = is_elsewhere
-            stream.is_moved = is_elsewhere or not file.name.is_matched
-            self._assignments.streams.save(stream)
-            if not file.is_listed:
-                self._assignments.release(file)  # a deleted copy hands the stream on at once
-
-    def _search_neighbours(self, streams: list[Stream]) -> None:
-        assignments = self._assignments
-        wanted = {
-            stream: assignments.searches[stream] for stream in streams if stream.pattern and not stream.is_finished
-        }
-        if not wanted:
+        is_trusted = copies.is_trusted(file, stream)
+        stream.is_sealed = not is_trusted
+        if not self._assignments.assign(file, stream):
             return
-        oldest_ns: dict[str, int] = {}  # by folder
-        for stream in wanted:
-            folder = os.path.dirname(stream.path)
-            oldest_ns[folder] = min(oldest_ns.get(folder, time.time_ns()), stream.mtime_ns)
-
-        may_hold_one = partial(self._may_hold, wanted)
-        for folder, mtime_ns in oldest_ns.items():
-            assignments.undecided.update(
-                assignments.files.open_neighbours(folder, mtime_ns - CLOCK_STEP_NS, may_hold_one)
+        stream.is_copied = is_elsewhere
+        stream.is_sealed = not file.name.pattern
+        stream.is_moved = is_elsewhere or not file.name.is_matched
+        self._assignments.streams.save(stream)
+        if not is_trusted:
+            self._assignments.reports.doubt(
+                f"{file.name.path} begins with the lines of {stream.label}, but no pattern matches it, "
+                f"so it is read only up to byte {stream.length}. If it is a copy of that log, add a pattern"
             )
-        last_paths = {stream: stream.path for stream in wanted}
-        self._continue_in_undecided_files()
+        if not file.is_listed:
+            self._assignments.close_if_done(file)  # a deleted copy hands the stream on at once
 
+    def _look_for_later_rotations(self, searches: dict[Stream, Search], last_paths: dict[Stream, str]) -> None:
+        """If a log was rotated to an unlisted name twice, no known content finds the second file."""
         rotated: dict[str, list[Stream]] = {}  # by the folder that they have left
         for stream, last_path in last_paths.items():
-            if (
-                stream.path != last_path
-                and stream in assignments.file_of
-                and not assignments.file_of[stream].name.pattern
-            ):
+            file = self._assignments.file_of.get(stream)
+            if file and not file.name.pattern and stream.path != last_path:
                 rotated.setdefault(os.path.dirname(last_path), []).append(stream)
-        for folder, moved in rotated.items():
-            self._open_later_rotations(folder, moved, min(wanted[stream].seen_ns for stream in moved) - TICK_NS)
-
-    def _may_hold(self, streams: Container[Stream], file: OpenFile) -> bool:
-        return any(stream in streams for stream in self._assignments.streams.starting_like(file))
+        for folder, streams in rotated.items():
+            self._open_later_rotations(folder, streams, min(searches[stream].seen_ns for stream in streams) - TICK_NS)
 
     def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
-        """Logs were rotated to unlisted names. If that happened twice, no known content finds the second file."""
+        """Open the files whose names differ from a stream's new one only in numbers, and report other likely ones."""
         assignments = self._assignments
-        forms = {stream: rotation_form(stream.path, stream.label) for stream in rotated}
-        unrelated = [stream for stream, form in forms.items() if not form]  # nothing tells the next such name
-        unknown_paths = []
+        suspects: dict[Stream, str] = {}
 
         def is_later_rotation(file: OpenFile) -> bool:
+            path = file.name.path
             if file.mtime_ns < after_ns or not file.head()[1]:
                 return False
-            for stream, form in forms.items():
-                if form and form == rotation_form(file.name.path, stream.label):
-                    file.name = Name(file.name.path, stream.label, stream.pattern)
+            related = [stream for stream in rotated if has_stem_of(path, stream.label)]
+            for stream in related:
+                if series_of(path, stream.label) == series_of(stream.path, stream.label):
+                    file.name = Name(path, stream.label, stream.pattern)
                     return True
             is_new = not file.birth_ns or file.birth_ns >= after_ns
             if is_new and not any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
-                unknown_paths.append(file.name.path)
+                for stream in [*related, *(stream for stream in rotated if not has_stem_of(stream.path, stream.label))]:
+                    if os.path.dirname(stream.path) == os.path.dirname(path):
+                        suspects[stream] = path
             return False
 
         assignments.undecided.update(assignments.files.open_neighbours(folder, after_ns, is_later_rotation))
-        if unrelated and unknown_paths:
+        for stream, path in suspects.items():
             assignments.reports.doubt(
-                f"{unrelated[0].label} was rotated to {unrelated[0].path}, which no pattern matches. "
-                f"If it was rotated once more, such as to {unknown_paths[0]}, add a pattern to collect those lines"
+                f"{stream.label} was rotated to {stream.path}, which no pattern matches. "
+                f"If it was rotated once more, such as to {path}, add a pattern to collect those lines"
             )
 
     def _end_search(self, stream: Stream) -> None:

@@ -2,7 +2,7 @@
 
 Such a file is, in this order:
 
-1. skipped, if it is empty, if no pattern asks for it, or if it is an old rotated file that no pattern matches;
+1. not read, if it is empty, if no pattern asks for it, or if it is an old rotated file that no pattern matches;
 2. skipped, if it provably repeats a stream;
 3. undecided for a while, if it repeats a stream without proof, because a rotation may be under way;
 4. a new stream.
@@ -20,7 +20,7 @@ from .content import SAMPLE_BYTES, OpenFile
 from .first_use import FirstUse
 from .labels import fields_of
 from .streams import Stream
-from .uniqueness import is_remarkable, is_unique
+from .uniqueness import has_distinctive_content, is_unique
 
 
 @dataclass
@@ -57,11 +57,18 @@ class Newcomers:
         if any(self._may_move_here(stream, file) for stream in similar):
             return
         if not is_wanted:
-            assignments.skip(file)
+            self._pass_over(file, similar)
         elif repeated := self._longest_repeated(file, similar):
             self._decide_repeat(file, repeated)
         else:
             self._begin(file)
+
+    def _pass_over(self, file: OpenFile, similar: list[Stream]) -> None:
+        """An old rotated file gets a stream that starts at its end, so that its later archive is not taken as new."""
+        if file.name.pattern and not file.compression and not self._longest_repeated(file, similar):
+            self._begin(file, offset=file.length())
+        else:
+            self._assignments.skip(file)
 
     def _may_move_here(self, stream: Stream, file: OpenFile) -> bool:
         """True if a stream is being searched for, or will be as soon as its deleted file has been idle for a moment."""
@@ -101,8 +108,8 @@ class Newcomers:
             self._begin(file, offset=stream.length)
         elif is_longer or not original:
             self._begin(file)
-        elif self._waited_s(file, stream) >= copies.patience_s(file):
-            if file.length() >= SAMPLE_BYTES and is_remarkable(file) and not is_unique(file, file.length()):
+        elif self._waited_s(file, stream) >= copies.rotation_timeout_s(file):
+            if file.length() >= SAMPLE_BYTES and has_distinctive_content(file) and not is_unique(file, file.length()):
                 self._assignments.reports.doubt(
                     f"{file.name.path} repeats {stream.path}, but it has too few times to prove that it is a copy, "
                     "so it is stored, too"
@@ -116,18 +123,18 @@ class Newcomers:
         if file.compression or not file.name.is_matched:
             return True
         has_same_destination = self._destinations.get(file.name.pattern) == self._destinations.get(stream.pattern)
-        return has_same_destination and not copies.has_waited_for_lines(file)
+        return has_same_destination and not copies.was_empty_for_long(file)
 
     def _waited_s(self, file: OpenFile, stream: Stream) -> float:
         wait = self._waits.get(file)
         if not wait or wait.stream is not stream:
-            wait = self._waits[file] = _Wait(stream, stream.length, file.touched_s)
+            wait = self._waits[file] = _Wait(stream, stream.length, file.inode_changed_s)
         elif file.length() < wait.length:
-            wait.since_s = file.touched_s
+            wait.since_s = file.inode_changed_s
         return self._assignments.clock() - wait.since_s
 
     def _begin(self, file: OpenFile, offset: int = 0) -> None:
-        """Start a new stream. Another stream has the bytes before `offset`."""
+        """Start a new stream. The bytes before `offset` are not wanted, or another stream has them."""
         start, head = file.head()
         offset = max(offset, self._first_use.first_offset(file))
         stream = Stream(file.name.label, start, head.decode("latin-1"), offset)

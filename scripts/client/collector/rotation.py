@@ -24,7 +24,7 @@ from .state import State
 from .streams import Gap
 
 THOROUGH_S = 5.0  # interval at which even idle copies are checked for changes
-SAVE_LOOK_S = 600.0  # interval at which the time of the last update is saved
+SAVE_SCAN_S = 600.0  # interval at which the time of the last update is saved
 
 
 class Tracker:
@@ -69,12 +69,12 @@ class Tracker:
             stream.pattern = listing.pattern_of(stream.label, stream.pattern)
         self._files = OpenFiles(listing, reports, clock)
         self._assignments = Assignments(self._files, self.streams, reports, clock)
-        self._assignments.updated_ns = state.load("last look", 0)
-        self._first_use = FirstUse(patterns, since or {}, state, self._assignments.updated_ns)
+        self._assignments.last_scan_ns = state.load("last scan", 0)
+        self._first_use = FirstUse(patterns, since or {}, state, self._assignments.last_scan_ns)
         self._missing = MissingStreams(self._assignments)
         self._newcomers = Newcomers(self._assignments, self._first_use, destinations or {})
         self._deleted_files = DeletedFiles(deleted_bytes, clock)
-        self._thorough_at_s = self._save_look_at_s = clock()
+        self._thorough_at_s = self._save_scan_at_s = clock()
         self._is_first = True
         self.stream_of = self._assignments.stream_of
         self.since = self._first_use.since
@@ -90,16 +90,16 @@ class Tracker:
             self._report_gaps()
         self._first_use.end_first_listing()
         self._is_first = False
-        self._assignments.updated_s, self._assignments.updated_ns = now_s, now_ns
-        if now_s >= self._save_look_at_s:
-            self._save_look_at_s = now_s + SAVE_LOOK_S
-            self._state.set("last look", now_ns)
+        self._assignments.last_scan_s, self._assignments.last_scan_ns = now_s, now_ns
+        if now_s >= self._save_scan_at_s:
+            self._save_scan_at_s = now_s + SAVE_SCAN_S
+            self._state.set("last scan", now_ns)
 
     def verify(self, file: OpenFile) -> bool:
         """True if a file still holds its stream, which vouches for what was just read from it."""
         if file.compression or self.stream_of[file].is_still_in(file):
             return True
-        self._assignments.lose_to_truncation(file, file.changed_s)
+        self._assignments.lose_to_truncation(file, file.written_s)
         return False
 
     def is_settled(self) -> bool:
@@ -108,7 +108,7 @@ class Tracker:
         return not (self._is_first or assignments.searches or assignments.undecided or assignments.unreported)
 
     def close(self) -> None:
-        self._state.set("last look", self._assignments.updated_ns)
+        self._state.set("last scan", self._assignments.last_scan_ns)
         for file in self._files:
             self._files.close(file)
 
@@ -120,7 +120,7 @@ class Tracker:
 
         def may_change(file: OpenFile) -> bool:
             is_log = file.name.is_matched and not file.compression
-            return is_thorough or is_log or now_s - file.changed_s < SETTLED_S
+            return is_thorough or is_log or now_s - file.written_s < SETTLED_S
 
         def refresh(file: OpenFile) -> None:
             if file.refresh(self._clock()) or file not in assignments.skipped:
@@ -129,7 +129,7 @@ class Tracker:
         # The order matters: a copy is complete before its original is truncated, so the listing then has it.
         assignments.each(assignments.follow, filter(may_change, self.stream_of))
         self._files.relist(is_urgent=bool(assignments.searches))
-        assignments.each(assignments.release, (file for file in self.stream_of if not file.is_listed))
+        assignments.each(assignments.close_if_done, (file for file in self.stream_of if not file.is_listed))
         others = (file for file in self._files if file not in self.stream_of)
         assignments.each(refresh, (file for file in others if file not in assignments.skipped or may_change(file)))
 
@@ -152,7 +152,7 @@ class Tracker:
                 if lost > 0:
                     self._reports.loss(f"{gap.cause}: at least {lost} bytes are lost")
                 elif gap.may_be_longer:
-                    self._reports.doubt(f"{gap.cause}: any lines after its first {stream.offset} bytes are lost")
-                if gap.start:
+                    self._reports.doubt(f"{gap.cause}: if it had lines after byte {stream.offset}, they are lost")
+                if gap.has_copy:
                     stream.offset = min(stream.offset, gap.start)
             self._assignments.set_gap(stream, None)

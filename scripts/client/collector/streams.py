@@ -33,6 +33,10 @@ class Gap(NamedTuple):
     cause: str
     may_be_longer: bool = False
 
+    @property
+    def has_copy(self) -> bool:
+        return self.start > 0
+
 
 @dataclass(eq=False)
 class Stream:
@@ -49,7 +53,8 @@ class Stream:
         pattern: decides its topic and its further fields.
         path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
         is_moved: it has left the file or the name at which it was written.
-        is_copied: its file is a copy, which was complete when the stream moved there.
+        is_copied: its file is a copy.
+        is_sealed: what that copy gains is not read: it may be the next log, or something that nobody asked for.
         first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
@@ -78,6 +83,7 @@ class Stream:
     is_compressed: bool = False
     is_moved: bool = False
     is_copied: bool = False
+    is_sealed: bool = False
     is_refused: bool = False
     is_finished: bool = False
     gone_at: float = 0.0
@@ -92,6 +98,11 @@ class Stream:
         return self.version[1]
 
     @property
+    def was_truncated(self) -> bool:
+        """Its last file still exists, with other content."""
+        return not self.identity
+
+    @property
     def prefix(self) -> str:
         return self.head + self.pieces
 
@@ -104,7 +115,7 @@ class Stream:
         length = file.length()
         if length < self.length:
             return False
-        if self.is_copied and not file.name.is_matched:  # such as an archive to which the next log is appended
+        if self.is_sealed and not file.name.is_matched:
             return self.is_still_in(file)
         prefix = file.prefix() if prefix_bytes(self.prefix) < PREFIX_BYTES else self.prefix
         digest = self._digest_of(file, length)
@@ -172,7 +183,7 @@ def _marks_of(file: OpenFile, ends: list[int]) -> list[Mark]:
         sample = file.read(start, end - start)
         if len(sample) == end - start:
             marks.append(Mark(start, end, zlib.crc32(sample)))
-    file.release()
+    file.free_decompressor()
     return marks
 
 
@@ -180,4 +191,4 @@ def _has_marks(file: OpenFile, marks: list[Mark]) -> bool:
     try:
         return all(zlib.crc32(file.read(mark.start, mark.end - mark.start)) == mark.checksum for mark in marks)
     finally:
-        file.release()
+        file.free_decompressor()

@@ -4,21 +4,24 @@ The times of its lines make them so. A time in a banner does not, nor do the few
 start in the same second.
 """
 
+import calendar
 import math
 import re
+from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 from .content import SAMPLE_BYTES, OpenFile
 
 SEARCHED_BYTES = 65_536  # of a file's start
+RECENT_S = 2 * 86_400  # one precise time is enough if it is so close to the last write, in any zone
 ENOUGH_TIMES = 8  # different ones
 ENOUGH_LINES = 50  # different ones with a time, which may all be the same
 
 _LINE = re.compile(rb"[^\r\n]+")
-_TIME = re.compile(rb"\d\d:\d\d:\d\d(?:[.,]\d+)?|(?<!\d)1[6-9]\d{8}[.\d]*")  # of the day, or since 1970
-_FRACTION = re.compile(rb"(?:\d\d:\d\d:\d\d[.,]|\d{10}\.?)(?!0+$)\d{3,}")
-_WORD = re.compile(rb"[a-z]{2}[:,]? ")  # a time after a word is something that the line talks about
-_MONTH_OR_DAY = re.compile(rb"\b[A-Z][a-z]{2},? ")
+_TIME = re.compile(rb"(?<!\d)(?:\d\d:\d\d:\d\d(?:[.,]\d+)?|1[6-9]\d{8}[.\d]*)")  # of the day, or since 1970
+_FRACTION = rb"(?!0+(?!\d))\d{3,}"
+_PRECISE_DATE = re.compile(rb"(\d{4})[-/](\d\d)[-/](\d\d)[T ]\d\d:\d\d:\d\d[.,]" + _FRACTION)
+_PRECISE_EPOCH = re.compile(rb"(?<!\d)(1[6-9]\d{8})\.?" + _FRACTION)
 _unique_lengths = WeakKeyDictionary[OpenFile, tuple[list[int], float]]()  # with the version of the file
 
 
@@ -31,8 +34,8 @@ def is_unique(file: OpenFile, length: int) -> bool:
     return unique_length <= length
 
 
-def is_remarkable(file: OpenFile) -> bool:
-    """True if a file has more to it than `done`: a time, or a sample's worth of different lines."""
+def has_distinctive_content(file: OpenFile) -> bool:
+    """True if a file has a time or SAMPLE_BYTES of text, and is not mostly repeats."""
     start, head = file.head()
     return bool(file.length() - start >= SAMPLE_BYTES or _TIME.search(head)) and not repeats_itself(file)
 
@@ -42,23 +45,34 @@ def repeats_itself(file: OpenFile) -> bool:
     start, head = file.head()
     tail_start = max(start + len(head), file.length() - SAMPLE_BYTES)
     lines = head.split(b"\n")[:-1] + file.read(tail_start, SAMPLE_BYTES).split(b"\n")[1:-1]
-    file.release()
+    file.free_decompressor()
     return 2 * len(set(lines)) < len(lines)
 
 
 def _unique_length(file: OpenFile) -> float:
-    """The end of the first line whose own time has a fraction of a second, or with which there are enough times."""
+    """The end of the first line with which a file has enough times."""
     start = file.head()[0]
     data = file.read(start, SEARCHED_BYTES)
-    file.release()
-    times, timed_lines = set(), set()
+    file.free_decompressor()
+    times, timed_lines, precise_times = set(), set(), set()
     for match in _LINE.finditer(data):
         line = match[0].replace(b"\0", b"")  # UTF-16
-        if time := _TIME.search(line):
-            times.add(time[0])
-            timed_lines.add(line)
-            is_own = not _WORD.search(_MONTH_OR_DAY.sub(b"", line[: time.start()]))
-            is_precise = is_own and _FRACTION.fullmatch(time[0])
-            if is_precise or len(times) >= ENOUGH_TIMES or len(timed_lines) >= ENOUGH_LINES:
-                return start + match.end()
+        if not (time := _TIME.search(line)):
+            continue
+        times.add(time[0])
+        timed_lines.add(line)
+        day_s = _day_of_precise_time(line)
+        if day_s:
+            precise_times.add(time[0])
+        is_recent = abs(day_s - file.mtime_ns / 10**9) <= RECENT_S  # unlike the time of a build in a banner
+        if is_recent or len(precise_times) > 1 or len(times) >= ENOUGH_TIMES or len(timed_lines) >= ENOUGH_LINES:
+            return start + match.end()
     return math.inf
+
+
+def _day_of_precise_time(line: bytes) -> int:
+    """The date in seconds since 1970, if a line has one with a time in milliseconds or finer; else 0."""
+    if date := _PRECISE_DATE.search(line):
+        with suppress(ValueError):
+            return calendar.timegm((*map(int, date.groups()), 0, 0, 0))
+    return int(epoch[1]) if (epoch := _PRECISE_EPOCH.search(line)) else 0

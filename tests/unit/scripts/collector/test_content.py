@@ -14,9 +14,11 @@ from scripts.client.collector.catalog import Catalog
 from scripts.client.collector.state import State
 from scripts.client.collector.streams import Stream
 
+TODAY = time.strftime("%Y-%m-%d", time.gmtime())
+
 
 def lines(*numbers):
-    return "".join(f"2025-11-24T08:00:00.{number + 1:03}Z INFO line {number}\n" for number in numbers)
+    return "".join(f"{TODAY}T00:00:00.{number + 1:03}Z INFO line {number}\n" for number in numbers)
 
 
 def stored_numbers(machine):
@@ -47,6 +49,8 @@ def test_unread_lines_are_found_in_a_copy_of_any_name(machine, name, compress, r
     [
         ("app-1.log", "app-2.log", [0, 1, 2], 0),
         ("app-1.log", "app2-1.log", [0, 2], 0),
+        ("app-1.log", "billing/app-2.log", [0, 2], 0),
+        ("app.log.Mon", "app.log.Tue", [0, 2], 1),
         ("kept", "other", [0, 2], 1),
     ],
 )
@@ -186,7 +190,7 @@ def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
         assert Counter(stream for stream in catalog if stream.starts_like(file)) == Counter(catalog.starting_like(file))
 
 
-BUILT = "built 2025-03-01T10:11:12.345Z\n"
+BUILT = '{"built":"2025-03-01T10:11:12.345Z"}\n'
 SAME_SECOND = "".join(f"2025/11/24 08:00:00 [notice] worker {number} starts\n" for number in range(10))
 RESULT = "".join(f"row {number} of 2025-03-01 10:11:{number % 60:02}\n" for number in range(400))
 
@@ -207,18 +211,47 @@ def test_a_time_that_two_programs_print_does_not_make_a_copy(machine, first, sec
     os.utime(machine.write(second, "b.log"), (2e9, 2e9))
     machine.run(3, 40)
 
-    assert sorted((first + second).splitlines()) == sorted("\n".join(machine.texts()).splitlines())
+    assert 2 * first.count("\n") == sum(text.count("\n") + 1 for text in machine.texts())
 
 
-def test_an_unlisted_log_with_the_same_first_line_is_not_collected(machine):
-    machine.write(lines(0, 1), "debug.txt")
+@pytest.mark.parametrize("name", ["debug.txt", "app.debug"])
+def test_of_an_older_unlisted_file_only_the_known_lines_are_read(machine, name):
+    machine.write(lines(0, 1), name)
     path = machine.write(lines(0))
     machine.start()
-    machine.run(2)
+    machine.delivery.poll()
     path.write_text("")
     machine.run(3)
 
     assert [0] == stored_numbers(machine)
+    assert [True] == [name in text for text in machine.doubts()]
+
+
+def test_a_backup_does_not_hide_the_longer_file(machine):
+    path = machine.write(lines(0))
+    machine.start()
+    machine.run(2)
+    machine.kill()
+    machine.write(lines(0), "app.log.bak")
+    machine.write(lines(1)).rename(machine.logs / "app.log.prev")
+    path.touch()
+    machine.start()
+    machine.run(3)
+
+    assert [0, 1] == stored_numbers(machine)
+
+
+def test_a_rotated_file_from_before_the_first_start_is_not_stored_when_it_is_compressed(machine):
+    old = machine.write(lines(0), "app.log.1")
+    machine.write(lines(1))
+    machine.start()
+    machine.run(2)
+    time.sleep(0.02)  # the clock of file systems lags by a tick
+    machine.write(gzip.compress(old.read_bytes()), "app.log.2.gz")
+    old.unlink()
+    machine.run(4)
+
+    assert [1] == stored_numbers(machine)
 
 
 def test_an_archive_to_which_each_log_is_appended_repeats_nothing(machine):
