@@ -174,7 +174,7 @@ def test_no_route_stores_a_value_wherever_a_line_has_it(system, http, route):
         ("/loki/api/v1/push", {"streams": [{"stream": {"token": "s3cr3t"}, "values": [["", "a"], ["", "s3cr3t"]]}]}),
         ("/loki/api/v1/push", {"streams": [{"stream": {}, "values": [["", "", {"user_email": "s3cr3t"}]]}]}),
     ],
-    ids=lambda value: str(value)[:20],
+    ids=lambda value: value[:20] if isinstance(value, str) else "json",  # a collector's key is random
 )
 def test_no_other_part_of_a_request_keeps_a_value(system, http, path, body):
     answer = http.simulate_post(path, body=encoded(body), headers={} if isinstance(body, str) else JSON)
