@@ -29,7 +29,7 @@ class MissingStreams:
 
     def __init__(self, assignments: Assignments) -> None:
         self._assignments = assignments
-        self._copy_age_ns = CLOCK_STEP_NS
+        self._is_first = True
         for stream in assignments.streams:
             if not stream.gone_at:
                 self._search_after_restart(stream)
@@ -59,7 +59,7 @@ class MissingStreams:
             self._end_search(stream)
         if ending:
             assignments.streams.forget_oldest(needed=set(assignments.skipped.values()))
-        self._copy_age_ns = COPY_AGE_NS
+        self._is_first = False
 
     def _search_after_restart(self, stream: Stream) -> None:
         seen_ns = max(self._assignments.last_scan_ns, stream.mtime_ns)
@@ -91,15 +91,20 @@ class MissingStreams:
     def _open_neighbours(self, wanted: dict[Stream, Search]) -> None:
         oldest_ns: dict[str, int] = {}  # by folder
         for stream, search in wanted.items():
-            has_looked = search.ends_s is not None
-            after_ns = (
-                search.seen_ns - TICK_NS if has_looked else min(stream.mtime_ns, time.time_ns()) - self._copy_age_ns
-            )
+            after_ns = self._earliest_copy_ns(stream, search)
             folder = os.path.dirname(stream.path)
             oldest_ns[folder] = min(oldest_ns.get(folder, after_ns), after_ns)
         for folder, after_ns in oldest_ns.items():
             files = self._assignments.files.open_neighbours(folder, after_ns, partial(self._may_hold, wanted))
             self._assignments.undecided.update(files)
+
+    def _earliest_copy_ns(self, stream: Stream, search: Search) -> int:
+        """A neighbour that has not changed since this time need not be opened."""
+        if search.ends_s is not None:  # the others were opened when the search started
+            return search.seen_ns - TICK_NS
+        if self._is_first:
+            return min(stream.mtime_ns, time.time_ns()) - CLOCK_STEP_NS
+        return min(max(stream.mtime_ns - COPY_AGE_NS, stream.first_mtime_ns), search.seen_ns) - TICK_NS
 
     def _may_hold(self, streams: Container[Stream], file: OpenFile) -> bool:
         return any(stream in streams for stream in self._assignments.streams.starting_like(file))
@@ -109,9 +114,9 @@ class MissingStreams:
         pairs: list[tuple[copies.Rank, OpenFile, Stream]] = []
 
         def add_pairs(file: OpenFile) -> None:
-            if file.is_being_compressed(assignments.clock()):
+            needy = list(filter(assignments.needs_file, assignments.streams.starting_like(file)))
+            if not needy or file.is_being_compressed(assignments.clock()):
                 return
-            needy = filter(assignments.needs_file, assignments.streams.starting_like(file))
             pairs.extend(
                 (copies.rank(file, stream), file, stream) for stream in needy if copies.continues(file, stream)
             )

@@ -45,9 +45,10 @@ class Newcomers:
 
     def _decide(self, file: OpenFile) -> None:
         assignments = self._assignments
-        if file.is_being_compressed(assignments.clock()):
+        is_too_old = self._first_use.is_unwanted(file)
+        if not is_too_old and file.is_being_compressed(assignments.clock()):
             return
-        is_wanted = bool(file.name.pattern) and not self._first_use.is_unwanted(file)
+        is_wanted = bool(file.name.pattern) and not is_too_old
         if not file.head()[1]:
             if file.damage and is_wanted:
                 assignments.reports.unreadable(file.name.path, file.damage)

@@ -13,7 +13,7 @@ from weakref import WeakKeyDictionary
 from .content import SAMPLE_BYTES, OpenFile
 
 SEARCHED_BYTES = 65_536  # of a file's start
-RECENT_S = 2 * 86_400  # one precise time is enough if it is so close to the last write, in any zone
+RECENT_S = 2 * 86_400  # the precise time of the last line is enough if it is so close to the last write, in any zone
 ENOUGH_TIMES = 8  # different ones
 ENOUGH_LINES = 50  # different ones with a time, which may all be the same
 
@@ -31,7 +31,7 @@ def is_unique(file: OpenFile, length: int) -> bool:
     if version != file.version:
         unique_length = _unique_length(file)
         _unique_lengths[file] = file.version, unique_length
-    return unique_length <= length
+    return unique_length <= length or _ends_with_recent_time(file, length)
 
 
 def has_distinctive_content(file: OpenFile) -> bool:
@@ -61,13 +61,21 @@ def _unique_length(file: OpenFile) -> float:
             continue
         times.add(time[0])
         timed_lines.add(line)
-        day_s = _day_of_precise_time(line)
-        if day_s:
+        if _day_of_precise_time(line):
             precise_times.add(time[0])
-        is_recent = abs(day_s - file.mtime_ns / 10**9) <= RECENT_S  # unlike the time of a build in a banner
-        if is_recent or len(precise_times) > 1 or len(times) >= ENOUGH_TIMES or len(timed_lines) >= ENOUGH_LINES:
+        if len(precise_times) > 1 or len(times) >= ENOUGH_TIMES or len(timed_lines) >= ENOUGH_LINES:
             return start + match.end()
     return math.inf
+
+
+def _ends_with_recent_time(file: OpenFile, length: int) -> bool:
+    """True for a log that has just begun. A banner may have a precise time, too, but lines without one follow it."""
+    start = file.head()[0]
+    if not start < length <= start + SEARCHED_BYTES:
+        return False
+    last_line = file.read(start, length - start).replace(b"\0", b"").rstrip().rpartition(b"\n")[2]
+    file.free_decompressor()
+    return abs(_day_of_precise_time(last_line) - file.mtime_ns / 10**9) <= RECENT_S
 
 
 def _day_of_precise_time(line: bytes) -> int:
