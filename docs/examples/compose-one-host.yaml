@@ -25,12 +25,12 @@ services:
     <<: *common
     pull_policy: never # `host` builds the image; in a public registry the name belongs to somebody else
     depends_on: { host: { condition: service_healthy } } # takes 30 s before Docker 25
-    # The output of these two containers is dropped, because storing a line may cause another.
+    # The output of these two containers is dropped, because storing their lines may make them log more.
     command: ["collect", "--docker", "--state", "/state", "--drop", "container_image=threefold"]
     environment: { FACADE_URL: "http://host:5000", FACADE_TOKEN_FILE: /tokens/collector }
     uts: host # so that `@host` is this machine
     user: "0:0" # Docker's logs belong to root
-    cap_add: [DAC_OVERRIDE] # and the token to the host's user
+    cap_add: [DAC_OVERRIDE] # the token file belongs to the host's user
     volumes: ["/var/lib/docker/containers:/var/lib/docker/containers:ro", "state:/state", "tokens:/tokens:ro"]
     mem_limit: 256m
 

@@ -49,7 +49,7 @@ podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 separateNodes: true # three hosts run on three nodes; false only for a trial
-networkPolicy: true # only pods of the namespace reach the hosts' other ports than HTTP
+networkPolicy: true # except for HTTP, only pods of the namespace can reach the hosts' ports
 
 clusterDomain: cluster.local
 # The defaults follow from the name of the release. A host with another name gets another volume.
