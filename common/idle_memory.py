@@ -33,7 +33,7 @@ class IdleMemory:
         self._clock, self._cpu_clock = clock, cpu_clock
         self._checked_s, self._cpu_s = clock(), cpu_clock()
         self._least_bytes = 0  # the lowest resident size since the last release, with what an idle process needs
-        self._candidates: set[range] = set()
+        self._candidates: set[range] = set()  # the mappings that were unchanged at the previous check
         self._libc = ctypes.CDLL(None) if sys.platform == "linux" else None
 
     def check(self) -> None:

@@ -51,9 +51,9 @@ class TopicSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 class DeclaredTopic(TopicSettings, frozen=True, kw_only=True):
     """A [topic](../../docs/topics.md): a part of the log with its own settings. `default` has those of `[storage]`."""
 
-    drop: Annotated[DropQueries, Meta(description="queries; a record that one of them finds is not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="names whose values are replaced before they are stored")] = ()
-    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are replaced likewise")] = ()
+    drop: Annotated[DropQueries, Meta(description="queries whose matching records are not stored")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="names whose values are masked before they are stored")] = ()
+    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are masked")] = ()
 
 
 class FilterSettings(Struct, frozen=True):

@@ -105,7 +105,7 @@ def is_compared(difference: Difference) -> bool:
 
 
 def with_filters(settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings in a profile. A host of 0.4.0 does not report that it drops and masks nothing."""
+    """The settings of a profile, with NOT_SET for the filters, which a host of 0.4.0 does not report."""
     return dict.fromkeys(FILTERED, NOT_SET) | dict(settings)
 
 

@@ -23,9 +23,10 @@ from common.files import read_text
 
 DATA = "/data"
 HEALTH = "health"  # the command of the image's health check
-MODULES = ("facade", "nodes", "registry")  # and any name with a dot, such as scripts.cli
+MODULES = ("facade", "nodes", "registry")  # a name with a dot, such as scripts.cli, also counts as a module
 TOKEN, TOKEN_FILE = "FACADE_TOKEN", "FACADE_TOKEN_FILE"
-OPTIONS = ("--url", "--ca-file", "--token", "--data", "--config", "--engine", "--output", "-o")  # before a command
+# The options that may stand before a command, and take a value.
+OPTIONS = ("--url", "--ca-file", "--token", "--data", "--config", "--engine", "--output", "-o")
 INIT_ARGUMENTS = Path("/proc/1/cmdline")
 
 
@@ -38,13 +39,14 @@ def run() -> None:
         os.environ[TOKEN] = _read_token(os.environ[TOKEN_FILE])
     if arguments and is_module(arguments[0]):
         os.execv(sys.executable, [sys.executable, "-m", *arguments])  # noqa: S606 (no shell, so signals reach it)
-    main = main_arguments()
-    if _command_in(main) == "serve":
-        os.environ |= paths_of_host(main)
+    container_arguments = main_arguments()
+    container_command = _command_in(container_arguments)
+    if container_command == "serve":
+        os.environ |= paths_of_host(container_arguments)
     os.environ |= defaults(arguments, os.environ)
     if arguments[:1] != [HEALTH]:
         _run_module("scripts.cli", arguments)
-    elif _command_in(main) != "collect":  # the collector has no port to ask
+    elif container_command != "collect":  # the collector has no port to ask
         _run_module("scripts.launcher.ping", arguments[1:])
 
 

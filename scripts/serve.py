@@ -99,7 +99,7 @@ _folder = click.Path(file_okay=False, path_type=Path)
 @click.option(
     "--collector-token",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="Keep a token that can only write in this file, for a collector beside this host.",
+    help="Keep a write-only token in this file, for a collector on the same machine.",
 )
 @click.option("--tls-cert", metavar="FILE", help="PEM certificate, then its chain: enables HTTPS. Reloaded on change.")
 @click.option("--tls-key", metavar="FILE", help="PEM key of --tls-cert, without a passphrase.")
@@ -176,7 +176,7 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     for number in _stop_signals():
         signal.signal(number, lambda received, _: signals.append(received))
     hosts, settings = RosterFile(cluster.folder), cluster.settings
-    signal.signal(signal.SIGCHLD, lambda *_: None)  # ends the pause
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler ends the SignalPause
     keyed: Roster | None = None  # the roster whose keys are written
     is_starting = True
     budget_mb = memory.budget_bytes(settings) // memory.MIB

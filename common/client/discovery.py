@@ -48,7 +48,7 @@ class Discovery:
         self.statistics = NodeStatistics()
         self.log_level = log_level
         self._on_suspect = on_suspect
-        self._new_suspect = asyncio.Event()  # so that `keep_probing` sleeps while all answer
+        self._new_suspect = asyncio.Event()  # so that `keep_probing` sleeps while no address is suspected
         self._last_answers: dict[str, tuple[str, ...]] = {}  # by service
         self._removed: Collection[str] = ()  # the addresses of removed hosts
 

@@ -13,7 +13,8 @@ from common.protocol.admin import ConfirmedLimit, LimitKey
 MIN_IN_SYNC, ARCHIVE_URL, TOKENS = "[storage] min_in_sync", "[archive] url", "[security] tokens"
 NOTIFY = "[notify]"  # the names and kinds of the destinations; nothing else, because URLs are secrets
 ROLES = "[roles]"  # a digest, because they may be long
-DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"  # digests, too; they include `[storage]`
+# These are digests, too. They also cover the topic `default`, whose settings are in `[storage]`.
+DROP, MASKS = "[topics] drop", "[topics] mask_fields and mask_patterns"
 NOT_SET = "not set"
 NO_ARCHIVE = json.dumps("")  # the value of ARCHIVE_URL
 LIMIT_KEYS: tuple[LimitKey, ...] = ("retention_days", "retention_gb")
@@ -25,7 +26,8 @@ PROMISED = {
     MIN_IN_SYNC: "some hosts acknowledge fewer copies",
     TOKENS: "some hosts let anyone read and write",
 }
-# If one of these differs, the status warns with the consequence. A rolling restart changes them, so it stays safe.
+# If one of these differs, the status warns with the consequence. It still says `safe`, because they differ
+# during each rolling restart that changes them.
 FILTERED = {
     DROP: "whether a record is stored depends on the host that receives it",
     MASKS: "some hosts store values that others mask",

@@ -66,8 +66,8 @@ def _check_pattern(pattern: str) -> None:
         raise ValueError(f"RE2 does not accept this regular expression ({error}). {example}") from error
     if expression.programsize > PATTERN_INSTRUCTIONS:
         raise ValueError(r"this regular expression is too large; write + instead of {1,999}, and \S instead of \p{L}")
-    matches = [expression.search(text) for text in ("", *ORDINARY_TEXTS)]
-    if any(match and not match[0] for match in matches):
+    matches = [expression.search(text) for text in ORDINARY_TEXTS]
+    if any(match and not match[0] for match in (expression.search(""), *matches)):
         raise ValueError(f"this regular expression matches the empty text. {example}")
-    if all(matches[1:]):
+    if all(matches):
         raise ValueError(f"this regular expression would mask every word. {example}")

@@ -183,9 +183,9 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         RetentionGb,
         Meta(description="GB of `default`, archive included, above which its oldest messages are deleted; 0: off"),
     ] = 0.0
-    drop: Annotated[DropQueries, Meta(description="queries; a record of `default` that one finds is not stored")] = ()
-    mask_fields: Annotated[MaskFields, Meta(description="names whose values are replaced in `default`")] = ()
-    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions whose matches are replaced in it")] = ()
+    drop: Annotated[DropQueries, Meta(description="queries whose matches in `default` are not stored")] = ()
+    mask_fields: Annotated[MaskFields, Meta(description="names whose values are masked in `default`")] = ()
+    mask_patterns: Annotated[MaskPatterns, Meta(description="RE2 expressions to mask in `default`")] = ()
     seal: Annotated[
         bool | Literal["auto"],
         Meta(description="move history into compressed segments; auto: unless an earlier version made the log"),
@@ -369,7 +369,7 @@ class Security(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     admin_token: Annotated[
         Secret, Meta(description="the admin token of `threefold serve`, instead of one that it makes")
     ] = ""
-    admin_token_file: Annotated[SecretFile, Meta(description="a file that has it; read at each start")] = ""
+    admin_token_file: Annotated[SecretFile, Meta(description="a file with that token; read at each start")] = ""
 
 
 class SsoSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -462,7 +462,7 @@ class Config(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 def _only(kind: type[S], table: object) -> S:
-    """Those keys of a table that another type has."""
+    """A `kind` with the values that a table has for its keys."""
     return kind(**{key: getattr(table, key) for key in kind.__struct_fields__})
 
 

@@ -132,7 +132,7 @@ def _value_in(text: str, kind: inspect.Type) -> object:
 
 
 def _list_in(text: str) -> object:
-    """The list of texts that a text spells in TOML, as in the environment; else a list of that text, or [] for ""."""
+    """A `verbatim` list from a text: a TOML array if the text is one, else the text as its only value, if any."""
     if re.match(r"""\s*\[\s*["'\]]""", text):
         with contextlib.suppress(ValueError, RecursionError):
             (value,) = tomli.loads(f"value = {text}").values()

@@ -1,4 +1,4 @@
-"""Validates the queries by which records are dropped. What they drop is lost, so a slip is refused."""
+"""Validates the queries by which records are dropped. A dropped record is lost, so likely mistakes are refused."""
 
 import re
 from collections.abc import Mapping
@@ -38,7 +38,10 @@ def _always_holds(condition: Condition) -> bool:
     known = {term: True for term in used if term.subject in _IN_EVERY_MESSAGE and all(map(term.accepts, _UNLIKE_TEXTS))}
     if _truth(condition, known):
         return True
-    return any(all(_truth(condition, known | {term: value}) for value in (True, False)) for term in used - known.keys())
+    for term in used - known.keys():
+        if _truth(condition, known | {term: True}) and _truth(condition, known | {term: False}):
+            return True
+    return False
 
 
 def _truth(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
@@ -49,7 +52,7 @@ def _truth(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
             return None if value is None else not value
         case And(operands) | Or(operands):
             values = {_truth(operand, known) for operand in operands}
-            deciding = isinstance(condition, Or)
+            deciding = isinstance(condition, Or)  # one True decides an OR, and one False an AND
             if deciding in values:
                 return deciding
             return None if None in values else not deciding

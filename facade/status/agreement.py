@@ -49,7 +49,7 @@ def agreement_warnings(
 
 
 def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iterator[str]:
-    """The filters of this facade, among its `own` shared settings, that no logging node has in its configuration.
+    """Warn if the filters in this facade's `own` shared settings differ from those of every logging node.
 
     Facades apply filters, but only nodes report settings. So a facade with a file of its own compares itself.
     """

@@ -137,7 +137,7 @@ async def running_member(
     host, port = split(address)
     archive = [f"-XX:SharedArchiveFile={runtime.archive}"] if runtime.archive.is_file() else []
     protocols = ["-Dhazelcast.prefer.ipv4.stack=false"] if ":" in host else []
-    # Hazelcast otherwise picks among the addresses of interfaces, and of 127.0.0.0/8 these have only 127.0.0.1.
+    # By itself, Hazelcast binds only to addresses that an interface lists, and loopback lists only 127.0.0.1.
     binding = [f"-Dhazelcast.local.localAddress={host}"] if host.startswith("127.") and host != "127.0.0.1" else []
     settings = [
         *archive,

@@ -66,11 +66,10 @@ class DryRun:
         for line in lines:
             try:
                 record = native.parse(JSON, line, self._maker.limits, shape)
-                yield (
-                    self._result(record)
-                    if isinstance(record, LogRecord | ExactRecord)
-                    else {"message": "an empty line is not stored"}
-                )
+                if isinstance(record, LogRecord | ExactRecord):
+                    yield self._result(record)
+                else:
+                    yield {"message": "an empty line is not stored"}
             except RequestError as error:
                 yield {"message": str(error)}
 

@@ -101,11 +101,12 @@ def send(
         show(report.of_file(sys.stdin, store_lines))
     else:
         if all(map(os.path.isfile, texts)):  # Path.is_file raises for a long text
-            _warn_of_file_name(texts[0], dry_run=dry_run)
+            _report_file_name(texts[0], dry_run=dry_run)
         show(store_texts([os.fsencode(text) for text in texts]))
 
 
-def _warn_of_file_name(text: str, *, dry_run: bool) -> None:
+def _report_file_name(text: str, *, dry_run: bool) -> None:
+    """Say that a text names a file, whose lines were probably meant. A dry run raises click.UsageError."""
     if dry_run:
         raise click.UsageError(f"to try the lines of the file: {NAME} send --dry-run --parse {shlex.quote(text)}")
     hint = f"to store the lines of the file: {NAME} send < {shlex.quote(text)}"

@@ -1,6 +1,6 @@
 """The admin token of a host that has no token file of the operator: it is supplied, or made at the first start.
 
-Its hash is in a token file in the data folder. The host stays closed at later starts, even if that file is emptied or
+Its hash is in a token file in the data folder. Later starts require a token, too, even if that file is emptied or
 deleted.
 """
 
@@ -24,7 +24,7 @@ log = structlog.get_logger()
 FILE = "serve-tokens.toml"  # in the data folder
 NAME = "admin"
 VARIABLE = config.variable_of("security", "admin_token")
-# The hash is fast and has no salt, so a short token could be guessed from it. The rest is what a header can carry.
+# The hash is fast and has no salt, so a short token could be guessed from it. A token must also fit into a header.
 MIN_CHARACTERS, MAX_CHARACTERS = 16, 256
 _VALID = re.compile(f"[!-~]{{{MIN_CHARACTERS},{MAX_CHARACTERS}}}")
 
@@ -88,7 +88,7 @@ class AdminToken:
             self._write(self._supplied)
 
     def _warn_of_unused(self, in_use: TokenFile) -> None:
-        """Clients would be locked out without a word when a host with tokens of its own gets `--secrets`."""
+        """Warn if the operator's file lacks tokens of this host's own file, because their clients are locked out."""
         valid = {token.sha256 for token in in_use.token}
         with contextlib.suppress(ConfigError):  # usually there is no such file
             if names := [token.name for token in load(self._own_file).token if token.sha256 not in valid]:
@@ -108,7 +108,7 @@ class AdminToken:
         write(self._own_file, [Token(NAME, (Scope.ADMIN,), digest_of(secret)), *others], stored.position_key)
 
     def _show(self, secret: str, url: str) -> None:
-        """Print a token as a file of variables would have it."""
+        """Print a token in the syntax of an environment file."""
         folder = shlex.quote(str(self._own_file.parent))
         try:
             click.echo(

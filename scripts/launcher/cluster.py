@@ -265,7 +265,7 @@ class Cluster:
         return [self._status(spec) for spec in self.specs]
 
     def all_are_ready(self) -> bool:
-        """Asks the facade last, because it would log that the others do not answer."""
+        """True if all processes are ready. The facade is asked last, or it would log that others do not answer."""
         return all(self._status(spec).ready for spec in self.specs)
 
     def end(self, specs: Iterable[ProcessSpec] | None = None) -> None:

@@ -1,4 +1,4 @@
-"""`threefold serve --collector-token FILE`: hands a token to a collector that shares only that file with the host."""
+"""`threefold serve --collector-token FILE`: saves a write-only token in a file, for a collector to read."""
 
 import contextlib
 from pathlib import Path

@@ -24,8 +24,8 @@ import psutil
 from common.process import die_with_parent
 from scripts.launcher import processes
 
-# Several programs import these, and the launcher does not. The last two belong to small programs, whose own imports
-# would copy more shared pages than they add.
+# The launcher imports these only so that its forks share them. Each of the last two is used by one small program:
+# importing it after the fork would copy more shared pages than the module takes.
 SHARED_MODULES = (
     "uvloop",
     "common.rpc.server",

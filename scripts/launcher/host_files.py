@@ -85,7 +85,7 @@ def write_config(
     destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
     defaults |= {f"notify.{name}": destination for name in settings.notify}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
-        # A table such as [topics.web] has no default. Its empty lists are the keys that 0.4.0 does not know.
+        # A table such as [topics.web] has no default. Its empty lists are left out, because 0.4.0 refuses those keys.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
         if changed := {key: value for key, value in keys.items() if value != unset[key]}:
             lines += ["", f"[{heading}]"]

@@ -103,9 +103,10 @@ def other_parameters(declared: Collection[str], request: falcon.Request, *, repe
     Raises:
         RequestError: a parameter is repeated, or `topic` names no permitted topic.
     """
-    params = query.single(
-        {name: value for name, value in request.params.items() if not repeatable or name != repeatable}
-    )
+    given = dict(request.params)
+    if repeatable:
+        given.pop(repeatable, None)
+    params = query.single(given)
     if "topic" in params:
         topics.resolve(declared, request, params.pop("topic"))
     return params

@@ -11,7 +11,7 @@ from facade.ingest.turns import checkpoint
 
 WORD_CHARACTERS = 8  # a shorter value is taken for a copy only as a whole word
 FEW_VALUES = 100  # up to this number, a search for each value is faster than a look-up at each position
-MOST_LENGTHS = 64  # of the values with one head; if they have more, the head is taken for the longest of them
+MOST_LENGTHS = 64  # limit on the lengths that are tried for one head; with more, the longest value is assumed
 COMPARED_CHARACTERS = 256  # of a value in such a look-up, which would else take quadratic time for a long one
 POSITIONS_PER_CHECKPOINT = 1_024
 
@@ -36,7 +36,8 @@ class Copies:
         spellings = {spelling for value in set(found) for spelling in _spellings(value) if spelling.strip()}
         self.values = {spelling for spelling in spellings if not _is_common(spelling)}
         self._common = spellings - self.values
-        # For many values: the head of each is its first WORD_CHARACTERS, and its part is its first COMPARED_CHARACTERS.
+        # An index for many values. The *head* of a value is its first WORD_CHARACTERS, which are looked up at each
+        # position of a text. Its *part* is its first COMPARED_CHARACTERS, which are then compared.
         self._lengths: dict[str, set[int]] = {}  # of the parts with each head
         self._longest_by_head: dict[str, int] = {}  # the length of the longest value
         self._longest_by_part: dict[str, int] = {}
@@ -116,5 +117,6 @@ def _spellings(value: str) -> Iterator[str]:
 
 
 def _edit(text: str, start: int, end: int) -> Edit:
+    """The edit for a copy. In place of a number of JSON, the mask needs quotes."""
     is_member = text[end : end + 1] in ",}" and _BEFORE_MEMBER.search(text, max(start - 4, 0), start)
     return Edit(start, end, start, QUOTED_MASK if is_member else MASK)

@@ -11,11 +11,12 @@ from common.query.cost import INLINE_WORK, TimeBudget, cost_of
 from common.query.message import DecodedMessage
 from common.query.tree import Condition, Or
 from facade.ingest.maker import MessageRun
+from facade.ingest.parts import PART
 from facade.ingest.turns import checkpoint
 
 BUDGET_S = 30.0  # of processor time for one upload; usual queries take under 5 s for the largest one
 SMALL_WORK = INLINE_WORK // 50  # less is neither timed nor followed by a checkpoint, which would cost more than it does
-PART_MEMBER = '"threefold.part":'  # in the encoded fields of a part; see `facade.ingest.parts`
+PART_MEMBER = f'"{PART}":'  # in the encoded fields of a part
 
 Offload = Callable[[int, Callable[[], bool]], bool]  # see `facade.offload.offloaded`
 
@@ -42,7 +43,7 @@ class Dropper:
         self.count = 0
 
     def drops(self, text: str, fields: str) -> bool:
-        """True if a message is to be dropped, which counts it. Raises CostlyQueryError."""
+        """True if a message is to be dropped; it is then added to `count`. Raises CostlyQueryError."""
         message = DecodedMessage(text, fields, self._topic)
         work = self._cost * message.characters
         if work < SMALL_WORK:
@@ -61,7 +62,8 @@ class Dropper:
         ]
         end = 0
         for is_dropped, group in groupby(verdicts):
-            rows = slice(end, end := end + len(list(group)))
+            start, end = end, end + len(list(group))
+            rows = slice(start, end)
             if is_dropped:
                 yield from map(Dropped, run.ids[rows])
             else:

@@ -56,9 +56,9 @@ class Masker:
         # A line that the route does not parse may still have a masked field at a position, such as `client`.
         self._reads_lines = not are_read and any(map(masks.names.has, _UNNAMED))
         self._has_masked_keys = masks.names.has(key_field)
-        self.defaults, self._of_defaults = self._masked_common(defaults, Copies(()))
+        self.defaults, self._copies_of_defaults = self._masked_common(defaults, Copies(()))
         self._shared: Mapping[str, Any] = NO_FIELDS  # of the previous record
-        self._masked_shared, self._of_shared = NO_FIELDS, self._of_defaults
+        self._masked_shared, self._copies_of_shared = NO_FIELDS, self._copies_of_defaults
 
     def masked_items(self, items: Iterable[Item]) -> Iterator[Item]:
         for item in items:
@@ -72,7 +72,7 @@ class Masker:
                 yield item
 
     def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
-        """The same record if it has nothing to mask. Else it may have grown, so it is no ExactRecord any more."""
+        """The masked record. An ExactRecord with a masked value becomes a LogRecord, because it may have grown."""
         if isinstance(record, LogRecord):
             return self.masked(record)
         if not self._reads_lines and not self._masks.may_match(f"{record.text}\n{record.fields}\n{record.key}"):
@@ -88,41 +88,42 @@ class Masker:
     def masked(self, record: LogRecord, *, has_random_key: bool = False) -> LogRecord:
         """The masked record. Its key is replaced by its hash if it has a masked value."""
         shared = self.masked_shared(record.shared)
-        text, push, key = record.text, record.push, "" if has_random_key else record.key
+        text, push = record.text, record.push
+        key = "" if has_random_key else record.key  # a random key contains no value
         # A time that cannot be stored becomes a field. Parsing a text is slow, so that waits until there is a match.
         may_become_field = isinstance(record.time, str) or _becomes_field(record.time)
-        of_time = {record.time_field or "time": record.time} if may_become_field else NO_FIELDS
-        of_line = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
+        time_fields = {record.time_field or "time": record.time} if may_become_field else NO_FIELDS
+        line_fields = LineReader().read(LogRecord(text, {})).fields if self._reads_lines else NO_FIELDS
         texts = [text, push.line] if push and push.line != text else [text]
-        objects = [dict(members) for members in (record.fields, of_line, push and push.metadata) if members]
+        objects = [dict(members) for members in (record.fields, line_fields, push and push.metadata) if members]
         # Most records have nothing to mask, which one search in all their parts shows.
-        everything = "\n".join([*texts, key, json_of([*objects, dict(of_time)])])
-        has_copy = bool(self._of_shared.edits(everything))
+        everything = "\n".join([*texts, key, json_of([*objects, dict(time_fields)])])
+        has_copy = bool(self._copies_of_shared.edits(everything))
         if not (self._masks.may_match(everything) or self._has_masked_keys or has_copy):
             if shared is record.shared:
                 return record
             return replace(record, shared=shared, push=push and replace(push, labels=shared))
         checkpoint()
-        of_time = of_time if _becomes_field(record.time) else NO_FIELDS
-        search = _Search(self._masks, [*objects, of_time], texts, self._of_shared)
+        time_fields = time_fields if _becomes_field(record.time) else NO_FIELDS
+        search = _Search(self._masks, [*objects, time_fields], texts, self._copies_of_shared)
         if key and (self._has_masked_keys or search.masked_text(key) != key):
             key = hashlib.sha256(key.encode()).hexdigest()
-        masked_time = search.masked_fields(of_time)
+        masked_time = search.masked_fields(time_fields)
         return replace(
             record,
             text=search.masked_text(text),
             fields=search.masked_fields(record.fields),
-            time=record.time if masked_time is of_time else MASK,
+            time=record.time if masked_time is time_fields else MASK,
             key=key or record.key,
             shared=shared,
             push=push and Push(search.masked_text(push.line), shared, search.masked_fields(push.metadata)),
         )
 
     def masked_shared(self, shared: Mapping[str, Any]) -> Mapping[str, Any]:
-        """The masked fields of the next records. For the same object it is the same, so that it is encoded once."""
+        """Mask the fields that the next records share. The result is cached, so that it is encoded only once."""
         if shared is not self._shared:
             self._shared = shared
-            self._masked_shared, self._of_shared = self._masked_common(shared, self._of_defaults)
+            self._masked_shared, self._copies_of_shared = self._masked_common(shared, self._copies_of_defaults)
         return self._masked_shared
 
     def safe_cut(self, text: str, cut: int) -> int:
@@ -133,7 +134,7 @@ class Masker:
         return cut
 
     def _masked_common(self, fields: Mapping[str, Any], known: Copies) -> tuple[Mapping[str, Any], Copies]:
-        """Some fields of many records, and the masked values among them, beside the `known` ones."""
+        """Mask fields that many records share. Also returns a search for their masked values and the `known` ones."""
         if not fields or not (known.values or self._masks.may_match(json_of(dict(fields)))):
             return fields, known
         search = _Search(self._masks, [fields], [], known)
@@ -151,8 +152,8 @@ class _Search:
         self._masks, self._texts = masks, texts
         self._found: list[str] = []
         self._edits: dict[tuple[str, str], list[Edit]] = {}  # by name and value
-        self._of_texts: dict[str, list[Edit]] = {}  # the results of `_all_edits`
-        self._of_pairs = {field for members in objects for field in _values_of_pairs(masks, members)}
+        self._edits_by_text: dict[str, list[Edit]] = {}  # the results of `_all_edits`
+        self._value_fields = {field for members in objects for field in _value_fields_of_pairs(masks, members)}
         for members in objects:
             for name, value in _paced(leaves_of(members)):
                 self._edits_of_field(name, value)
@@ -172,10 +173,10 @@ class _Search:
         return members if masked == leaves else unique(masked)
 
     def _all_edits(self, text: str) -> list[Edit]:
-        if text not in self._of_texts:
+        if text not in self._edits_by_text:
             copies = self.copies.edits(text) + self.copies.edits_of_cells(text)
-            self._of_texts[text] = merged(self._edits_of("", text) + copies)
-        return self._of_texts[text]
+            self._edits_by_text[text] = merged(self._edits_of("", text) + copies)
+        return self._edits_by_text[text]
 
     def _masked_name(self, name: str) -> str:
         if f"{name}=" in self._with_pairs and self._edits_from_line(name, []):
@@ -198,7 +199,7 @@ class _Search:
         masks, text = self._masks, _as_text(value)
         if (name, text) in self._edits:
             return self._edits[name, text]
-        if not text or not (masks.names.has(name) or name in self._of_pairs or masks.match_member(name, value)):
+        if not text or not (masks.names.has(name) or name in self._value_fields or masks.match_member(name, value)):
             return self._edits_of(name, text)
         self._found.append(text)
         if text.startswith(("[", "{")):
@@ -227,7 +228,7 @@ class _Search:
         return lines
 
 
-def _values_of_pairs(masks: Masks, members: Mapping[str, Any]) -> Iterator[str]:
+def _value_fields_of_pairs(masks: Masks, members: Mapping[str, Any]) -> Iterator[str]:
     """The fields that another field gives a masked name, such as `h.value` beside `h.name=password`."""
     for field, value in _paced(leaves_of(members)):
         parent, dot, last = field.rpartition(".")
@@ -237,7 +238,7 @@ def _values_of_pairs(masks: Masks, members: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _blanked(text: str, edits: Iterable[Edit]) -> str:
-    """The text with a mark for each edit that is the same at any depth of escapes, and is no word."""
+    """The text with NUL for each edit. Unlike the mask, NUL is no word, and is the same at any depth of escapes."""
     return edited(text, (edit._replace(replacement="\0") for edit in merged(edits)))
 
 

@@ -83,11 +83,11 @@ class Masks:
     def __init__(self, names: Sequence[str], patterns: Sequence[str]) -> None:
         self.names = Names(names)
         self._patterns = [compiled(pattern, captures=True) for pattern in patterns]
-        self._of_members = [regex for regex in self._patterns if '"' in regex.pattern and ":" in regex.pattern]
+        self._member_patterns = [regex for regex in self._patterns if '"' in regex.pattern and ":" in regex.pattern]
         # A clue is an expression that every text with something to mask matches; see `may_match`. Without its anchors,
         # a pattern also matches where a value is only a part of the text.
         clues = [_ANCHOR.sub(lambda part: part["no_anchor"] or "(?:)", pattern) for pattern in patterns]
-        clues += ['":'] if self._of_members else []  # the line may have had blanks that its decoded fields lack
+        clues += ['":'] if self._member_patterns else []  # the line may have had blanks that its decoded fields lack
         clues += [f"(?i){name_expression(name.rpartition('.')[2].strip('*'))}" for name in names]
         try:
             self._clues = [compiled("|".join(f"(?:{clue})" for clue in clues))]
@@ -109,13 +109,13 @@ class Masks:
 
     def match_member(self, path: str, value: object) -> bool:
         """True if a pattern for a member of JSON, such as `"pin":"[0-9]+"`, covers a field that was decoded."""
-        if not self._of_members:
+        if not self._member_patterns:
             return False
         name, encoded = json_of(path.rpartition(".")[2]), json_of(value)
         for start in (f"{name}:", f"{name}: "):
             if any(
                 edit.origin < len(name) and edit.end > len(start)
-                for edit in _matches(self._of_members, start + encoded)
+                for edit in _matches(self._member_patterns, start + encoded)
             ):
                 return True
         return False
@@ -233,7 +233,8 @@ class _JsonScan:
                 edits = [Edit(0, len(value), 0, f'"{edited(value, merged(edits))}"')]
             elif is_escaped:
                 edits = in_source(BACKSLASHES, source, edits)
-            self.edits += (Edit(start + a, start + b, start + origin, new) for a, b, origin, new in edits)
+            for edit in edits:
+                self.edits.append(Edit(start + edit.start, start + edit.end, start + edit.origin, edit.replacement))
 
 
 def merged(edits: Iterable[Edit]) -> list[Edit]:
@@ -269,7 +270,13 @@ def in_source(layer: Escaping, source: str, edits: list[Edit]) -> list[Edit]:
             replacement = replacement.replace("\\", "\\\\")
         return replacement.replace('"', layer.quote)
 
-    return [Edit(span(start)[0], span(end - 1)[1], span(origin)[0], escaped(new)) for start, end, origin, new in edits]
+    converted = []
+    for edit in edits:
+        start, _ = span(edit.start)
+        _, end = span(edit.end - 1)
+        origin, _ = span(edit.origin)
+        converted.append(Edit(start, end, origin, escaped(edit.replacement)))
+    return converted
 
 
 def _matches(patterns: Sequence[Any], text: str) -> Iterator[Edit]:

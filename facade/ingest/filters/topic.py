@@ -7,6 +7,7 @@ from common.config import Limits
 from common.errors import RequestError
 from common.formats.wrappers import as_unicode
 from common.query.dropping import parse_drop
+from common.query.tree import Condition
 from common.topics import FilterSettings
 from facade.ingest.fields import FieldEncoder
 from facade.ingest.filters.dropping import Dropped, Dropper, Offload
@@ -29,15 +30,12 @@ class Filters:
     """
 
     def __init__(self, settings: Mapping[str, FilterSettings] | None = None, *, has_topics: bool = False) -> None:
-        self._conditions = {
-            topic: [parse_drop(query, has_topics=has_topics) for query in of_topic.drop]
-            for topic, of_topic in (settings or {}).items()
-        }
-        self._masks = {
-            topic: Masks(of_topic.mask_fields, of_topic.mask_patterns)
-            for topic, of_topic in (settings or {}).items()
-            if of_topic.has_masks
-        }
+        self._conditions: dict[str, list[Condition]] = {}
+        self._masks: dict[str, Masks] = {}
+        for topic, filters in (settings or {}).items():
+            self._conditions[topic] = [parse_drop(query, has_topics=has_topics) for query in filters.drop]
+            if filters.has_masks:
+                self._masks[topic] = Masks(filters.mask_fields, filters.mask_patterns)
         self.dropped = Counter({topic: 0 for topic, conditions in self._conditions.items() if conditions})
 
     def of_upload(

@@ -258,7 +258,7 @@ class _GrowingFile:
         self._earlier = chunk.cut if chunk.cut and self._continues(chunk.cut) else None
         # `complete_bytes` may end within an entry that fills the chunk, or even within a line.
         self._is_cut = self._is_cut_in_line = False
-        self._is_cut_in_value = False  # a masked one that fills the chunk, so the rest of its record is not stored
+        self._is_cut_in_value = False  # a masked value fills the chunk, so the rest of its record is not stored
 
     def show_hosts(self, hosts: Hosts) -> None:
         """Add what the name and the first lines of the file tell about its prefixes."""
@@ -349,8 +349,12 @@ class _GrowingFile:
         """Where to cut a line that fills the chunk. A masked value stays in one piece, so that it is recognised."""
         data, encoding = self._chunk.data, self._utf_16 or "utf-8"
         end = max(len(data) - LOOKAHEAD_BYTES, len(data) // 2) if masker else len(data)
-        # Some text is left over, so that the record gets a last part even if its line ends here.
-        cut = end // 2 * 2 if self._utf_16 else word_end(data[: max(len(data[:end].rstrip()) - 1, len(data) // 2)])
+        if self._utf_16:
+            cut = end // 2 * 2
+        else:
+            # Some text is left over, so that the record gets a last part even if its line ends here.
+            last_text = len(data[:end].rstrip()) - 1
+            cut = word_end(data[: max(last_text, len(data) // 2)])
         if not masker:
             return cut
         errors = "surrogatepass" if self._utf_16 else "surrogateescape"  # they keep the number of bytes
@@ -455,6 +459,6 @@ def _texts(items: Iterable[Item]) -> set[str]:
 
 
 def _without_admin_token(chunk: FileChunk) -> FileChunk:
-    """A collector may read the output of a host. Its admin token would make each reader of the log an admin."""
+    """Mask the admin token in the collected output of a host, or each reader of the log could become an admin."""
     entries = tuple(map(mask_printed, chunk.entries))
     return msgspec.structs.replace(chunk, data=mask_printed(chunk.data), entries=entries)

@@ -14,7 +14,8 @@ from .open_files import OpenFiles
 from .reports import Reports
 from .streams import Gap, Stream
 
-DELETED_S, MOVED_S = 5.0, 300.0  # idle time after which nobody is expected to write to a file that no pattern lists
+DELETED_S = 5.0  # idle time after which nobody is expected to write to a deleted file
+MOVED_S = 300.0  # the same for a file that was renamed so that no pattern lists it
 COPYING_S = 2.0  # idle time after which a copy is assumed to be complete
 IN_USE_S = 1.0  # a file that was written so shortly before its truncation may have had lines that were never seen
 
@@ -25,7 +26,7 @@ class Search:
 
     Attributes:
         seen_ns: when the stream was last known to be in its file.
-        ends_s: None until the search has started.
+        ends_s: when the search is given up, on the clock; None until it has started.
     """
 
     seen_ns: int
@@ -127,10 +128,11 @@ class Assignments:
         return not file.is_listed and idle_s >= (DELETED_S if file.is_deleted() else MOVED_S)
 
     def needs_file(self, stream: Stream) -> bool:
+        """True if a stream has no file, or only a deleted one."""
         return stream not in self.file_of or self.file_of[stream] in self.deleted
 
     def lose_to_truncation(self, file: OpenFile, written_s: float) -> None:
-        """`written_s` is the last write that was seen before it."""
+        """Take its stream from a truncated file. `written_s` is the last write that was seen before the truncation."""
         stream = self.stream_of[file]
         idle_s, unseen_s = self.last_scan_s - written_s, self.clock() - self.last_scan_s
         was_in_use = not stream.is_moved and idle_s < max(unseen_s, IN_USE_S)
@@ -140,7 +142,7 @@ class Assignments:
         self.lose_file(file, Gap(0, stream.length, cause, may_be_longer=was_in_use))
 
     def lose_file(self, file: OpenFile, gap: Gap | None) -> None:
-        """Take its stream from a file, and search for another. The gap is reported if none is found."""
+        """Separate a file from its stream, and search for another file. The gap is reported if none is found."""
         stream = self.stream_of.pop(file)
         del self.file_of[stream]
         self.deleted.pop(file, None)
@@ -181,7 +183,7 @@ class Assignments:
         self.streams.save(stream)
 
     def _set_aside(self, file: OpenFile, error: OSError) -> None:
-        """A listed file is tried again at the next update. Another may be a stale handle of NFS, which stays so."""
+        """Report an unreadable file. A listed one is retried; any other is closed, because it may be stale on NFS."""
         self.reports.unreadable(file.name.path, error)
         self.undecided.discard(file)
         self.skipped.pop(file, None)

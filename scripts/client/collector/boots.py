@@ -5,7 +5,7 @@ of one boot, and else by the wall clock. It skips whatever is before its positio
 loses entries when a boot starts with new files and an earlier clock. Therefore each boot is read by itself, and has its
 own position. A boot without a position is read from its start.
 
-A pass reads the boots that may have new entries, and then follows the latest one, until a file has another's entry.
+A pass reads the boots that may have new entries, and then follows the latest one until another boot gets an entry.
 """
 
 import itertools
@@ -43,7 +43,13 @@ class Start(NamedTuple):
 
 
 class _Survey(NamedTuple):
-    """What a journal has. `boots` are those `listed` by journalctl and those of the headers."""
+    """What a journal has at the start of a pass.
+
+    Attributes:
+        listed: the boots that journalctl lists.
+        boots: those, and the boots that the headers name.
+        latest: the boot to follow.
+    """
 
     headers: set[Header]
     listed: set[str]
@@ -58,10 +64,10 @@ class Sink(Protocol):
         """Queue an entry; False if the reader must pause."""
 
     def placed(self, positions: list[Position]) -> None:
-        """The Start has become these positions."""
+        """Save the positions that replace the Start."""
 
     def ended(self, boot: str, cursor: str) -> None:
-        """No entry of a boot is expected after this one."""
+        """Save that no entry of a boot is expected after this cursor."""
 
 
 class BootReader:
@@ -113,16 +119,17 @@ class BootReader:
             self._survey()
 
     def watch(self) -> None:
-        """Interrupt the following if a file has an entry that journalctl does not show. Another thread calls this.
+        """Interrupt `journalctl --follow` if a file has an entry that it does not show. Another thread calls this.
 
         That entry is of another boot, or journalctl was not notified, as in a folder that was made after its start.
         """
         if not self._is_following or time.monotonic() < self._watch_at_s:
             return
         self._watch_at_s = time.monotonic() + WATCH_S
+        # These headers were read at the previous call, so journalctl has had time to show their entries.
+        changed = self._watched - (self._headers or set())
         is_stuck = any(
-            header.last_number > self._numbers.get((header.last_boot, header.sequence), 0)
-            for header in self._watched - (self._headers or set())
+            header.last_number > self._numbers.get((header.last_boot, header.sequence), 0) for header in changed
         )
         with self._lock:
             if is_stuck and self._is_following:
@@ -132,9 +139,9 @@ class BootReader:
             self._watched = set(self._read_headers(self._journal.files()).values())
 
     def _survey(self) -> _Survey | None:
-        """Look at the files, and place the Start. None if they have no entries."""
+        """Look at the files, and turn any Start into positions. None if the files have no entries."""
         files = self._journal.files()
-        if not files:  # journalctl would not fail
+        if not files:  # journalctl would print nothing and succeed
             raise ValueError(f"no journal file is visible in {self._journal.folder or FOLDERS[0]}")
         headers = self._read_headers(files)
         if not headers:
@@ -259,7 +266,8 @@ class BootReader:
             previous, rank = Cursor.parse(position.cursor), position.rank
             with closing(self._journal.entries(boot, *self._from_position(boot), *options)) as entries:
                 unread = self._skip_read(position, entries) if rank else []
-                may_lack_entries = bool(rank) and not unread  # between `previous` and the next one, without a report
+                # If `_skip_read` returns entries, it has already reported the gap before them.
+                may_lack_entries = bool(rank) and not unread
                 for entry, cursor in itertools.chain(unread, entries):
                     is_new_sequence = (boot, cursor.sequence) not in self._numbers
                     self._numbers[boot, cursor.sequence] = cursor.number
@@ -298,7 +306,7 @@ class BootReader:
         return consumed
 
     def _is_vacuumed(self, cursor: Cursor) -> bool:
-        """True if an entry's file is gone. Without that, numbers also jump over files that are not read here."""
+        """True if an entry's file is gone. A jump in the numbers alone may be due to files that are not read here."""
 
         def starts_before(file: Path) -> bool:
             with suppress(PermissionError):
@@ -347,7 +355,7 @@ class BootReader:
 
 
 def _recency(file: Path) -> tuple[bool, bool, int]:
-    """Sorts last the file that is being written. Its time counts least, because that is the wall clock's."""
+    """A sort key that puts the file being written last. Its time counts least, because clocks may be set back."""
     is_active = "@" not in file.name
     try:
         return file.name == "system.journal", is_active, file.stat().st_mtime_ns

@@ -39,9 +39,9 @@ class Catalog:
 
     def starting_like(self, file: OpenFile) -> list[Stream]:
         """The streams that start with the same bytes as a file."""
-        start = file.head()[0]
+        start = file.head().start
         prefix = file.prefix()
-        ids = [*self._ids_that_extend(prefix), *self._ids_that_begin(prefix)] if prefix else []
+        ids = [*self._ids_with_longer_prefix(prefix), *self._ids_with_shorter_prefix(prefix)] if prefix else []
         return [stream for stream in map(self._by_id.__getitem__, ids) if stream.start == start]
 
     def save(self, stream: Stream) -> None:
@@ -62,12 +62,12 @@ class Catalog:
             self._state.set(f"stream {stream.id}", None)
             self._state.set(f"context {stream.id}", None)
 
-    def _ids_that_extend(self, prefix: str) -> list[str]:
+    def _ids_with_longer_prefix(self, prefix: str) -> list[str]:
         """The streams whose prefix starts with this one. No character of Latin-1 is as high as U+0100."""
         first, end = bisect_left(self._by_prefix, (prefix,)), bisect_left(self._by_prefix, (f"{prefix}\u0100",))
         return [stream_id for _, stream_id in self._by_prefix[first:end]]
 
-    def _ids_that_begin(self, prefix: str) -> Iterator[str]:
+    def _ids_with_shorter_prefix(self, prefix: str) -> Iterator[str]:
         """The streams whose prefix is a shorter start of this one. They sort before it, with others between them."""
         end = bisect_left(self._by_prefix, (prefix,))
         while end:
@@ -91,7 +91,8 @@ class Catalog:
 
 
 def _loaded(saved: dict[str, Any]) -> Stream:
-    saved.pop("created_ns", None)  # only 0.4.0 uses these two
+    # Only 0.4.0 uses `created_ns` and `family`.
+    saved.pop("created_ns", None)
     family = saved.pop("family")
     saved.setdefault("is_moved", saved["path"] != family)
     stream = Stream(**saved)

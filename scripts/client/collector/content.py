@@ -14,15 +14,16 @@ import zlib
 from collections.abc import Callable, Generator
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 from .listing import Name
 
 SAMPLE_BYTES = 1_024  # of each place at which contents are compared
 BLOCK_BYTES = 65_536
 COMPARED_BYTES = 262_144  # of a file's start, which are compared without gaps
-PREFIX_BYTES, PIECE_BYTES = 4_096, 32  # after the first sample, so much of a file is known by a checksum of each piece
-PIECE_DIGITS = 3  # hexadecimal ones of such a checksum
+PREFIX_BYTES = 4_096  # of a file's start, which `OpenFile.prefix` covers
+PIECE_BYTES = 32  # after the first sample, the prefix has a checksum for each piece of this size
+PIECE_DIGITS = 3  # hexadecimal digits of such a checksum
 COMPRESSING_S = 1.0  # idle time before an archive is read; each attempt decompresses all of it
 SETTLED_S = 60.0  # idle time after which a copy counts as complete, and an archive that ends early as damaged
 HOLE = bytes(4)  # no text has so many NULs in a row, not even in UTF-16
@@ -33,6 +34,13 @@ _LIBC = ctypes.CDLL(None)
 _COMPRESSED = re.compile(rb"(?P<gz>\x1f\x8b)|(?P<bz2>BZh\d[1\x17])|(?P<xz>\xfd7zXZ)|(?P<zst>\x28\xb5\x2f\xfd)")
 _SIGNATURES = (b"\x1f\x8b", b"BZh91", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd")
 _OPENERS: dict[str, Callable[..., Any]] = {"gz": gzip.open, "bz2": bz2.open, "xz": lzma.open}
+
+
+class Head(NamedTuple):
+    """The offset of a file's first text, and up to SAMPLE_BYTES from there."""
+
+    start: int
+    sample: bytes
 
 
 class OpenFile:
@@ -68,7 +76,7 @@ class OpenFile:
         self.is_listed, self.is_closed = True, False
         self._blocks: Generator[bytes, None, None] | None = None
         self._length: int | None = None
-        self._head: tuple[int, bytes] | None = None
+        self._head: Head | None = None
         self._pieces = ""
         self._reset()
 
@@ -134,8 +142,8 @@ class OpenFile:
             self._length, self._tail = length, tail
         return self._length
 
-    def head(self) -> tuple[int, bytes]:
-        """The offset of the first text, and a sample of it. A writer without O_APPEND leaves a hole before it."""
+    def head(self) -> Head:
+        """The text may start after a hole, which a writer without O_APPEND leaves when its file is truncated."""
         if self._head is None:
             start = 0
             if self.read(0, len(HOLE)) == HOLE:
@@ -146,7 +154,8 @@ class OpenFile:
                     start += len(block) - len(block.lstrip(b"\0"))
             count = PREFIX_BYTES if self.compression else max(0, min(PREFIX_BYTES, self.size - start))
             prefix = self.read(start, count).partition(HOLE)[0]
-            self._head, self._pieces = (start, prefix[:SAMPLE_BYTES]), _checksums_of_pieces(prefix)
+            self._head = Head(start, prefix[:SAMPLE_BYTES])
+            self._pieces = _checksums_of_pieces(prefix)
             self.free_decompressor()
         return self._head
 
@@ -155,7 +164,7 @@ class OpenFile:
 
         The prefix of a shorter copy is the start of the whole file's prefix.
         """
-        return self.head()[1].decode("latin-1") + self._pieces
+        return self.head().sample.decode("latin-1") + self._pieces
 
     def read(self, offset: int, count: int) -> bytes:
         """In a compressed file, an offset below that of the previous call starts the decompression again."""
@@ -177,7 +186,7 @@ class OpenFile:
     def starts_with(self, other: "OpenFile") -> bool:
         """True if it has the bytes of another file. Of a large one, only the first ones and the last are compared."""
         length = other.length()
-        offsets = [*range(other.head()[0], min(length, COMPARED_BYTES), BLOCK_BYTES), max(0, length - SAMPLE_BYTES)]
+        offsets = [*range(other.head().start, min(length, COMPARED_BYTES), BLOCK_BYTES), max(0, length - SAMPLE_BYTES)]
         try:
             for offset in sorted(offsets):
                 count = min(BLOCK_BYTES, length - offset)

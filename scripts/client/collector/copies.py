@@ -21,11 +21,11 @@ SLOW_ROTATION_S = 60.0  # the same on a slow machine; a file waits so long only 
 class Rank(NamedTuple):
     """Orders the pairs of a file and a stream that it `continues`. The highest is the likeliest."""
 
-    is_deleted: bool  # it hands the stream on to the next copy
-    is_certain: bool
+    is_deleted: bool  # a deleted file goes first, because it hands the stream on to the next copy
+    is_certain: bool  # by unique bytes, or by the same time and length
     stream_length: int  # a longer stream fits fewer files, so it chooses earlier
     is_trusted: bool
-    is_expected: bool  # by its name
+    is_expected: bool  # a pattern lists the file, or its name begins like that of the log
     certain_length: int  # of certain copies, the longest has the most
     has_same_length: bool
     is_elsewhere: bool
@@ -47,9 +47,10 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
         return is_compared and file.length() == stream.length and file.mtime_ns >= _whole_seconds(stream.mtime_ns)
     if file.mtime_ns < _whole_seconds(stream.first_mtime_ns):
         return False
-    return is_compared or (
-        file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS and _is_well_sampled(file, stream)
-    )
+    if is_compared:
+        return True
+    is_from_rotation = file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS
+    return is_from_rotation and _is_well_sampled(file, stream)
 
 
 def continues(file: OpenFile, stream: Stream) -> bool:
@@ -66,7 +67,7 @@ def continues(file: OpenFile, stream: Stream) -> bool:
 
 
 def is_trusted(file: OpenFile, stream: Stream) -> bool:
-    """False if a file that no pattern lists has further bytes, which may be anything that nobody asked for."""
+    """True if a file may be read beyond the end of a stream. Without a pattern, it could be an unrelated log."""
     if file.name.pattern or file.length() <= stream.length:
         return True
     has_unique_bytes = is_unique(file, stream.length)
@@ -84,7 +85,7 @@ def is_short_copy(file: OpenFile, stream: Stream) -> bool:
     if is_proven(file, stream):
         return True
     # Another log that has only got as far as the banner looks the same, so the name must say that this is a copy.
-    return _is_well_sampled(file, stream) and _is_where_copies_go(file) and _takes_over(file, stream)
+    return _is_well_sampled(file, stream) and _looks_rotated(file) and _takes_over(file, stream)
 
 
 def rank(file: OpenFile, stream: Stream) -> Rank:
@@ -108,7 +109,7 @@ def rotation_timeout_s(file: OpenFile) -> float:
         return ROTATION_S
     is_unfinished = b"\n" not in file.read(max(0, file.length() - 2), 2)
     is_long = file.length() >= SAMPLE_BYTES
-    return SLOW_ROTATION_S if is_unfinished or is_long or _is_where_copies_go(file) else ROTATION_S
+    return SLOW_ROTATION_S if is_unfinished or is_long or _looks_rotated(file) else ROTATION_S
 
 
 def was_empty_for_long(file: OpenFile) -> bool:
@@ -130,7 +131,7 @@ def _takes_over(file: OpenFile, stream: Stream) -> bool:
 
 
 def _has_same_time(file: OpenFile, stream: Stream) -> bool:
-    """Compressors and `cp -p` keep the time of the last write."""
+    """True if a file has the length and the modification time of a stream. Compressors and `cp -p` keep both."""
     return file.mtime_ns in (stream.mtime_ns, _whole_seconds(stream.mtime_ns)) and file.length() == stream.length
 
 
@@ -145,7 +146,8 @@ def _has_rotated_name_of(file: OpenFile, stream: Stream) -> bool:
     return path != stream.path and (is_rotated_name_of(path, stream.label) or is_rotated_name_of(path, stream.path))
 
 
-def _is_where_copies_go(file: OpenFile) -> bool:
+def _looks_rotated(file: OpenFile) -> bool:
+    """True if a file is compressed, is not matched by a pattern itself, or has a rotated name."""
     return bool(file.compression) or not file.name.is_matched or has_rotated_name(file.name.path)
 
 

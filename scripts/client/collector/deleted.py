@@ -1,13 +1,21 @@
 """Limits the disk space that deleted files keep while their lines wait for a server."""
 
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from .content import OpenFile
 from .streams import Stream
 
 DEFAULT_BYTES = 1_000_000_000
-DEFAULT_SHARE = 0.1  # of a file system; on a small one this is the default instead
-STALLED_S = 10.0  # a deleted file from which lines were stored so lately is about to be closed anyway
+DEFAULT_SHARE = 0.1  # of a file system; the default budget if that is less than DEFAULT_BYTES
+STALLED_S = 10.0  # a file is given up only if none of its lines were stored for this long
+
+
+class _Progress(NamedTuple):
+    """The offset of a file's stream, and when it got there."""
+
+    offset: int
+    reached_s: float
 
 
 class DeletedFiles:
@@ -15,7 +23,7 @@ class DeletedFiles:
 
     def __init__(self, budget_bytes: int | None, clock: Callable[[], float]) -> None:
         self._budget_bytes, self._clock = budget_bytes, clock
-        self._progress: dict[OpenFile, tuple[int, float]] = {}  # the offset of each, and when it got there
+        self._progress: dict[OpenFile, _Progress] = {}
 
     def over_budget(self, deleted: Mapping[OpenFile, Stream]) -> list[OpenFile]:
         """Those of the deleted files that must go: any that exceeds the budget alone, and then the oldest."""
@@ -32,15 +40,15 @@ class DeletedFiles:
                 if held <= budget:
                     break
                 held -= sizes[file]  # also if it is spared for now, so that no newer file goes in its place
-                if self._clock() - self._progress[file][1] >= STALLED_S:
+                if self._clock() - self._progress[file].reached_s >= STALLED_S:
                     surplus.append(file)
         return surplus
 
     def _note_progress(self, deleted: Mapping[OpenFile, Stream]) -> None:
         earlier, self._progress = self._progress, {}
         for file, stream in deleted.items():
-            is_stalled = file in earlier and earlier[file][0] == stream.offset
-            self._progress[file] = earlier[file] if is_stalled else (stream.offset, self._clock())
+            is_stalled = file in earlier and earlier[file].offset == stream.offset
+            self._progress[file] = earlier[file] if is_stalled else _Progress(stream.offset, self._clock())
 
     def _budget_of(self, file: OpenFile) -> float:
         if self._budget_bytes is not None:

@@ -24,7 +24,7 @@ from .state import State, StateError
 REQUEST_BYTES = 524_288  # of logs; in Base64 they stay below the 1 MiB that proxies allow by default
 FEWEST_BYTES = 256
 GROW_AFTER = 1_000  # a 413 halves the request size; it doubles again every so many requests
-REFUSED_S = 60.0  # for which a refused query string makes way; each new request costs a write to the state
+REFUSED_S = 60.0  # how long a refused query string lets others go first; each new request writes to the state
 REFUSALS = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN)  # the statuses that a query string can cause
 KEYS_S = 23 * 3_600  # nodes remember a key for 24 hours
 
@@ -49,7 +49,7 @@ class Delivery:
         self._may_be_stored = self._pending is not None
         self._most_bytes, self._requests = REQUEST_BYTES, 0
         self._refused_at: dict[str, float] = {}  # by query string
-        self._may_withdraw = False  # the pending request
+        self._may_withdraw = False  # True if the pending request was refused, and is certainly not stored
         self.stored = self.dropped = 0
 
     @property
@@ -112,7 +112,7 @@ class Delivery:
     def _next_request(self) -> dict[str, Any] | None:
         refused = set(self._recent_refusals())
         if self._query in refused:
-            refused.add("")
+            refused.add("")  # a batch names the general query string by an empty one
         for _ in self._sources:
             self._turns.rotate(-1)
             if batch := self._sources[name := self._turns[-1]].read(self._most_bytes, refused):

@@ -7,7 +7,7 @@ from .content import BLOCK_BYTES, OpenFile
 from .listing import matches_path
 from .state import State
 
-NOW_NS = 10**9  # a `since` that is so close to the first use means "now"
+NOW_TOLERANCE_NS = 10**9  # a `since` within this time of the first use means "now"
 
 
 class FirstUse:
@@ -48,7 +48,7 @@ class FirstUse:
 
     def first_offset(self, file: OpenFile) -> int:
         """Where reading starts: after the last whole line of a file from before `since`, else at its first text."""
-        start = file.head()[0]
+        start = file.head().start
         if file.old_bytes <= start or not self._is_before_since(file):
             return start
         tail_start = max(start, file.old_bytes - BLOCK_BYTES)
@@ -56,10 +56,12 @@ class FirstUse:
         end = tail.rfind(b"\n") + 1
         if end and tail[end : end + 1] == b"\0" and end % 2:  # the second byte of a line end in UTF-16
             end += 1
-        return tail_start + end if end or tail_start == start else file.old_bytes
+        if not end and tail_start > start:  # the last line is longer than a block, so its start is not known
+            return file.old_bytes
+        return tail_start + end
 
     def _was_wanted_before(self, file: OpenFile) -> bool:
-        """True if `since` must spare a file, because it came unseen under an earlier pattern, which was then edited."""
+        """True if a file appeared since the last run, and an older pattern matches it. `since` must not skip it."""
         made_ns = file.earliest_ns or file.mtime_ns
         if file.name.pattern not in self.since or made_ns < self._last_scan_ns:
             return False
@@ -73,7 +75,7 @@ class FirstUse:
         if pattern not in self.since or not file.old_bytes or self._was_wanted_before(file):
             return False
         since_ns, used_ns = self.since[pattern] * 10**9, self._used_ns[pattern]
-        if pattern in self._new_patterns and since_ns > used_ns - NOW_NS:
+        if pattern in self._new_patterns and since_ns > used_ns - NOW_TOLERANCE_NS:
             return True  # a busy file has been written again since "now"
         # A compressor may give a later archive the old time. A plain file that is so old was put here on purpose.
         return file.mtime_ns < since_ns and (file.birth_ns < used_ns or bool(file.compression))

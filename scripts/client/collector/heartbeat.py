@@ -17,8 +17,8 @@ from .source import SERVICE, Source, entries_chunk
 from .state import State
 
 NAME = "threefold-heartbeat"  # not the service of the reports, so that no rule on those matches it
-RETRY_S = 5.0  # after a failure, a new heartbeat is made at most so much later
-FIRST_S = 5.0  # the first heartbeat waits at most so long for the collector to catch up
+RETRY_S = 5.0  # limit on the pause after a heartbeat has failed
+FIRST_S = 5.0  # limit on how long the first heartbeat waits for the collector to catch up
 
 
 class Heartbeat:
@@ -38,7 +38,8 @@ class Heartbeat:
         self._state, self._reports, self._clock = state, reports, clock
         self._is_first = True
         self._due_s = clock() + min(interval_s or 0.0, FIRST_S)
-        self._caught_up_s = clock() - max(0.0, time.time() - state.load("caught up at", time.time()))
+        behind_s = max(0.0, time.time() - state.load("caught up at", time.time()))
+        self._caught_up_s = clock() - behind_s
         self._save()
 
     def note_step(self, *, has_sent: bool) -> None:
@@ -71,6 +72,7 @@ class Heartbeat:
             subject = "heartbeat" if isinstance(error, RefusedError) else "delivery"
             self._reports.warn(f"a heartbeat is not stored: {error}", subject)
         else:
+            # After a slow request, half an interval is left for the delivery.
             self._due_s = max(now_s + self._interval_s, self._clock() + self._interval_s / 2)
 
     def _save(self) -> None:

@@ -3,6 +3,7 @@
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
+from functools import partial
 from typing import NamedTuple
 
 from .files import Files
@@ -14,7 +15,7 @@ from .options import DOCKER_FOLDER
 from .plan import Plan
 from .reports import Reports
 from .rotation import Tracker
-from .source import Source
+from .source import Batch, Source
 from .state import State
 from .syslog import Syslog
 
@@ -36,7 +37,9 @@ class Inputs(NamedTuple):
 def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) -> Inputs:
     """Open the sources until `stack` ends. Raises Error if an address cannot be bound."""
     now_s, follows = time.time(), not plan.general.once
-    listeners, journals, owners = [], {}, dict[str, str]()
+    listeners: list[Syslog] = []
+    journals: dict[str, JournalOptions] = {}  # by folder
+    owners: dict[str, str] = {}  # the name of each pattern's source
     uses = Counter[str]()  # of each pattern
     since_s: dict[str, float] = {}  # by the name of a source
     for name, source in plan.sources.items():
@@ -80,9 +83,13 @@ def open_inputs(plan: Plan, state: State, reports: Reports, stack: ExitStack) ->
     sources: dict[str, Source] = {
         "files": stack.enter_context(closing(files)),
         "journal": stack.enter_context(open_journals(journals, state, reports, follows=follows)),
-        "syslog": Group(listeners, lambda batch: next((each for each in listeners if each.has_made(batch)), None)),
+        "syslog": Group(listeners, partial(_listener_of, listeners)),
     }
     return Inputs(sources, listeners, queries)
+
+
+def _listener_of(listeners: list[Syslog], batch: Batch) -> Syslog | None:
+    return next((listener for listener in listeners if listener.has_made(batch)), None)
 
 
 def _warn_of_changed_since(plan: Plan, state: State, reports: Reports) -> None:

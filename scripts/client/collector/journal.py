@@ -1,7 +1,7 @@
 """systemd's journal as a source: its batches, and what the state keeps about it.
 
-Each boot has a position (see `boots`). The entries that a server has left, because their stack trace may continue, are
-saved with it, and start the next batch.
+Each boot has a position (see `boots`). A server does not store the last entries of a batch if their stack trace may
+continue. These *left* entries are saved in the state, and start the next batch.
 """
 
 import json
@@ -28,7 +28,7 @@ BLOCKED_S = 5.0  # then journalctl is ended: only a new one reveals that entries
 RESTART_S = 2.0
 PAUSE_S = 1.0  # without a new entry, after which a stack trace is complete
 LEFT_SHARE = 0.9  # of a batch; left entries that need more are stored as they are
-FEW_ENTRIES = 8  # in a batch; then it is worth the time to sort their fields
+FEW_ENTRIES = 8  # up to this number in a batch, their fields are sorted; for more, that takes too long
 
 _FIELDS = {SERVICE: "journal"}
 _BOOTS = "boots"  # a key in the position of a batch; the other keys are folders
@@ -76,7 +76,8 @@ def open_journals(
     cursors.pop(_BOOTS, None)  # release 0.4.0 saves it if it finishes a request of this one
     known = _load_progress(state, cursors, now_us)
     # Release 0.4.0 followed one folder at a time, so its left entries and its requests may name none.
-    old_folder = next((folder for folder in wanted if folder in known), next(iter(known or wanted), ""))
+    resumed = [folder for folder in wanted if folder in known]
+    old_folder = next(iter(resumed or known or wanted), "")
     old_left = state.load("left entries", [])
     state.set("left entries", None)
     wanted = {folder: options._replace(is_new=folder not in known) for folder, options in wanted.items()}
@@ -87,7 +88,7 @@ def open_journals(
     journals: dict[str, Journal] = {}
 
     def journal_of(folder: str) -> Journal:
-        """One that is no longer wanted only finishes what the previous run has begun."""
+        """The journal in a folder. One that is no longer wanted only finishes what the previous run has begun."""
         if folder not in journals:
             progress = known.get(folder) or Progress(folder, now_us, is_history=False)
             left = old_left if folder == old_folder else []

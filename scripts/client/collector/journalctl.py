@@ -35,8 +35,15 @@ class Cursor(NamedTuple):
     @classmethod
     def parse(cls, text: str) -> "Cursor":
         parts = dict(re.findall(r"(\w)=([0-9a-f]+)", text))
-        number, monotonic_us, time_us = (int(parts.get(name, "0"), 16) for name in "imt")
-        return cls(text, parts.get("s", ""), number, parts.get("b", ""), monotonic_us, time_us, parts.get("x", ""))
+        return cls(
+            text,
+            sequence=parts.get("s", ""),
+            number=int(parts.get("i", "0"), 16),
+            boot=parts.get("b", ""),
+            monotonic_us=int(parts.get("m", "0"), 16),
+            time_us=int(parts.get("t", "0"), 16),
+            content_hash=parts.get("x", ""),
+        )
 
     def has_same_times(self, other: "Cursor") -> bool:
         """True also for different lines that journald has read from a program at once."""
@@ -147,7 +154,7 @@ def running_boot() -> str:
 
 
 def machine_of(file: Path) -> str:
-    """Each machine has a folder, or from systemd-journal-remote files such as remote-web-1@….journal."""
+    """The machine of a file: its folder, or for systemd-journal-remote its name, as in remote-web-1@….journal."""
     return file.stem.partition("@")[0] if file.name.startswith("remote-") else file.parent.name
 
 
@@ -163,6 +170,7 @@ def _check_exit(process: subprocess.Popen[bytes]) -> None:
 
 
 def _entries_of(output: IO[bytes]) -> Iterator[Entry]:
+    """An entry for each line. Of a line over ENTRY_BYTES only the cursor is kept, which bounds the memory."""
     while line := output.readline(ENTRY_BYTES):
         cursor, entry = _CURSOR.search(line), line
         while not line.endswith(b"\n"):

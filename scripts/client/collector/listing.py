@@ -16,9 +16,10 @@ from .reports import Reports
 
 RECENT_NS = 2 * 10**9  # a folder that changed so lately may change again within the same tick of its clock
 MAX_ENTRIES = 100_000  # limit on the files in and below a folder that the search for a copy looks at
-MAX_NEIGHBOURS = 10_000  # limit on those among them that it reads; the ones that changed last
+MAX_NEIGHBOURS = 10_000  # limit on the files that it reads; it prefers those that changed last
 
-REPEAT = "\0"  # after a pattern, it makes another one that matches the same files, but has exclusions of its own
+# Several sources may have the same pattern, each with its own exclusions. This suffix keeps such patterns apart.
+REPEAT = "\0"
 
 _Entries = list[os.DirEntry[str]]
 _OLD_FOLDER = re.compile(r"(?i)old(?:dir|[-_]?logs)?|archive[sd]?|rotated")  # such as the `olddir` of logrotate
@@ -55,10 +56,7 @@ class Listing:
     ) -> None:
         self._patterns, self._reports = dict.fromkeys(patterns), reports
         self._exclusions = {
-            pattern: re.compile(
-                "|".join(map(fnmatch.translate, [*excluded, *excluded_from.get(pattern, ())])) or "(?!)"
-            )
-            for pattern in ("", *patterns)
+            pattern: _any_of([*excluded, *excluded_from.get(pattern, ())]) for pattern in ("", *patterns)
         }
         self._folders: dict[str, int | None] = {}  # their modification times; None if that proves nothing
         self._is_first = True
@@ -95,7 +93,7 @@ class Listing:
         return [path for _, path in heapq.nlargest(MAX_NEIGHBOURS, changed)]
 
     def pattern_of(self, label: str, earlier: str) -> str:
-        """The pattern that asks for the lines of a label, even if they have moved; "" if none does any more."""
+        """The first pattern that matches a label or is its `earlier` one, and does not exclude it; else ""."""
         asking = (pattern for pattern in self._patterns if pattern == earlier or matches_path(pattern, label))
         return next((pattern for pattern in asking if not self._is_excluded(label, pattern=pattern)), "")
 
@@ -160,6 +158,11 @@ def matches_path(pattern: str, path: str) -> bool:
     if "/**" in pattern:
         return fnmatch.fnmatchcase(path, pattern.replace("/**/", "/*"))
     return pattern.count("/") == path.count("/") and fnmatch.fnmatchcase(path, pattern)
+
+
+def _any_of(patterns: Sequence[str]) -> re.Pattern[str]:
+    """An expression that matches what any of some glob patterns does; without patterns, it matches nothing."""
+    return re.compile("|".join(map(fnmatch.translate, patterns)) or "(?!)")
 
 
 def _files_in_and_below(folder: str, depth: int = 1) -> Iterator[os.DirEntry[str]]:

@@ -129,11 +129,11 @@ class MissingStreams:
     def _move(self, stream: Stream, file: OpenFile) -> None:
         is_elsewhere = file.name.path != stream.path
         is_trusted = copies.is_trusted(file, stream)
-        stream.is_sealed = not is_trusted
+        stream.is_sealed = not is_trusted  # so that `assign` does not extend the stream with its further bytes
         if not self._assignments.assign(file, stream):
             return
         stream.is_copied = is_elsewhere
-        stream.is_sealed = not file.name.pattern
+        stream.is_sealed = not file.name.pattern  # what an unlisted file gains from now on is not read
         stream.is_moved = is_elsewhere or not file.name.is_matched
         self._assignments.streams.save(stream)
         if not is_trusted:
@@ -161,7 +161,7 @@ class MissingStreams:
 
         def is_later_rotation(file: OpenFile) -> bool:
             path = file.name.path
-            if file.mtime_ns < after_ns or not file.head()[1]:
+            if file.mtime_ns < after_ns or not file.head().sample:
                 return False
             related = [stream for stream in rotated if has_stem_of(path, stream.label)]
             for stream in related:
@@ -170,7 +170,8 @@ class MissingStreams:
                     return True
             is_new = not file.birth_ns or file.birth_ns >= after_ns
             if is_new and not any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
-                for stream in [*related, *(stream for stream in rotated if not has_stem_of(stream.path, stream.label))]:
+                renamed = [stream for stream in rotated if not has_stem_of(stream.path, stream.label)]
+                for stream in related + renamed:
                     if os.path.dirname(stream.path) == os.path.dirname(path):
                         suspects[stream] = path
             return False
@@ -188,7 +189,8 @@ class MissingStreams:
             if assignments.each(partial(self._may_become_copy, stream), assignments.undecided):
                 return
             short_copies = assignments.each(partial(self._is_useful_short_copy, stream), assignments.undecided)
-            assignments.each(partial(self._shorten, stream), sorted(short_copies, key=OpenFile.length)[-1:])
+            longest = sorted(short_copies, key=OpenFile.length)[-1:]
+            assignments.each(partial(self._shorten, stream), longest)
         assignments.searches.pop(stream, None)
         if stream not in assignments.file_of:
             stream.gone_at = time.time()
@@ -198,7 +200,7 @@ class MissingStreams:
         return stream.starts_like(file) and file.is_being_compressed(self._assignments.clock())
 
     def _is_useful_short_copy(self, stream: Stream, file: OpenFile) -> bool:
-        """A proven one that is stored needs no stream: it is skipped, and a whole copy may still come."""
+        """True for a short copy, unless it is proven and already stored: that is skipped, and a whole one may come."""
         if not stream.starts_like(file) or not copies.is_short_copy(file, stream):
             return False
         return file.length() > stream.offset or not copies.is_proven(file, stream)

@@ -43,7 +43,7 @@ def has_stem_of(path: str, log: str) -> bool:
 
 
 def series_of(path: str, log: str) -> str:
-    """What the rotated files of a log share if they have its stem: `0/app-0.log` for `2026-11/app-12.log.gz`.
+    """A path with 0 for the numbers that a rotation changes: `0/app-0.log` for `2026-11/app-12.log.gz`.
 
     Other numbers stay, because they tell logs apart, as in `web2/app.log.1`.
     """

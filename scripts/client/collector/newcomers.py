@@ -49,7 +49,7 @@ class Newcomers:
         if not is_too_old and file.is_being_compressed(assignments.clock()):
             return
         is_wanted = bool(file.name.pattern) and not is_too_old
-        if not file.head()[1]:
+        if not file.head().sample:
             if file.damage and is_wanted:
                 assignments.reports.unreadable(file.name.path, file.damage)
             assignments.skip(file)
@@ -93,7 +93,8 @@ class Newcomers:
                 # The original was looked at before this file, so it may have grown since, or have been truncated.
                 if not self._assignments.follow(original):
                     return stream
-                if stream.is_all_in(file) if length > stream.length else original.starts_with(file):
+                is_repeat = stream.is_all_in(file) if length > stream.length else original.starts_with(file)
+                if is_repeat:
                     return stream
         return None
 
@@ -127,6 +128,7 @@ class Newcomers:
         return has_same_destination and not copies.was_empty_for_long(file)
 
     def _waited_s(self, file: OpenFile, stream: Stream) -> float:
+        """How long a file has waited for a rotation. The wait starts again while it is still being copied."""
         wait = self._waits.get(file)
         if not wait or wait.stream is not stream:
             wait = self._waits[file] = _Wait(stream, stream.length, file.inode_changed_s)

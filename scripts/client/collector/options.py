@@ -119,7 +119,7 @@ class Settings:
 
     def excluded(self) -> list[str]:
         """The patterns of skipped files. Docker and the kubelet make temporary copies when they compress a log."""
-        given = (_absolute(text) if "/" in text and not text.startswith("*") else text for text in self.exclude)
+        given = (_absolute(text) if is_path(text) else text for text in self.exclude)
         return [*given, "*-json.log*.tmp", "*/pods/*.log.*.tmp"]
 
     def node(self) -> str | None:
@@ -144,7 +144,9 @@ class Settings:
         """The age of the oldest record that a first start stores; None for no limit."""
         if self.since is None:
             return None
-        if (seconds := 0.0 if self.since.lower() == "now" else _seconds(self.since)) is None:
+        if self.since.lower() == "now":
+            return 0.0
+        if (seconds := _seconds(self.since)) is None:
             raise ValueError(f"--since needs `now` or a duration, such as 30m, 1h or 7d, not {self.since!r}")
         return seconds
 
@@ -181,6 +183,11 @@ class Settings:
     def source_query(self) -> str:
         """The query string for the collected records."""
         return "&".join([self.query(), *(urlencode({"drop": text}) for text in self.drop)])
+
+
+def is_path(exclusion: str) -> bool:
+    """True if a pattern of --exclude starts at a folder, unlike `debug.log` and `*/tmp/*`."""
+    return "/" in exclusion and not exclusion.startswith("*")
 
 
 def _seconds(text: str) -> float | None:

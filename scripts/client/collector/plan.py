@@ -13,17 +13,19 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-from .options import INPUTS, OPTIONS, Option, Settings
+from .options import INPUTS, OPTIONS, Option, Settings, is_path
 
-FILE_BYTES = 1_048_576
-PROCESS = ("state", "heartbeat", "keep_deleted", "once")  # only at the top, as INPUTS are only in a source
+FILE_BYTES = 1_048_576  # limit on the file, in case --sources names a log by mistake
+PROCESS_KEYS = ("state", "heartbeat", "keep_deleted", "once")  # allowed only at the top of the file
 
 _OPTIONS = {option.key: option for option in (Option("--patterns", "PATTERN", "", is_repeated=True), *OPTIONS)}
 del _OPTIONS["sources"]
 _SYNONYMS = {"fields": "field", "sources": "source"}  # a table reads better with the plural
+# Likely wrong keys, each with the key to suggest.
 _SLIPS = {"zone": "tz", "timezone": "tz", "time_zone": "tz"} | dict.fromkeys(
     ("path", "paths", "file", "files", "include", "glob"), "patterns"
 )
+# Options that are not keys of the file, each with the variable to suggest.
 _VARIABLES = {"url": "FACADE_URL", "token": "FACADE_TOKEN", "ca_file": "FACADE_CA_FILE"}
 _EXAMPLES = {
     "PATTERN": '"/var/log/nginx/*.log"',
@@ -74,7 +76,7 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
     for number, table in enumerate(tables, 1):
         with _located(name := f"{path}, source {number}"):
             table = _with_known_spellings(table)  # noqa: PLW2901
-            values = _values(table, os.path.dirname(path), misplaced=PROCESS, place="above the first [[source]]")
+            values = _values(table, os.path.dirname(path), misplaced=PROCESS_KEYS, place="above the first [[source]]")
             sources[name] = _distinct(Settings(**_merged(defaults, values)), sources)
     if given.has_input():
         with _located(name := "the command line"):
@@ -138,14 +140,14 @@ def _values(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], p
     for key in values.keys() & {"state", "journal_dir", "docker_dir"}:
         values[key] = resolved(values[key], folder)
     if "patterns" in values:
+        # The folder's name is no pattern. `Settings` escapes the path of an existing file itself.
         values["patterns"] = [
             resolved(text, folder if os.path.lexists(resolved(text, folder)) else glob.escape(folder))
             for text in values["patterns"]
         ]
     if "exclude" in values:
         values["exclude"] = [
-            resolved(text, glob.escape(folder)) if "/" in text and not text.startswith("*") else text
-            for text in values["exclude"]
+            resolved(text, glob.escape(folder)) if is_path(text) else text for text in values["exclude"]
         ]
     return values
 
@@ -174,7 +176,7 @@ def _typed(option: Option, value: object) -> object:
 
 def _fields(value: object) -> list[str]:
     """NAME=VALUE for each field of a table. TOML reads a name with dots as nested tables."""
-    if isinstance(value, list) and all(isinstance(text, str) for text in value):
+    if isinstance(value, list) and all(isinstance(text, str) for text in value):  # as on the command line
         return value
     if not isinstance(value, dict):
         raise ValueError(f'fields needs a table, such as {{ env = "prod" }}, not {value!r}')  # noqa: TRY004

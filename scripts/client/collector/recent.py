@@ -1,7 +1,7 @@
 """The latest small changes of the state, in a form that costs the disk almost nothing.
 
-A commit of SQLite flushes at least one page, and a line a second needs two. Here a commit is appended to a file, so it
-outlasts a kill at once. It outlasts a power failure when the kernel has flushed it, by default within 35 s.
+Each request needs two commits, and each commit of SQLite flushes at least one page. Here a commit is appended to a file
+without a flush. It survives a kill at once, and a power failure once the kernel has flushed it, by default within 35 s.
 
 The file is allocated in advance, so that it can be written while the disk is full. Each frame has a length, a CRC-32
 and the next piece of one deflate stream, which shrinks a value to its difference from the previous one. Each CRC
@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path
 
 CAPACITY = 1_048_576
-FLUSH_S = 300.0  # in case the kernel is told to wait longer; a flush at its pace would double the writes
+FLUSH_S = 300.0  # limit on the wait for the kernel's flush; flushing as often as it does would double the writes
 _HEADER = struct.Struct("<II")
 _RAW_DEFLATE = -zlib.MAX_WBITS  # has no header, so the next run can continue the stream
 

@@ -29,7 +29,7 @@ POLL_S = 0.5
 STOP_S = 5.0  # after a signal, for the request under way and the queue of syslog
 ONCE_S = 30.0  # of failures, after which --once gives up
 RETRY_AFTER_S = 60.0  # limit on a pause that a server asks for
-NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a right value
+NEW_PARAMETERS = {"drop": "word", "since": "1"}  # those that release 0.4.0 refuses, each with a valid value
 
 
 def collect(connection: Connection, settings: Settings | Plan) -> int:
@@ -138,13 +138,13 @@ class _Loop:
         return has_sent
 
     def _stop_listeners(self) -> bool:
-        """True once all that they have received is stored."""
+        """Stop the listeners; True once all that they have received is stored."""
         for listener in self._listeners:
             listener.stop()
         return all(listener.is_drained() for listener in self._listeners)
 
     def _is_too_old(self, general: str, query: str) -> bool:
-        """True if a query string has a parameter that the servers refuse even with a right value."""
+        """True if a query string has a parameter that the servers refuse even with a valid value."""
         used = parse_qs(query).keys() & NEW_PARAMETERS
         return any(self._refusal(f"{general}&{name}={NEW_PARAMETERS[name]}") for name in used)
 

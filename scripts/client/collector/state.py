@@ -43,7 +43,7 @@ class State:
             recent_values = _replayed(self._recent.read())
         except OSError as error:
             self._db.close()
-            raise StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state") from error
+            raise _unusable_folder(folder, error) from error
         self._not_in_sqlite = {name: _as_json(value) for name, value in recent_values.items()}  # "null" deletes
         self._saved = {name: value for name, value in (self._saved | recent_values).items() if value is not None}
         boot_id = _boot_id()
@@ -96,7 +96,7 @@ class State:
                 raise
 
     def _append(self, texts: dict[str, str]) -> bool:
-        """An entry has the new values, and for the objects that an earlier entry has, only the changed members."""
+        """Append a commit; False without room. Of an object that an earlier entry has, it saves only the changes."""
         values, members = {}, {}
         for name, text in texts.items():
             earlier, value = json.loads(self._not_in_sqlite.get(name, "null")), json.loads(text)
@@ -134,7 +134,7 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
         path.touch(0o600)  # it holds lines of the logs
         db = sqlite3.connect(path, timeout=lock_s)
     except (OSError, sqlite3.Error) as error:
-        raise StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state") from error
+        raise _unusable_folder(folder, error) from error
     try:
         db.executescript(
             "PRAGMA locking_mode = EXCLUSIVE; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL;"
@@ -153,8 +153,12 @@ def _open_sqlite(folder: Path, lock_s: float) -> tuple[sqlite3.Connection, dict[
     return db, values, {name: zlib.crc32(text.encode()) for name, text in texts.items()}
 
 
+def _unusable_folder(folder: Path, error: Exception) -> StateError:
+    return StateError(f"cannot keep the state in {folder}: {error}; choose a folder with --state")
+
+
 def _seed(row_checksums: dict[str, int]) -> int:
-    """Recent changes hold only for the rows on which they were made. Release 0.4.0 may have changed these since."""
+    """A checksum of all rows. It invalidates the recent changes if the rows change, also if 0.4.0 changes them."""
     return sum(row_checksums.values()) % 2**32
 
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from .content import COMPARED_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile, prefix_bytes
 
-RECENT_MARKS = 4
+RECENT_MARKS = 4  # the latest marks are kept, besides those at powers of two
 
 
 class Mark(NamedTuple):
@@ -54,7 +54,7 @@ class Stream:
         path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
         is_moved: it has left the file or the name at which it was written.
         is_copied: its file is a copy.
-        is_sealed: what that copy gains is not read: it may be the next log, or something that nobody asked for.
+        is_sealed: further bytes of that copy are not read, because they may belong to another log.
         first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
@@ -129,8 +129,8 @@ class Stream:
         self._set_prefix(max(self.prefix, prefix, key=len))
         self.digest = digest
         marks = self.marks + new_marks
-        older = [mark for mark in marks[:-RECENT_MARKS] if mark.end.bit_count() == 1]
-        self.marks = older + marks[-RECENT_MARKS:]
+        at_powers_of_two = [mark for mark in marks[:-RECENT_MARKS] if mark.end.bit_count() == 1]
+        self.marks = at_powers_of_two + marks[-RECENT_MARKS:]
         return True
 
     def shorten_to(self, file: OpenFile) -> None:
@@ -143,7 +143,7 @@ class Stream:
     def starts_like(self, file: OpenFile) -> bool:
         prefix = file.prefix()
         agrees = prefix.startswith(self.prefix) or self.prefix.startswith(prefix)
-        return bool(prefix) and agrees and file.head()[0] == self.start
+        return bool(prefix) and agrees and file.head().start == self.start
 
     def agrees_with(self, file: OpenFile) -> bool:
         """True if a file has the content of this stream, as far as both reach."""

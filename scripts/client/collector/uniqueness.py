@@ -13,9 +13,9 @@ from weakref import WeakKeyDictionary
 from .content import SAMPLE_BYTES, OpenFile
 
 SEARCHED_BYTES = 65_536  # of a file's start
-RECENT_S = 2 * 86_400  # the precise time of the last line is enough if it is so close to the last write, in any zone
-ENOUGH_TIMES = 8  # different ones
-ENOUGH_LINES = 50  # different ones with a time, which may all be the same
+RECENT_S = 2 * 86_400  # a line's date is recent within this time of the last write, which allows for any zone
+ENOUGH_TIMES = 8  # different times that make a log unique
+ENOUGH_LINES = 50  # different lines with a time that do so, even if all have the same time
 
 _LINE = re.compile(rb"[^\r\n]+")
 _TIME = re.compile(rb"(?<!\d)(?:\d\d:\d\d:\d\d(?:[.,]\d+)?|1[6-9]\d{8}[.\d]*)")  # of the day, or since 1970
@@ -51,7 +51,7 @@ def repeats_itself(file: OpenFile) -> bool:
 
 def _unique_length(file: OpenFile) -> float:
     """The end of the first line with which a file has enough times."""
-    start = file.head()[0]
+    start = file.head().start
     data = file.read(start, SEARCHED_BYTES)
     file.free_decompressor()
     times, timed_lines, precise_times = set(), set(), set()
@@ -70,7 +70,7 @@ def _unique_length(file: OpenFile) -> float:
 
 def _ends_with_recent_time(file: OpenFile, length: int) -> bool:
     """True for a log that has just begun. A banner may have a precise time, too, but lines without one follow it."""
-    start = file.head()[0]
+    start = file.head().start
     if not start < length <= start + SEARCHED_BYTES:
         return False
     last_line = file.read(start, length - start).replace(b"\0", b"").rstrip().rpartition(b"\n")[2]

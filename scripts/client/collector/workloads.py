@@ -16,8 +16,8 @@ import re
 
 NODE = "k8s.node.name"  # for `@host`, it outranks the `hostname` that a program logs, which is the name of its pod
 WORKLOAD = "app"  # Loki's label for it. For `@service`, it outranks the container in every release of the server.
-GENERATED_CHARACTERS = 63
-RANDOM_CHARACTERS = 5
+GENERATED_CHARACTERS = 63  # limit on the name of a pod that a controller generates
+RANDOM_CHARACTERS = 5  # at the end of such a name
 
 _RANDOM = re.compile(rf"[bcdfghjklmnpqrstvwxz2456789]{{{RANDOM_CHARACTERS}}}")
 _HASH = "[4-9bcdf]"  # the ten characters to which the decimal digits of a 32-bit hash are mapped
@@ -34,7 +34,8 @@ def with_workload(fields: dict[str, str], node: str) -> dict[str, str]:
     if not (pod := fields.get("k8s.pod.name")):
         return fields
     is_static = _STATIC.search(fields["log.file.path"]) and pod.endswith(f"-{node}")
-    return fields | {WORKLOAD: pod.removesuffix(f"-{node}") if is_static else workload_of(pod), NODE: node}
+    workload = pod.removesuffix(f"-{node}") if is_static else workload_of(pod)
+    return fields | {WORKLOAD: workload, NODE: node}
 
 
 def workload_of(pod: str) -> str:

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 import pytest
 
 from scripts.client.collector.catalog import Catalog
+from scripts.client.collector.content import Head
 from scripts.client.collector.state import State
 from scripts.client.collector.streams import Stream
 
@@ -186,7 +187,7 @@ def test_the_catalog_finds_exactly_the_streams_that_start_like_a_file(tmp_path):
             catalog.save(Stream("label", 0, head, 0))
 
     for head in heads:
-        file = SimpleNamespace(head=lambda: (0, b""), prefix=lambda head=head: head)
+        file = SimpleNamespace(head=lambda: Head(0, b""), prefix=lambda head=head: head)
         assert Counter(stream for stream in catalog if stream.starts_like(file)) == Counter(catalog.starting_like(file))
 
 
