@@ -18,10 +18,10 @@ ENOUGH_TIMES = 8  # different times that make a log unique
 ENOUGH_LINES = 50  # different lines with a time that do so, even if all have the same time
 
 _LINE = re.compile(rb"[^\r\n]+")
-_TIME = re.compile(rb"(?<!\d)(?:\d\d:\d\d:\d\d(?:[.,]\d+)?|1[6-9]\d{8}[.\d]*)")  # of the day, or since 1970
+_TIME = re.compile(rb"(?<!\d)(?:\d\d:\d\d:\d\d(?:[.,]\d+)?|(?:1[6-9]|2\d)\d{8}[.\d]*)")  # of the day, or since 1970
 _FRACTION = rb"(?!0+(?!\d))\d{3,}"
 _PRECISE_DATE = re.compile(rb"(\d{4})[-/](\d\d)[-/](\d\d)[T ]\d\d:\d\d:\d\d[.,]" + _FRACTION)
-_PRECISE_EPOCH = re.compile(rb"(?<!\d)(1[6-9]\d{8})\.?" + _FRACTION)
+_PRECISE_EPOCH = re.compile(rb"(?<!\d)((?:1[6-9]|2\d)\d{8})\.?" + _FRACTION)
 _unique_lengths = WeakKeyDictionary[OpenFile, tuple[list[int], float]]()  # with the version of the file
 
 

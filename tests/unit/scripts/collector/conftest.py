@@ -107,3 +107,4 @@ class Machine:
 def machine(tmp_path):
     yield (machine := Machine(tmp_path))
     machine.kill()
+    machine.system.scheduler.close()
