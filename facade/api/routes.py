@@ -625,7 +625,7 @@ ROUTES: Mapping[str, Route] = {
             query={
                 "field.NAME": (str, "Adds the field NAME to each record that lacks it"),
                 "tz": (str, "The zone of times without an offset, such as Europe/Berlin; by default UTC"),
-                "since": (str, "Leaves out the backlog from before this time, such as a number of seconds since 1970"),
+                "since": (_Moment, "Leaves out the backlog from before this time"),
                 **_DROP,
                 **_INTO_TOPIC,
             },
