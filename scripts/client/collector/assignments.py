@@ -175,6 +175,9 @@ class Assignments:
     def _save(self, file: OpenFile, stream: Stream) -> None:
         if stream.path and stream.path != file.name.path:
             stream.is_moved = True
+        if stream.is_passed_over and file.name.is_matched:  # a pattern asks for it now
+            stream.is_passed_over, stream.offset = False, stream.start
+            stream.label, stream.fields = file.name.label, fields_of(file.name.label)
         if file.name.label == stream.label or not stream.pattern:
             stream.pattern = file.name.pattern
         stream.path, stream.identity, stream.version = file.name.path, file.identity, file.version

@@ -86,6 +86,7 @@ class Files(Source):
             self._offered[stream] = [stream.offset + len(base64.b64decode(chunk["data"])), chunk["end"]]
             stream.offset += result["taken"]
             if result["taken"]:
+                stream.is_passed_over = False
                 stream.cut, stream.cut_offset = result.get("cut"), stream.offset
             if result.get("ends_history"):
                 stream.is_history = False

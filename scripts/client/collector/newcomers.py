@@ -67,7 +67,7 @@ class Newcomers:
     def _pass_over(self, file: OpenFile, similar: list[Stream]) -> None:
         """An old rotated file gets a stream that starts at its end, so that its later archive is not taken as new."""
         if file.name.pattern and not file.compression and not self._longest_repeated(file, similar):
-            self._begin(file, offset=file.length())
+            self._begin(file, offset=file.length(), is_passed_over=True)
         else:
             self._assignments.skip(file)
 
@@ -136,13 +136,14 @@ class Newcomers:
             wait.since_s = file.inode_changed_s
         return self._assignments.clock() - wait.since_s
 
-    def _begin(self, file: OpenFile, offset: int = 0) -> None:
+    def _begin(self, file: OpenFile, offset: int = 0, *, is_passed_over: bool = False) -> None:
         """Start a new stream. The bytes before `offset` are not wanted, or another stream has them."""
         start, head = file.head()
         offset = max(offset, self._first_use.first_offset(file))
         stream = Stream(file.name.label, start, head.decode("latin-1"), offset)
         stream.fields = fields_of(stream.label)
         stream.first_mtime_ns = file.mtime_ns
+        stream.is_passed_over = is_passed_over
         stream.is_moved = not file.name.is_matched
         stream.is_history = self._first_use.is_backlog(file)
         stream.backlog_end = None if stream.is_history else 0

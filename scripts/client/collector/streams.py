@@ -56,6 +56,7 @@ class Stream:
         is_copied: its file is a copy.
         is_sealed: further bytes of that copy are not read, because they may belong to another log.
         first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
+        is_passed_over: it is from an old rotated file, and none of it is stored, although its offset is at the end.
         is_refused: a server refused it as not being text, so it is skipped.
         is_finished: its file has left the patterns, and was read to the end.
         gone_at: when the search for its file was given up, in seconds since 1970; else 0.
@@ -84,6 +85,7 @@ class Stream:
     is_moved: bool = False
     is_copied: bool = False
     is_sealed: bool = False
+    is_passed_over: bool = False
     is_refused: bool = False
     is_finished: bool = False
     gone_at: float = 0.0

@@ -228,6 +228,15 @@ def test_of_an_older_unlisted_file_only_the_known_lines_are_read(machine, name):
     assert [True] == [name in text for text in machine.doubts()]
 
 
+def test_a_pattern_that_is_added_later_reads_the_old_rotated_files(machine):
+    machine.write(lines(0), "app.log.1")
+    machine.write(lines(1))
+    for pattern, expected in (("*.log", [1]), ("*.log*", [0, 1]), ("*.log*", [0, 1])):
+        machine.start(pattern)
+        machine.run(2)
+        assert expected == stored_numbers(machine)
+
+
 def test_a_backup_does_not_hide_the_longer_file(machine):
     path = machine.write(lines(0))
     machine.start()
