@@ -28,6 +28,16 @@ def keep_wrong_times_wrong(_context, case, _kwargs):
     if case.meta and not case.meta.generation.mode.is_positive:
         for name in {"from", "to", "new_since", "wait"} & {*(case.query or {})}:
             case.query[name] = "no time"
+        if case.operation.path == "/v1/collect" and "since" in (case.query or {}):
+            case.query["since"] = "no time"
+
+
+@schemathesis.hook("before_call")
+def keep_chunks_valid(_context, case, _kwargs):
+    """JSON Schema counts 1.0 as an integer, but no collector sends that."""
+    is_positive = case.meta and case.meta.generation.mode.is_positive
+    if is_positive and case.operation.path == "/v1/collect" and isinstance(case.body, dict):
+        case.body = json.loads(json.dumps(case.body), parse_float=lambda _: 1)
 
 
 @schemathesis.hook("before_call")
@@ -57,6 +67,7 @@ def keep_queries_valid(_context, case, _kwargs):
     """The description has no grammar of queries and steps, no names of zones and topics, nor what needs `of`."""
     if case.meta and case.meta.generation.mode.is_positive and case.query:
         valid = {"q": "level>=warn OR -disk", "tz": "Europe/Berlin", "topic": "default", "step": "1h30m"}
+        valid["drop"] = "path=/healthz"
         case.query.update({name: valid[name] for name in valid.keys() & case.query.keys()})
         if case.query.keys() & {"percentiles", "bins", "sort"}:
             case.query["of"] = "took_ms"
