@@ -313,6 +313,7 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
         "| stats count() as n by customer | where n>1 | stats count() as busy | where busy=0",
     ],
 )
+@pytest.mark.slow
 def test_the_preview_of_a_computed_rule_agrees_with_a_table_for_each_window(api, monkeypatch, query):
     now_ms, seeded = ids.now_ms() // HOUR_MS * HOUR_MS, random.Random(1)
     fields = [{"service": "api", "customer": customer, "status": status} for customer in "ab" for status in (200, 500)]

@@ -43,6 +43,7 @@ def logql(http, call, stage="", window="10m"):
 @pytest.mark.parametrize(
     "grouping", [{}, {"by": "service"}, {"by": "@service", "top": 2}, {"by": "service", "top": 1, "sort": "p99"}]
 )
+@pytest.mark.slow
 def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, grouping, is_divided):
     if is_divided:
         request.getfixturevalue("short_scans")
