@@ -208,7 +208,7 @@ def keyring_of(settings: Config, folder: Path, own: str) -> Keyring | None:
 
 
 def tokens_of(settings: Config, folder: Path) -> Tokens | None:
-    """The tokens that a facade accepts; None if it checks none. `folder` is that of config.toml.
+    """The tokens that a facade accepts; None if it checks none. `folder` contains config.toml.
 
     Raises:
         ConfigError: as Tokens, or the settings ask for a token that only `threefold serve` would provide.

@@ -45,7 +45,7 @@ def _always_holds(condition: Condition) -> bool:
 
 
 def _truth(condition: Condition, known: Mapping[Term, bool]) -> bool | None:
-    """The value of a condition, given those of some terms; None if it depends on the others."""
+    """The value of a condition, given the values of some terms; None if it depends on the others."""
     match condition:
         case Not(operand):
             value = _truth(operand, known)

@@ -39,7 +39,7 @@ RUN .venv/bin/python -m compileall -q common facade nodes registry scripts \
 
 FROM $BASE
 # The collector runs journalctl for the journal, and zstd for rotated files. The machine id that systemd makes would be
-# mistaken for that of the machine whose journal is read.
+# mistaken for the id of the machine whose journal is read.
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends systemd zstd \
     && rm -r /var/lib/apt/lists/* \

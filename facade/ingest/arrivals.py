@@ -56,7 +56,7 @@ class ChunkDater:
         yield from map(_dated_now, self._held)
 
     def _wanted(self, records: Iterable[LogRecord], backlog: float) -> Iterator[LogRecord]:
-        """The records without those of the first `backlog` that were written before `since_ns`."""
+        """Leave out each of the first `backlog` records that was written before `since_ns`."""
         undated: list[LogRecord] = []
         for some in slices(records):
             for record, time_ns in zip(some, ns_of_each([record.time for record in some]), strict=True):

@@ -143,7 +143,7 @@ class Upload:
 
     Args:
         reserve: waits for bytes of memory for them.
-        filters: those of the topics.
+        filters: the topics' drop queries and masks.
         deliver: `Repeats.store` for this request, if it may be a repeat.
     """
 

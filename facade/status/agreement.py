@@ -49,7 +49,7 @@ def agreement_warnings(
 
 
 def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iterator[str]:
-    """Warn if the filters in this facade's `own` shared settings differ from those of every logging node.
+    """Warn if the filters in this facade's `own` shared settings match no logging node's filters.
 
     Facades apply filters, but only nodes report settings. So a facade with a file of its own compares itself.
     """

@@ -86,7 +86,7 @@ class Container(Foreground):
         within: the prefix of a command line that selects its network.
         user: as in `10001:10001`; by default the image's.
         capabilities: those that root keeps, such as DAC_OVERRIDE.
-        options: those of Popen.
+        options: passed to Popen.
     """
 
     def __init__(self, image, arguments, log, *, within, mounts=(), environ=(), user="", capabilities=(), **options):

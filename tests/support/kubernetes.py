@@ -149,7 +149,7 @@ class Node:
         (root / "etc").mkdir()
 
     def start(self, objects, kind, pod_name, *, mounts=(), **options):
-        """Start a pod of the workload of a kind. `options` are those of Popen."""
+        """Start a pod of the workload of a kind. `options` are passed to Popen."""
         pod = objects[kind]["spec"]["template"]["spec"]
         (container,) = pod["containers"]
         security = pod.get("securityContext", {}) | container["securityContext"]

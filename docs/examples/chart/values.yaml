@@ -70,7 +70,7 @@ collector:
   fields: {} # such as { cluster: prod }
   sources: "" # the text of a file for --sources; the pods that none of its sources names are collected as usual
   extraArgs: [] # as the args of a pod, so $(NODE_NAME) is expanded
-  # Further folders of the node to mount read-only: those of your own patterns, and the targets of symbolic links.
+  # Further folders of the node to mount read-only, for your own patterns and for the targets of symbolic links.
   hostPaths: []
   stateFolder: /var/lib/threefold-collect # on the node; each release has a folder below it
   resources:

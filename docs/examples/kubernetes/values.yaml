@@ -1,5 +1,5 @@
 # The values of ../chart that give the manifests in this folder, for the release and the namespace `threefold`.
-# Running clusters depend on these names: those of their volumes and hosts follow from them.
+# Running clusters depend on these names, because their volumes and hosts are named after them.
 hosts: 3
 names: { statefulSet: host, service: facade, headlessService: hosts }
 service: { port: 80 }

@@ -31,7 +31,7 @@ from facade.ingest.turns import checkpoint
 
 FIELDS_PER_CHECKPOINT = 32
 
-# The fields that a line has at a position instead of behind their names: those of access logs and of prefixes.
+# The fields that a line has at a position instead of behind their names, as in access logs and prefixes.
 _UNNAMED = (
     *("vhost", "client", "user", "method", "path", "referer", "agent", "request_id", "upstream"),
     *("host", "program", "pid", "container"),
@@ -42,7 +42,7 @@ class Masker:
     """Masks the records of one upload.
 
     Args:
-        masks: those of its topic.
+        masks: its topic's masks.
         defaults: the fields for the records that lack them.
         are_read: the records have the fields that their lines hold.
         key_field: the member from which they have their keys.

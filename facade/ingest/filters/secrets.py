@@ -260,7 +260,7 @@ def edited(text: str, edits: Iterable[Edit]) -> str:
 
 
 def in_source(layer: Escaping, source: str, edits: list[Edit]) -> list[Edit]:
-    """Convert the edits of a decoded text to those of the text that had the escapes."""
+    """Convert the edits of a decoded text into edits of the text with its escapes."""
     if not edits:
         return edits
     span = Locator(layer, source).span

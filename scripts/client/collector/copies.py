@@ -25,7 +25,7 @@ class Rank(NamedTuple):
     is_certain: bool  # by unique bytes, or by the same time and length
     stream_length: int  # a longer stream fits fewer files, so it chooses earlier
     is_trusted: bool
-    is_expected: bool  # a pattern lists the file, or its name begins like that of the log
+    is_expected: bool  # a pattern lists the file, or its name begins like the log's name
     certain_length: int  # of certain copies, the longest has the most
     has_same_length: bool
     is_elsewhere: bool

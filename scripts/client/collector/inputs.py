@@ -102,5 +102,5 @@ def _warn_of_changed_since(plan: Plan, state: State, reports: Reports) -> None:
             ages[folder or "the journal"] = source.since_s()
     for name, age_s in ages.items():
         if first_ages.setdefault(name, age_s) != age_s and age_s is not None:
-            reports.warn(f"this --since has no effect on {name}: only that of the first start with this --state counts")
+            reports.warn(f"this --since has no effect on {name}: it counts only at the first start with this --state")
     state.set("first since", first_ages)

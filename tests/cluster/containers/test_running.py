@@ -20,7 +20,7 @@ from tests.support.served import wait_until_in_sync
 
 pytestmark = pytest.mark.needs("bwrap", "ip", "nft", "root")
 
-SEARCHABLE_S = 15  # after the start; only `make image` checks it, because other tests run beside those of CI
+SEARCHABLE_S = 15  # after the start; only `make image` checks it, because CI runs other tests at the same time
 SHOP = "shop-7d9f8b6c54-x2kqp"
 
 

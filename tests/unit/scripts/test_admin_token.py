@@ -159,7 +159,7 @@ def test_a_collector_gets_a_token_that_only_writes_and_keeps_it(host):
 
 
 def test_the_printed_token_is_not_stored_when_the_output_is_collected(host):
-    """Every reader of the log would become an admin. The chunks are those of a file, Docker, a kubelet and journald."""
+    """Every reader of the log would become an admin. The chunks come from a file, Docker, a kubelet and journald."""
     output = host.run("serve", "--require-token")
     line, now = output.splitlines()[0], f"{datetime.now(UTC):%FT%T.%fZ}"
     files = [output, json.dumps({"log": f"{line}\n", "stream": "stdout"}) + "\n", f"{now} stdout F {line}\n"]

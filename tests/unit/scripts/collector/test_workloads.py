@@ -39,7 +39,7 @@ def write(machine, pod, text, uid=UID):
 
 
 def test_the_service_is_the_workload_and_the_host_is_the_node(machine, monkeypatch):
-    """A line may still name its service. The `hostname` in a line is that of the pod."""
+    """A line may still name its service. The `hostname` in a line names the pod."""
     monkeypatch.setattr("scripts.client.collector.options.POD_LOGS", f"{machine.logs}/pods/*/*/*.log*")
     write(machine, "shop-7d9f8b6c54-x2kqp", '{"msg":"pino","hostname":"shop-7d9f8b6c54-x2kqp"}')
     write(machine, "shop-7d9f8b6c54-x2kqp", '{"msg":"named","service":"billing"}')
