@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from .catalog import Catalog
 from .content import OpenFile
-from .labels import fields_of
 from .open_files import OpenFiles
 from .reports import Reports
 from .streams import Gap, Stream
@@ -94,14 +93,14 @@ class Assignments:
         stream, written_s = self.stream_of[file], file.written_s
         length = stream.length
         if stream.is_copied and self.clock() - written_s >= COPYING_S:
-            stream.is_sealed = True
+            stream.is_frozen = True
         file.refresh(self.clock())
         if file.version != stream.version and not stream.grow_with(file):
             self.lose_to_truncation(file, written_s)
             return False
-        if stream.is_sealed and stream.length > length and not file.compression:  # the copy is a log in its own right
-            stream.label, stream.fields = file.name.label, fields_of(file.name.label)
-            stream.is_copied = stream.is_sealed = stream.is_moved = False
+        if stream.is_frozen and stream.length > length and not file.compression:  # the copy is a log in its own right
+            stream.set_label(file.name.label)
+            stream.is_copied = stream.is_frozen = stream.is_moved = False
         if file.version != stream.version or file.name.path != stream.path:
             self._save(file, stream)
         return True
@@ -135,8 +134,8 @@ class Assignments:
         """Take its stream from a truncated file. `written_s` is the last write that was seen before the truncation."""
         stream = self.stream_of[file]
         idle_s, unseen_s = self.last_scan_s - written_s, self.clock() - self.last_scan_s
-        was_in_use = not stream.is_moved and idle_s < max(unseen_s, IN_USE_S)
-        stream.identity = []
+        was_in_use = stream.may_have_unseen_lines(idle_s, unseen_s, IN_USE_S)
+        stream.note_truncation()
         file.old_bytes = 0  # what it holds now was not there when it was opened
         cause = f"{stream.path} was truncated, and no whole copy was found"
         self.lose_file(file, Gap(0, stream.length, cause, may_be_longer=was_in_use))
@@ -177,7 +176,7 @@ class Assignments:
             stream.is_moved = True
         if stream.is_passed_over and file.name.is_matched:  # a pattern asks for it now
             stream.is_passed_over, stream.offset = False, stream.start
-            stream.label, stream.fields = file.name.label, fields_of(file.name.label)
+            stream.set_label(file.name.label)
         if file.name.label == stream.label or not stream.pattern:
             stream.pattern = file.name.pattern
         stream.path, stream.identity, stream.version = file.name.path, file.identity, file.version

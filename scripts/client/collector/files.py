@@ -111,7 +111,7 @@ class Files(Source):
         self._tracker.close()
 
     def _unread(self) -> dict[OpenFile, Stream]:
-        """A stream that was shortened waits for the next update, which corrects its offset."""
+        """The files with unsent bytes. A shortened stream is left out until the next update corrects its offset."""
         return {
             file: stream for file, stream in self._tracker.stream_of.items() if stream.unsent_bytes and not stream.gap
         }

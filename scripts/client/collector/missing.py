@@ -18,7 +18,7 @@ from .names import has_stem_of, series_of
 from .streams import Gap, Stream
 
 SEARCH_S = 2.0  # how long a stream is searched for before it is gone
-IN_USE_AT_STOP_NS = 3_600 * SECOND_NS  # a file that was written so shortly before a stop may have got further lines
+IN_USE_AT_STOP_S = 3_600.0  # a file that was written so shortly before a stop may have got further lines
 COPY_AGE_NS = 60 * SECOND_NS  # a copy may have been made so long before the last write to its original
 CLOCK_STEP_NS = 86_400 * SECOND_NS  # the same at a start, before which the clock may have been corrected
 TICK_NS = SECOND_NS // 10  # the times of files lag behind the clock by less than this
@@ -65,10 +65,9 @@ class MissingStreams:
         seen_ns = max(self._assignments.last_scan_ns, stream.mtime_ns)
         self._assignments.searches[stream] = Search(seen_ns)
         if stream.pattern and not stream.is_finished and not stream.gap:
-            idle_ns, unseen_ns = seen_ns - stream.mtime_ns, time.time_ns() - seen_ns
-            was_in_use = (
-                idle_ns < max(unseen_ns, IN_USE_AT_STOP_NS) and not stream.is_moved and not stream.is_compressed
-            )
+            idle_s = (seen_ns - stream.mtime_ns) / SECOND_NS
+            unseen_s = (time.time_ns() - seen_ns) / SECOND_NS
+            was_in_use = not stream.is_compressed and stream.may_have_unseen_lines(idle_s, unseen_s, IN_USE_AT_STOP_S)
             cause = f"{stream.path} was truncated or removed while no collector ran, and no copy was found"
             self._assignments.set_gap(stream, Gap(0, stream.length, cause, may_be_longer=was_in_use))
 
@@ -84,7 +83,7 @@ class MissingStreams:
             if stream := by_identity.get(tuple(file.identity)):
                 has_content = stream.is_archived_in(file) or stream.agrees_with(file)
                 if not (has_content and assignments.assign(file, stream)):
-                    stream.identity = []
+                    stream.note_truncation()
 
         assignments.each(resume, assignments.undecided)
 
@@ -114,11 +113,11 @@ class MissingStreams:
         pairs: list[tuple[copies.Rank, OpenFile, Stream]] = []
 
         def add_pairs(file: OpenFile) -> None:
-            needy = list(filter(assignments.needs_file, assignments.streams.starting_like(file)))
-            if not needy or file.is_being_compressed(assignments.clock()):
+            candidates = list(filter(assignments.needs_file, assignments.streams.starting_like(file)))
+            if not candidates or file.is_being_compressed(assignments.clock()):
                 return
             pairs.extend(
-                (copies.rank(file, stream), file, stream) for stream in needy if copies.continues(file, stream)
+                (copies.rank(file, stream), file, stream) for stream in candidates if copies.continues(file, stream)
             )
 
         assignments.each(add_pairs, assignments.undecided)
@@ -129,11 +128,11 @@ class MissingStreams:
     def _move(self, stream: Stream, file: OpenFile) -> None:
         is_elsewhere = file.name.path != stream.path
         is_trusted = copies.is_trusted(file, stream)
-        stream.is_sealed = not is_trusted  # so that `assign` does not extend the stream with its further bytes
+        stream.is_frozen = not is_trusted  # so that `assign` does not extend the stream with its further bytes
         if not self._assignments.assign(file, stream):
             return
         stream.is_copied = is_elsewhere
-        stream.is_sealed = not file.name.pattern  # what an unlisted file gains from now on is not read
+        stream.is_frozen = not file.name.pattern  # what an unlisted file gains from now on is not read
         stream.is_moved = is_elsewhere or not file.name.is_matched
         self._assignments.streams.save(stream)
         if not is_trusted:
@@ -145,7 +144,7 @@ class MissingStreams:
             self._assignments.close_if_done(file)  # a deleted copy hands the stream on at once
 
     def _look_for_later_rotations(self, searches: dict[Stream, Search], last_paths: dict[Stream, str]) -> None:
-        """If a log was rotated to an unlisted name twice, no known content finds the second file."""
+        """Search by name near the streams that moved to an unlisted file. A later rotation has no known content."""
         rotated: dict[str, list[Stream]] = {}  # by the folder that they have left
         for stream, last_path in last_paths.items():
             file = self._assignments.file_of.get(stream)

@@ -18,7 +18,6 @@ from . import copies
 from .assignments import Assignments
 from .content import SAMPLE_BYTES, OpenFile
 from .first_use import FirstUse
-from .labels import fields_of
 from .streams import Stream
 from .uniqueness import has_distinctive_content, is_unique
 
@@ -141,7 +140,7 @@ class Newcomers:
         start, head = file.head()
         offset = max(offset, self._first_use.first_offset(file))
         stream = Stream(file.name.label, start, head.decode("latin-1"), offset)
-        stream.fields = fields_of(stream.label)
+        stream.set_label(file.name.label)
         stream.first_mtime_ns = file.mtime_ns
         stream.is_passed_over = is_passed_over
         stream.is_moved = not file.name.is_matched

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from .content import COMPARED_BYTES, PREFIX_BYTES, SAMPLE_BYTES, OpenFile, prefix_bytes
+from .labels import fields_of
 
 RECENT_MARKS = 4  # the latest marks are kept, besides those at powers of two
 
@@ -54,7 +55,7 @@ class Stream:
         path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
         is_moved: it has left the file or the name at which it was written.
         is_copied: its file is a copy.
-        is_sealed: further bytes of that copy are not read, because they may belong to another log.
+        is_frozen: further bytes of that copy are not read, because they may belong to another log.
         first_mtime_ns: the last write before it was first seen; 0 for a stream of 0.4.0.
         is_passed_over: it is from an old rotated file, and none of it is stored, although its offset is at the end.
         is_refused: a server refused it as not being text, so it is skipped.
@@ -84,7 +85,7 @@ class Stream:
     is_compressed: bool = False
     is_moved: bool = False
     is_copied: bool = False
-    is_sealed: bool = False
+    is_frozen: bool = False
     is_passed_over: bool = False
     is_refused: bool = False
     is_finished: bool = False
@@ -112,12 +113,26 @@ class Stream:
     def unsent_bytes(self) -> int:
         return 0 if self.is_refused else max(0, self.length - self.offset)
 
+    def set_label(self, label: str) -> None:
+        """Give its records another path, with the fields that follow from that path."""
+        self.label, self.fields = label, fields_of(label)
+
+    def note_truncation(self) -> None:
+        self.identity = []  # this is how release 0.4.0 saves it
+
+    def may_have_unseen_lines(self, idle_s: float, unseen_s: float, recent_s: float) -> bool:
+        """True if its writer may have gone on during the `unseen_s` before the file was lost.
+
+        `idle_s` is how long the file had been idle when it was last seen. Below `recent_s`, it counts as in use.
+        """
+        return not self.is_moved and idle_s < max(unseen_s, recent_s)
+
     def grow_with(self, file: OpenFile) -> bool:
         """Sample the bytes that its file has gained. False, with no change, if the file no longer holds the stream."""
         length = file.length()
         if length < self.length:
             return False
-        if self.is_sealed and not file.name.is_matched:
+        if self.is_frozen and not file.name.is_matched:
             return self.is_still_in(file)
         prefix = file.prefix() if prefix_bytes(self.prefix) < PREFIX_BYTES else self.prefix
         digest = self._digest_of(file, length)
