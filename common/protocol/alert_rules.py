@@ -12,6 +12,9 @@ TOPIC = "_alerts"
 MOST_RULES = 1_000
 RULE_NAME = "[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 LATE_MS = 86_400_000  # a late record recounts its window if that has ended at most this long ago
+WATCH_LOOKBACK_MS = 2 * 86_400_000  # limit on the part of its duration that a new absence rule reads, in all groups
+WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
+OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
 
 RuleName = Annotated[str, Meta(pattern=rf"^{RULE_NAME}\Z")]
 Group = tuple[str | None, ...]  # a value for each dimension of `Rule.by`; None where a message has none
@@ -25,6 +28,7 @@ class RuleKind(enum.StrEnum):
     ABOVE = "above"  # when a window has more matches than a threshold
     ABSENT = "absent"  # when nothing has matched for some time
     COMPUTED = "computed"  # for each row that a table query gives for a window
+    NEW = "new"  # once for each kind of message that has not occurred for some time
 
 
 class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -41,6 +45,9 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
         plan: the stages of a table query after `search`; see `encoded_plan`. `by` then has the dimensions of its last
             `stats`, which are its first columns. The other columns are the values of a group.
         absent_ms: the time without a match after which it fires.
+        new_ms: a kind of message is new if it has not occurred for this time.
+        delay_ms: how late records may arrive, for windows and absences; 0 if the evaluator is to learn that.
+        for_ms: how long windows must fire before the rule does, and how long none must fire before it resolves.
         remind_ms: the time after which a group that still fires is reported again; 0 for never.
         severity, labels, runbook: passed on to the destinations. Labels are sorted pairs; the runbook is a URL.
     """
@@ -61,9 +68,14 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     severity: Severity | None = None
     labels: tuple[tuple[str, str], ...] = ()
     runbook: str = ""
+    delay_ms: int = 0
+    for_ms: int = 0
+    new_ms: int = 0
 
     @property
     def kind(self) -> RuleKind:
+        if self.new_ms:
+            return RuleKind.NEW
         if self.window_ms:
             return RuleKind.COMPUTED if self.above is None else RuleKind.ABOVE
         return RuleKind.ABSENT if self.absent_ms else RuleKind.ANY
@@ -81,7 +93,20 @@ class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def watched(self) -> tuple[object, ...]:
         """What decides which records it reads, and how it counts them."""
-        return self.search, self.topics, self.by, self.kind, self.above, self.window_ms, self.step_ms, self.plan
+        windows = self.above, self.window_ms, self.step_ms, self.plan
+        return self.search, self.topics, self.by, self.kind, windows, self.new_ms
+
+
+def watched_since_ms(rule: Rule, start_ms: int) -> int:
+    """An absence rule that begins at `start_ms` watches the groups that have had a match since the returned time."""
+    if not rule.by:  # its only group is always watched, so that a job which is already overdue fires
+        return start_ms - rule.absent_ms - rule.delay_ms - OVERDUE_LOOKBACK_MS
+    return start_ms - min(rule.absent_ms, WATCH_LOOKBACK_MS) - rule.delay_ms - WATCH_GRACE_MS
+
+
+def first_absence_ms(rule: Rule, start_ms: int) -> int:
+    """The earliest time at which an absence rule that begins at `start_ms` fires."""
+    return start_ms + min(rule.absent_ms, WATCH_GRACE_MS)
 
 
 class RuleEntry(Struct, frozen=True, kw_only=True, tag="rule"):

@@ -23,8 +23,8 @@ SkippedValues = Annotated[
 Values = Annotated[dict[str, Cell], Meta(description="The computed columns of the group's row")]
 
 
-class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A rule. Without `window` and `absent`, it fires for every match."""
+class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, rename={"lasting": "for"}):
+    """A rule. Without `window`, `absent` and `new`, it fires for every match."""
 
     query: Annotated[str, Meta(description="A search, or a table query with `stats`", examples=["level>=error"])]
     notify: Annotated[str | list[str], Meta(description="Names of configured destinations; a rule needs one")] = ""
@@ -39,6 +39,9 @@ class AlertRequest(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     severity: Annotated[str | None, Meta(description="critical, error, warning or info", examples=["error"])] = None
     labels: Annotated[dict[str, Scalar] | None, Meta(description="Passed on to the destinations")] = None
     runbook: Annotated[str | None, Meta(description="The URL of instructions for whoever is notified")] = None
+    delay: Annotated[Duration | None, Meta(description="With `window` or `absent`: how late records may arrive")] = None
+    lasting: Annotated[Duration | None, Meta(description="With `window`: fire and resolve only after this time")] = None
+    new: Annotated[Duration | None, Meta(description="Fire for each kind of message not seen for this time")] = None
 
 
 class MuteRequest(Struct, frozen=True, forbid_unknown_fields=True, rename={"duration": "for"}):
@@ -102,11 +105,11 @@ class AlertNotification(Struct, frozen=True, kw_only=True, rename={"since": "fro
     deliveries: Annotated[list[AlertDelivery], Meta(description="Its state at each destination")]
 
 
-class Alert(Struct, frozen=True, kw_only=True):
+class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     """A rule and its state."""
 
     name: Annotated[str, Meta(description="The name of the rule")]
-    kind: Annotated[Literal["any", "above", "absent"], Meta(description="Its condition")]
+    kind: Annotated[Literal["any", "above", "absent"], Meta(description="Its condition; see also `computed` and `new`")]
     computed: Annotated[bool, Meta(description="True if its query has stats; it then fires for any row")]
     query: Annotated[str, Meta(description="Its search or table query")]
     notify: Annotated[list[str], Meta(description="The names of its destinations")]
@@ -121,6 +124,9 @@ class Alert(Struct, frozen=True, kw_only=True):
     severity: Annotated[Severity | None, Meta(description="How urgent its notifications are")]
     labels: Annotated[dict[str, str], Meta(description="Passed on to the destinations")]
     runbook: Annotated[str | None, Meta(description="The URL of instructions for whoever is notified")]
+    delay: Annotated[str | None, Meta(description="How late records may arrive; null if the rule learns that")]
+    lasting: Annotated[str | None, Meta(description="How long its condition must last before it fires or resolves")]
+    new: Annotated[str | None, Meta(description="It fires for any kind of message not seen for this time")]
     state: Annotated[
         Literal["ok", "firing", "muted", "unknown"], Meta(description="`unknown` unless a node has evaluated it")
     ]

@@ -23,7 +23,7 @@ from facade.api.alerts.schema import AlertRequest, Scalar
 from facade.api.read import table
 
 DAY_MS = 86_400_000
-LONGEST_MS = 366 * DAY_MS  # of a cooldown, an absence or a mute
+LONGEST_MS = 366 * DAY_MS  # of a cooldown, an absence, `new` or a mute
 HIGHEST_THRESHOLD = 10**12
 MOST_DESTINATIONS = 10  # of one rule
 MOST_COST = STEP_WORK // MESSAGE_BYTES  # so that even the longest message fits one step of a scan
@@ -39,7 +39,10 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     """The rule that a body describes, which reads `topics`. Its destinations are left to `check_destinations`."""
     needs_table = body.window is not None and body.above is None  # then the parser explains a mistyped stats
     is_computed = is_stored_table(body.query, is_expected=needs_table, has_topics=has_topics)
+    if body.new is not None:
+        _check_new(body, is_computed=is_computed)
     _check_condition(body, is_computed=is_computed)
+    _check_options(body)
     if is_computed:
         question = table.parse({"q": body.query}, has_topics=has_topics)
         by, plan = _table_dimensions(question.table.plan, names(body.by)), question.request.plan
@@ -67,6 +70,9 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
         severity=_severity(body.severity),
         labels=_labels(body.labels or {}, by),
         runbook=_runbook(body.runbook or ""),
+        delay_ms=duration_ms(body.delay, "delay", 0, LATE_MS),
+        for_ms=duration_ms(body.lasting, "for", 0, LATE_MS),
+        new_ms=duration_ms(body.new, "new", 1_000),
     )
 
 
@@ -141,10 +147,40 @@ def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
         )
     if not 0 <= (body.above or 0) <= HIGHEST_THRESHOLD:
         raise RequestError(f"above must be a number from 0 to {HIGHEST_THRESHOLD:,}, such as 100")
+
+
+def _check_options(body: AlertRequest) -> None:
+    """Refuse the options that would have no effect on the condition."""
+    has_window, has_absent = body.window is not None, body.absent is not None
     if body.every is not None and not has_window:
         raise RequestError("every needs a window that slides, such as above 100, window 5m and every 1m")
     if body.remind is not None and not (has_window or has_absent):
         raise RequestError("remind needs a condition that lasts: above, absent or stats; any match is reported anyway")
+    if body.delay is not None and not (has_window or has_absent):
+        raise RequestError(
+            "delay needs a window or absent, such as above 100, window 5m and delay 10m; "
+            "any match is reported however late it arrives"
+        )
+    if body.lasting is not None and has_absent:
+        raise RequestError("absent takes no for, because it already is a duration; lengthen it, such as absent 10m")
+    if body.lasting is not None and not has_window:
+        raise RequestError("for needs a window whose condition can last, such as above 0, window 1m and for 5m")
+
+
+def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
+    """Refuse what does not go with `new`."""
+    example = "such as level>=error with new 30d and by @service"
+    if is_computed:
+        raise RequestError(f"new compares messages, so it needs a search without stats, {example}")
+    conditions = {"above": body.above, "window": body.window, "every": body.every, "absent": body.absent}
+    for member, value in conditions.items():
+        if value is not None:
+            raise RequestError(f"a rule has either new or {member}; make two rules for both, one {example}")
+    for member, value in {"for": body.lasting, "delay": body.delay, "remind": body.remind}.items():
+        if value is not None:
+            raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
+    if "@pattern" in names(body.by):
+        raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
 
 
 def _every_ms(given: str | float | None, window_ms: int) -> int:

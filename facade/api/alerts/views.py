@@ -15,7 +15,7 @@ from common.topics import is_within, shown_name
 from facade.api.alerts.schema import Alert, AlertDelivery, AlertGroup, AlertMute, AlertNotification, AlertRetirement
 from facade.client import alerts
 
-# A computed rule fires for "any" row, because clients of 0.3.0 fail on a list with a fourth kind.
+# Other rules fire for "any" row or new kind of message, because clients of 0.3.0 fail on a list with a fourth kind.
 _KINDS: dict[RuleKind, Literal["any", "above", "absent"]] = {RuleKind.ABOVE: "above", RuleKind.ABSENT: "absent"}
 
 
@@ -54,6 +54,9 @@ def alert(
         severity=rule.severity,
         labels=dict(rule.labels),
         runbook=rule.runbook or None,
+        delay=_duration(rule.delay_ms),
+        lasting=_duration(rule.for_ms),
+        new=_duration(rule.new_ms),
         state="muted" if is_muted else "unknown" if known is None else "firing" if state.firing else "ok",
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
         muted_groups=[
