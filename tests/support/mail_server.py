@@ -27,6 +27,7 @@ class MailServer(socketserver.ThreadingTCPServer):
 
     Attributes:
         mails: those that it has accepted.
+        greetings: the names with which clients have greeted it.
         refused: recipients and passwords that it refuses.
         deferred: recipients that it asks to try later.
         verdict: its reply to the content of an e-mail.
@@ -39,6 +40,7 @@ class MailServer(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"{scheme}://127.0.0.1:{self.server_address[1]}"
         self.mails, self.refused, self.babbles = [], set(), False
+        self.greetings = []
         self.deferred, self.verdict = set(), "250 ok"
         self.tls = pair and ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         if pair:
@@ -64,6 +66,7 @@ class _Handler(socketserver.StreamRequestHandler):
         while line := self.rfile.readline().decode().strip():
             command, reply = line.split()[0].upper(), "250 ok"
             if command == "EHLO":
+                server.greetings.append(line.partition(" ")[2])
                 reply = "250-test\r\n" + "250-STARTTLS\r\n" * bool(server.tls) + "250 AUTH PLAIN"
             elif command == "STARTTLS":
                 self._say("220 go on")

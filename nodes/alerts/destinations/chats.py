@@ -8,7 +8,7 @@ import msgspec
 
 from nodes.alerts.destinations.content import Envelope, Post, combined
 from nodes.alerts.destinations.links import named_links, search_link
-from nodes.alerts.destinations.rendering import Layout, plain, title, without_mentions
+from nodes.alerts.destinations.rendering import Layout, headline, plain, title, without_mentions
 
 PLAIN = Layout()
 SLACK = Layout(8_000, {"&": "&amp;", "<": "&lt;", ">": "&gt;"})
@@ -31,7 +31,7 @@ def slack(envelope: Envelope) -> Post:
     links = named_links(envelope.page_url, envelope.contents)
     anchors = [f"<{html.escape(url)}|{caption}>" for caption, url in links.items()]
     body = {
-        "text": html.escape(heading, quote=False),
+        "text": html.escape(headline(envelope.contents), quote=False),  # for push notifications
         "mrkdwn": False,
         "unfurl_links": False,
         "unfurl_media": False,
@@ -85,7 +85,7 @@ def discord(envelope: Envelope) -> Post:
     """Code blocks for a webhook. The links are apart, because all embeds together may have only 6,000 characters."""
     links = named_links(envelope.page_url, envelope.contents)
     search, *runbook = (f"[{caption}](<{url}>)" for caption, url in links.items())
-    heading = f"`{plain(title(envelope.contents), DISCORD_CONTENT_CHARACTERS, DISCORD.escapes)}`"
+    heading = f"`{plain(headline(envelope.contents), DISCORD_CONTENT_CHARACTERS, DISCORD.escapes)}`"
     body = {
         "content": " ".join([heading, *runbook])[:DISCORD_CONTENT_CHARACTERS],
         "embeds": [{"description": f"```\n{DISCORD.body(envelope.contents)}\n```"}, {"description": search}],

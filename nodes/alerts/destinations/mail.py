@@ -2,6 +2,7 @@
 
 import contextlib
 import io
+import re
 import smtplib
 import socket
 import ssl
@@ -16,11 +17,12 @@ from nodes.alerts.destinations.access import DestinationAccess
 from nodes.alerts.destinations.attempts import DeliveryAttempt
 from nodes.alerts.destinations.content import Contents, combined
 from nodes.alerts.destinations.links import named_links
-from nodes.alerts.destinations.rendering import Layout, title
+from nodes.alerts.destinations.rendering import Layout, headline
 
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
 LAYOUT = Layout(90_000)  # Gmail clips a message at 102 KB
 PERMANENT, TOO_LARGE = 500, 552  # reply codes of RFC 5321; one below PERMANENT asks for a retry
+_FULL_NAME = re.compile(r"(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\.)+(?!localdomain\Z)[A-Za-z][A-Za-z0-9-]*")
 
 Refusals = dict[str, tuple[int, bytes]]  # the code and the text of the reply, by recipient
 
@@ -80,7 +82,7 @@ def _message(destination: NotifySettings, contents: Contents, page_url: str) -> 
     message.policy = SMTP.clone(max_line_length=998)  # a Message-ID that had to be folded would be encoded
     message["From"] = sender
     message["To"] = ", ".join(destination.to)
-    message["Subject"] = f"[Threefold] {title(contents)}"
+    message["Subject"] = f"[Threefold] {headline(contents)}"
     message["Date"] = formatdate(content.notification.made_ms / 1_000, usegmt=True)
     message["Message-ID"] = f"<{content.key}@{sender.partition('@')[2]}>"
     message["Auto-Submitted"] = "auto-generated"
@@ -93,7 +95,9 @@ class _Session(smtplib.SMTP):
     def __init__(self, attempt: DeliveryAttempt, host: str, port: int, tls: ssl.SSLContext | None) -> None:
         self._attempt = attempt
         self._tls = tls
-        super().__init__(host, port, local_hostname=socket.gethostname())
+        super().__init__(host, port, local_hostname=socket.gethostname())  # the default would wait for DNS
+        if self.sock:
+            self.local_hostname = _greeting_name(self.local_hostname, self.sock.getsockname()[0])
 
     def _get_socket(self, host: str, port: int, _timeout: float) -> socket.socket:
         """The hook that smtplib's own subclasses use."""
@@ -113,6 +117,15 @@ class _Replies(io.BufferedReader):
     def readline(self, size: int | None = -1, /) -> bytes:
         self.lines += 1
         return super().readline(size) if self.lines <= REPLY_LINES else b""
+
+
+def _greeting_name(hostname: str, address: str) -> str:
+    """The name for EHLO. RFC 5321 (4.1.4) requires a full domain name, or else our address in brackets."""
+    if _FULL_NAME.fullmatch(hostname):
+        return hostname
+    if ":" in address:
+        return f"[IPv6:{address.partition('%')[0]}]"
+    return f"[{address}]"
 
 
 def _failure(error: smtplib.SMTPResponseException, access: DestinationAccess) -> DeliveryError:

@@ -10,7 +10,7 @@ from common import ids
 from common.protocol.notifications import LabelSet
 from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined, digest
 from nodes.alerts.destinations.links import named_links, search_link
-from nodes.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, Layout, plain, title, without_mentions
+from nodes.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, Layout, headline, plain, without_mentions
 
 ALERTS_PATH = "/api/v2/alerts"
 LIFETIME_MS = 900_000  # of an alert that is not sent again; outlasts a takeover, group_wait and group_interval
@@ -39,7 +39,7 @@ def pagerduty(envelope: Envelope) -> Post:
         "client": "Threefold",
         "links": [{"href": url, "text": caption} for caption, url in links.items()],
         "payload": {
-            "summary": title(contents),
+            "summary": headline(contents),
             "source": urlsplit(envelope.page_url).hostname,
             "severity": rule.severity or "error",
             "timestamp": ids.text_of_ms(notification.made_ms),
@@ -61,7 +61,7 @@ def _alerts(content: NotificationContent, envelope: Envelope) -> Iterator[dict[s
     # A firing alert starts now. With an earlier start, Alertmanager would page without waiting for the other groups.
     starts_ms, ends_ms = (now_ms - SKEW_MS,) * 2 if content.has_ended else (now_ms, now_ms + LIFETIME_MS)
     annotations = {
-        "summary": title([content]),
+        "summary": headline([content]),
         "description": without_mentions(Layout().body([content])),
         "count": str(notification.count),
         "id": notification.id,

@@ -15,7 +15,7 @@ import msgspec
 from common import ids
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
-from common.protocol.notifications import LINES, Occasion
+from common.protocol.notifications import LINES, Notification, Occasion
 from common.protocol.spellings import as_sent
 from common.query import sources
 from common.topics import shown_name
@@ -23,12 +23,13 @@ from nodes.alerts.destinations.content import Contents, NotificationContent, com
 
 # In bytes of UTF-8
 TITLE_BYTES = 250
+ERROR_BYTES = 100  # of the error in a headline
 LINE_BYTES = 400
 FIELDS_BYTES = 200  # of the fields beside a line
 FACT_BYTES = 300  # of the query, the labels, and the computed values
 VALUE_BYTES = 120  # of a group value
 NAME_BYTES = 60  # of a dimension, the list of topics, and the value of a field
-SAMPLES_BYTES = 1_000  # what a summary leaves for its lines, at least
+SAMPLES_BYTES = 1_000  # what a summary leaves for its lines and their ids, at least
 
 _MAIN_FIELDS = {"level", "status", "error", *itertools.chain(*sources.FIELDS.values())}
 _STATES = {
@@ -41,6 +42,7 @@ _STATES = {
 }
 _UNPRINTABLE = ("Cc", "Cf", "Cs", "Zl", "Zp")  # control characters, invisible ones such as bidi marks, and line ends
 _JOINERS = "\u200c\u200d"  # are invisible, but emoji and some scripts need them
+_LEADING_TIME = re.compile(r"\A\[?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z| ?[+-]\d\d:?\d\d)?\]?")
 _UNITS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms"))
 
 
@@ -56,11 +58,17 @@ class Layout(NamedTuple):
     escapes: Mapping[str, str] = {}
 
     def body(self, contents: Contents) -> str:
-        """Three paragraphs: the groups of a summary, the facts, and the lines, truncated to the remaining room."""
+        """Up to four paragraphs: the computed values, the lines, the groups of a summary, and the facts.
+
+        A phone shows only the start, so what went wrong comes first. The lines get the room that the rest leaves.
+        """
         whole = combined(contents)
+        values = plain(_pairs(whole.notification.values), FACT_BYTES, self.escapes)
         entries = "\n".join(self._entries(contents)) if len(contents) > 1 else ""
-        head = f"{entries}\n\n{self._facts(whole)}\n\n"
-        return (head + "\n".join(self._samples(whole, self.limit - len(head.encode())))).strip()
+        facts = self._facts(whole)
+        room = self.limit - sum(len(f"{paragraph}\n\n".encode()) for paragraph in (values, entries, facts))
+        lines = "\n".join(self._samples(whole, room))
+        return "\n\n".join(filter(None, (values, lines, entries, facts)))
 
     def fitting(self, contents: Contents) -> int:
         """How many of the first contents one summary can name."""
@@ -88,47 +96,44 @@ class Layout(NamedTuple):
 
     def _facts(self, content: NotificationContent) -> str:
         notification, rule = content.notification, content.rule
-        times = (notification.from_ms, notification.to_ms) if notification.to_ms else ()
         facts = [
+            *(("Group", pair) for pair in self._group(content)),
+            ("Time", _time_range(notification)),
             ("Query", plain(re.sub(r"\s*\n\s*", " ", rule.query), FACT_BYTES, self.escapes) or "*"),
             ("Topic", plain(",".join(map(shown_name, rule.topics or ())), NAME_BYTES)),
-            *(("Group", pair) for pair in self._group(content)),
-            ("Values", plain(_pairs(notification.values), FACT_BYTES, self.escapes)),
             ("Labels", plain(_pairs(rule.labels), FACT_BYTES, self.escapes)),
-            ("Time", " to ".join(map(ids.text_of_ms, times))),
+            ("Messages", ", ".join(_message_ids(content))),
             ("Notification", notification.id),
         ]
         return "\n".join(f"{caption}: {text}" for caption, text in facts if text)
 
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
-        """A line for each message: its id, the start of its text, and its main fields."""
-        messages = {line.id: line for line in content.lines}
-        shown = [*dict.fromkeys([*content.notification.ids, *messages])][:LINES]
-        for message_id in shown:
-            if message_id not in messages:
-                yield f"{message_id} (not available)"
-                continue
-            message, share = messages[message_id], room // len(shown) - len(f"{message_id}  []\n")
+        """A line for each message: the start of its text, and its main fields."""
+        messages = content.lines[:LINES]
+        for message in messages:
+            share = room // len(messages) - len(" []\n")
             fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
             text = plain(message.msg, min(LINE_BYTES, share - len(fields.encode())), self.escapes)
-            yield f"{message_id} {text} [{fields}]" if fields else f"{message_id} {text}"
+            yield f"{text} [{fields}]" if fields else text
 
 
 def title(contents: Contents) -> str:
-    """One printable line with the severity, the rule, what has happened, and the group."""
+    """One printable line with the severity, the rule, what has happened, and the group. The body follows it."""
+    rule, event, group = _title_parts(contents)
+    return _header(f"{rule}: {event} ({group})" if group else f"{rule}: {event}")
+
+
+def headline(contents: Contents) -> str:
+    """The title with the error in it, for where people see only one line, as in a subject or on a pager."""
     whole = combined(contents)
-    if len(contents) == 1 or whole.is_event:
-        event = _event(whole)
-    else:
-        states = Counter(_STATES[content.notification.occasion] for content in contents)
-        event = ", ".join(f"{count:,} {state}" for state, count in states.items())
-    group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
-    if group and (others := len({content.notification.group for content in contents}) - 1):
-        group += f" and {others:,} more"
-    severity = f"[{whole.rule.severity}] " if whole.rule.severity and not whole.has_ended else ""
-    text = f"{severity}{whole.notification.rule}: {event}" + (f" ({group})" if group else "")
-    # In a header of ntfy or of an e-mail, "=?" would begin an encoded word, which can hold any character.
-    return plain(without_mentions(text).replace("=?", "=\N{FULLWIDTH QUESTION MARK}"), TITLE_BYTES)
+    notification = whole.notification
+    # The lines of an absence or of a computed row need not be errors, and an end must begin with "resolved".
+    has_error = notification.occasion.is_firing and notification.kind not in (RuleKind.ABSENT, RuleKind.COMPUTED)
+    if not (has_error and whole.lines and (error := _first_line(whole.lines[0].msg))):
+        return title(contents)
+    rule, event, group = _title_parts(contents)
+    details = f"{event}, {group}" if group else event
+    return _header(f"{rule}: {plain(error, ERROR_BYTES)} ({details})")
 
 
 def count_within(room: int, sizes: Iterable[int]) -> int:
@@ -163,6 +168,46 @@ def without_mentions(text: str) -> str:
     """
     text = re.sub(r"<(?=[!@#]|[A-Za-z][\w+.-]*:)", "\N{FULLWIDTH LESS-THAN SIGN}", text)
     return re.sub(r"(?i)@(?=(?:here|channel|everyone|all)\b)", "\N{FULLWIDTH COMMERCIAL AT}", text)
+
+
+def _title_parts(contents: Contents) -> tuple[str, str, str]:
+    """The rule with its severity, what has happened, and the group."""
+    whole = combined(contents)
+    if len(contents) == 1 or whole.is_event:
+        event = _event(whole)
+    else:
+        states = Counter(_STATES[content.notification.occasion] for content in contents)
+        event = ", ".join(f"{count:,} {state}" for state, count in states.items())
+    group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
+    if group and (others := len({content.notification.group for content in contents}) - 1):
+        group += f" and {others:,} more"
+    severity = f"[{whole.rule.severity}] " if whole.rule.severity and not whole.has_ended else ""
+    return severity + whole.notification.rule, event, group
+
+
+def _header(text: str) -> str:
+    # In a header of ntfy or of an e-mail, "=?" would begin an encoded word, which can hold any character.
+    return plain(without_mentions(text).replace("=?", "=\N{FULLWIDTH QUESTION MARK}"), TITLE_BYTES)
+
+
+def _first_line(text: str) -> str:
+    """The first line of a message, without the time at its start."""
+    line = text.lstrip().partition("\n")[0]
+    return _LEADING_TIME.sub("", line).strip()
+
+
+def _time_range(notification: Notification) -> str:
+    if not notification.to_ms:
+        return ""
+    start = ids.text_of_ms(notification.from_ms)
+    is_instant = notification.to_ms - notification.from_ms <= 1  # the end is exclusive
+    return start if is_instant else f"{start} to {ids.text_of_ms(notification.to_ms)}"
+
+
+def _message_ids(content: NotificationContent) -> list[str]:
+    readable = [line.id for line in content.lines]
+    shown = [*dict.fromkeys([*content.notification.ids, *readable])][:LINES]
+    return [message_id if message_id in readable else f"{message_id} (not available)" for message_id in shown]
 
 
 def _event(content: NotificationContent) -> str:

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import html
 import re
+import socket
 import threading
 import unicodedata
 from datetime import datetime
@@ -20,6 +21,7 @@ from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
 from nodes.alerts.destinations.attempts import THREADS
 from nodes.alerts.destinations.links import search_link
+from nodes.alerts.destinations.rendering import headline
 from tests.support import certificates
 from tests.support.mail_server import MailServer
 from tests.support.notifications import (
@@ -126,7 +128,8 @@ def test_each_service_gets_the_whole_notification(receiver, kind):
         content.notification.id,
         "payments",
         "1,234",
-        f"{first} disk full [host=web-1]",
+        "disk full [host=web-1]",
+        first,
         second,
         "/?q=level%3E%3Derror",
     ):
@@ -155,7 +158,7 @@ def test_log_text_stays_text_and_fits(receiver, text):
 
     assert len(ntfy.body) < 4_096
     assert is_printable(ntfy.body.decode())
-    assert 16 == len(ntfy.body.decode().splitlines())
+    assert 18 == len(ntfy.body.decode().splitlines())
     assert ntfy.headers["Title"].isascii()
 
     (alert,) = alertmanager.json
@@ -280,6 +283,43 @@ def test_a_refusal_has_the_reason_and_the_scope_that_the_service_gives(
 def test_the_title_says_what_happened(receiver, rule, occasion, title):
     """For each condition and occasion."""
     assert title == delivered(receiver, "ntfy", content_of(occasion=occasion, **rule)).headers["Title"]
+
+
+def test_a_notification_begins_with_the_error(receiver):
+    content = content_of("ERROR card declined", "later", by=("host",), group=("web-1",))
+    content = content._replace(notification=replace(content.notification, from_ms=NOW_MS - 1))
+    sent = {kind: delivered(receiver, kind, content) for kind in (*CHATS, "alertmanager", "pagerduty", "webhook")}
+    annotations = sent["alertmanager"].json[0]["annotations"]
+
+    bodies = [
+        sent["ntfy"].body.decode(),
+        sent["slack"].json["blocks"][1]["text"]["text"],
+        sent["teams"].json["attachments"][0]["content"]["body"][1]["inlines"][0]["text"],
+        sent["telegram"].json["text"].partition("<pre>")[2],
+        annotations["description"],
+    ]
+    headlines = {
+        sent["slack"].json["text"],
+        sent["discord"].json["content"].strip("`"),
+        sent["pagerduty"].json["payload"]["summary"],
+        annotations["summary"],
+    }
+    assert all(body.startswith("ERROR card declined") for body in bodies)
+    assert headlines == {"payments: ERROR card declined (1,234 matches, host=web-1)"}
+    assert "Time: 2027-01-15T07:59:59.999Z\n" in bodies[0]
+    assert sent["webhook"].json["title"] == "payments: 1,234 matches (host=web-1)"
+
+
+@pytest.mark.parametrize(
+    ("content", "start"),
+    [
+        (content_of("2027-01-15 07:59:59,120 ERROR disk full\n  at main"), "payments: ERROR disk full (1,234"),
+        (content_of("disk full", above=1, window_ms=60_000, occasion=Occasion.RESOLVED), "payments: resolved"),
+        (content_of("alive", absent_ms=60_000), "payments: no match for 1m"),
+    ],
+)
+def test_a_headline_has_the_error_only_while_there_is_one(content, start):
+    assert headline([content]).startswith(start)
 
 
 def test_alertmanager_tells_matches_apart_and_resolves_what_fired(receiver):
@@ -489,12 +529,23 @@ def test_an_email_is_plain_text_with_the_id_as_message_id():
         message, text = mail.message, mail.message.get_content().replace("\r\n", "\n")
         assert (MAIL["to"], "text/plain", None) == (mail.recipients, message.get_content_type(), message["Bcc"])
         assert f"Message-ID: <{content.notification.id}@example.org>\r\n".encode() in mail.data
-        assert message["Subject"].startswith(f"[Threefold] {'n' * 64}: last=")
+        assert message["Subject"].startswith(f"[Threefold] {'n' * 64}: ")
         assert message["Subject"].isprintable()
         assert mail.data.isascii()
         assert max(map(len, mail.data.splitlines())) <= 998
         assert is_printable(text)
         assert all(part in text for part in (*content.notification.ids, "http://127.0.0.1:5000/?"))
+
+
+def test_the_greeting_is_a_full_name_or_an_address(monkeypatch):
+    with MailServer() as server:
+        for hostname in ("log1.example.org", "log1", "log_1.example.org", "localhost.localdomain"):
+            monkeypatch.setattr(socket, "gethostname", hostname.lower)
+            send(destinations_of({**MAIL, "url": server.url, "starttls": False}))
+
+    assert server.greetings == ["log1.example.org", "[127.0.0.1]", "[127.0.0.1]", "[127.0.0.1]"]
+    assert server.mails[0].message["Subject"] == "[Threefold] payments: disk full (1,234 matches)"
+    assert server.mails[0].message.get_content().startswith("disk full")
 
 
 def test_a_recipient_who_has_left_keeps_no_email_from_the_others():
