@@ -596,7 +596,10 @@ class Client:
         above: int | None = None,
         window: Duration | None = None,
         absent: Duration | None = None,
+        new: Duration | None = None,
         every: Duration | None = None,
+        for_: Duration | None = None,
+        delay: Duration | None = None,
         remind: Duration | None = None,
         severity: str | None = None,
         labels: dict[str, str] | None = None,
@@ -615,7 +618,10 @@ class Client:
             above: fire when a window has more matches than this, instead of for every match.
             window: the length of these windows.
             absent: fire when nothing has matched for this time.
+            new: fire once for each kind of message that has not occurred for this time.
             every: a window ends this often; by default, windows do not overlap.
+            for_: with a window, fire only when the condition has lasted this long, and resolve as long after its end.
+            delay: with a window or `absent`, how late records may arrive.
             remind: report a group again this often while it fires.
             severity: `critical`, `error`, `warning` or `info`.
             labels: passed on to the destinations, such as `{"team": "payments"}`.
@@ -629,13 +635,16 @@ class Client:
             ValueError: the name is not valid.
         """
         rule = {"query": query, "notify": notify, "by": by, "cooldown": cooldown, "topic": topic}
-        condition = {"above": above, "window": window, "absent": absent, "every": every}
+        condition = {"above": above, "window": window, "absent": absent, "new": new}
+        timing = {"every": every, "for": for_, "delay": delay}
         on_call = {"remind": remind, "severity": severity, "labels": labels, "runbook": runbook}
         parameters = self._topics | ({"dry_run": "true"} if dry_run else {})
-        return alerts.request(self._connection, "PUT", name, parameters, {**rule, **condition, **on_call})
+        return alerts.request(self._connection, "PUT", name, parameters, {**rule, **condition, **timing, **on_call})
 
     def preview_alert(self, name: str, query: str, **rule: object) -> dict[str, Any]:
         """When a rule of `put_alert` would have fired in the last day: `firings`, `notifications` and more."""
+        if "for_" in rule:
+            rule["for"] = rule.pop("for_")
         return alerts.request(self._connection, "POST", name, self._topics, {"query": query, **rule}, action="preview")
 
     def alerts(self) -> list[dict[str, Any]]:

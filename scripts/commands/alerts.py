@@ -20,7 +20,7 @@ from scripts.shared import output
 
 MEMBERS = [  # of a rule in a file
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
-    *("every", "remind", "severity", "labels", "runbook"),
+    *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new"),
 ]
 PREVIEW_LINES = 10
 _CONDITIONS = {
@@ -28,6 +28,7 @@ _CONDITIONS = {
     "above": "above {above:,} in {window}",
     "absent": "if absent for {absent}",
     "computed": "for each row in {window}",
+    "new": "for each kind of message not seen for {new}",
 }
 _GROUP_HELP = "The value of each dimension of the rule, such as host=web-1; FIELD alone for messages without it."
 _COLUMNS = ("name", "state", "query", "fires", "notify", "last fired", "problems")
@@ -62,6 +63,9 @@ def alerts() -> None:
 @click.option("--window", metavar="DURATION", help="The time in which --above or stats counts, such as 5m.")
 @click.option("--every", metavar="DURATION", help="Slide the --window by this time, such as 1m.")
 @click.option("--absent", metavar="DURATION", help="Fire when nothing has matched for this time, such as 26h.")
+@click.option("--new", metavar="DURATION", help="Fire once for each kind of message unseen for this time, such as 30d.")
+@click.option("--for", "for_", metavar="DURATION", help="With --window: fire and resolve only after this, such as 5m.")
+@click.option("--delay", metavar="DURATION", help="With --window or --absent: how late records may arrive, such as 5m.")
 @click.option("--remind", metavar="DURATION", help="Report a group again this often while it fires, such as 4h.")
 @click.option("--severity", metavar="LEVEL", help="critical, error, warning or info.")
 @click.option("--label", "labels", metavar="NAME=VALUE", multiple=True, callback=_pairs, help="May be repeated.")
@@ -204,7 +208,7 @@ def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None
             if not dry_run and change == "removed":
                 client.remove_alert(name)
             elif not dry_run and change != "unchanged":
-                client.put_alert(name, **rules[name])
+                client.put_alert(name, **_arguments(rules[name]))
             changes.append({"name": name, "change": change})
             if terminal.form == "table":
                 click.echo(f"{change} {name}{' (dry run)' * dry_run}")
@@ -242,7 +246,7 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
             elif "query" not in rule:
                 mistakes.append(f'[alerts.{name}] needs a query, such as query = "level>=error"')
             else:
-                alert = client.put_alert(name, **{"notify": ()} | rule, dry_run=True)
+                alert = client.put_alert(name, **_arguments(rule), dry_run=True)
                 planned[name] = alert["change"]
                 notify("warning", f"{name}: {alert['warning']}" if "warning" in alert else "")
         except (RefusedError, ValueError) as error:
@@ -254,10 +258,15 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
     return planned
 
 
+def _arguments(rule: dict[str, Any]) -> dict[str, Any]:
+    """The arguments of `put_alert` for a rule of a file. Without `notify`, the server names the destinations."""
+    return {"notify": ()} | {"for_" if key == "for" else key: value for key, value in rule.items()}
+
+
 def _condition(alert: dict[str, Any]) -> str:
     details = alert | {"by": ",".join(alert["by"]), "topic": ",".join(alert["topic"] or ())}
-    used = filter(details.get, ("every", "by", "cooldown", "topic", "remind", "severity"))
-    kind = "computed" if alert.get("computed") else alert["kind"]
+    used = filter(details.get, ("every", "for", "delay", "by", "cooldown", "topic", "remind", "severity"))
+    kind = next(filter(alert.get, ("computed", "new")), alert["kind"])
     return ", ".join([_CONDITIONS[kind].format(**alert), *(f"{name} {details[name]}" for name in used)])
 
 

@@ -33,7 +33,7 @@ Limit = Annotated[int, Field(ge=1, le=1_000, description="The most entries to li
 _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
     *("name", "state", "firing", "last_fired", "muted_until", "muted_groups", "error"),
-    *("query", "topic", "above", "window", "absent", "severity", "labels", "runbook"),
+    *("query", "topic", "above", "window", "absent", "new", "for", "delay", "severity", "labels", "runbook"),
 )
 
 

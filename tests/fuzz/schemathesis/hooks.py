@@ -127,7 +127,14 @@ def keep_alert_rules_valid(_context, case, _kwargs):
     elif isinstance(case.body, dict):
         valid = {"by": "host", "cooldown": "5m", "topic": "default"}
         given = {name for name, value in case.body.items() if value is not None}
-        condition = {"above": 9, "window": 60} if "above" in given else {"absent": "26h"} if "absent" in given else {}
+        conditions = {
+            "above": {"above": 9, "window": 60},
+            "absent": {"absent": "26h"},
+            "new": {"new": "30d"},
+            "for": {"above": 9, "window": 60, "for": "5m"},
+            "delay": {"absent": "26h", "delay": "5m"},
+        }
+        condition = next((members for name, members in conditions.items() if name in given), {})
         case.body = {
             "query": "disk",
             "notify": ["ops"],

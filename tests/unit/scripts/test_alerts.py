@@ -80,6 +80,19 @@ def test_a_computed_rule_is_previewed_and_its_groups_are_muted_and_retired(run, 
 
 
 @pytest.mark.usefixtures("client")
+def test_for_delay_and_new_mean_the_same_as_options_and_in_a_file(run, tmp_path):
+    options = "--notify ops --above 0 --window 1m --for 5m --delay 2m"
+    lasting = run("add", "a", "x", *options.split())
+    run("add", "b", "x", "--notify", "ops", "--new", "30d")
+    keys = 'above = 0\nwindow = "1m"\nfor = "5m"\ndelay = "2m"\n'
+    (file := tmp_path / "rules.toml").write_text(f'[alerts.a]\n{RULE}{keys}[alerts.b]\n{RULE}new = "30d"\n')
+
+    assert "above 0 in 1m, for 5m, delay 2m\nin the last day" in lasting[1]
+    assert "not seen for 30d" in run("show", "b")[1]
+    assert "unchanged a\nunchanged b\n" == run("apply", file)[1]
+
+
+@pytest.mark.usefixtures("client")
 @pytest.mark.parametrize(
     ("query", "hint"),
     [("service:billing", "write service=billing"), ("sevice=billing", "No message has a field sevice"), ("disk", "")],
