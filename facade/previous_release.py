@@ -9,7 +9,7 @@ from common.cluster.settings import FILTERED, NOT_SET, UNDECLARED, Difference
 from common.config import TopicSettings
 from common.errors import RequestError
 from common.protocol.admin import AbsentHost, TopicReport
-from common.protocol.alerts import InspectAlerts
+from common.protocol.alerts import AlertReport, InspectAlerts
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Count, Erased, Failure
 from common.protocol.search import TOO_LONG, TREE_CHARACTERS, Search, decoded_tree, rewritten, staged_of
@@ -59,6 +59,15 @@ def add_summary(sent: SentSummary, summary: Summary) -> None:
 def with_whole_history(request: InspectAlerts) -> InspectAlerts:
     """Without `extended`, 0.4.0 leaves computed rules, reminders and unwatched groups out of a history."""
     return replace(request, extended=True)
+
+
+def lacks_rule_options(transport: Transport, address: str, timeout_s: float) -> bool:
+    """True if a messages node cannot evaluate `delay`, `for` and `new`. Raises PeerError if it does not answer."""
+    request = InspectAlerts(name="-")  # no rule has this name, so the report is short
+    reply = transport.call(address, replace(request, options=True), timeout_s=timeout_s)
+    if not (isinstance(reply, Failure) and reply.code is Code.INVALID):
+        return False
+    return isinstance(transport.call(address, request, timeout_s=timeout_s), AlertReport)
 
 
 def unknown_ids(erased: Erased, message_ids: Sequence[str], erase: Callable[[str], Erased]) -> Sequence[str]:

@@ -116,12 +116,14 @@ class InspectAlerts(WireMessage, frozen=True, kw_only=True):
 
     Attributes:
         extended: ignored. Without it, a node of 0.4.0 leaves some kinds and occasions out of the history.
+        options: ignored. A node of 0.4.0 refuses it, and so shows that it lacks `delay`, `for` and `new`.
     """
 
-    ADDED = ("extended",)
+    ADDED = ("extended", "options")
 
     name: Annotated[str, Meta(max_length=64)] = ""
     extended: bool = False
+    options: bool = False
 
 
 class SendTest(WireMessage, frozen=True, kw_only=True):

@@ -1,9 +1,12 @@
 """Asks the messages nodes about alert rules. Only one of them evaluates the rules, and any of them may be that one."""
 
 import contextlib
+from functools import partial
 
 from common.client.discovery import MESSAGES
-from common.errors import PeerError, UnavailableError
+from common.client.stored_rules import needs_this_release
+from common.errors import PeerError, RequestError, UnavailableError
+from common.protocol.alert_rules import Rule
 from common.protocol.alerts import AlertReport, Delivery, InspectAlerts, SendTest, SentTest
 from common.rpc.client import ask
 from facade import previous_release
@@ -41,6 +44,25 @@ def evaluator(client: Client, name: str = "") -> tuple[str, AlertReport] | None:
     if addresses:
         is_decided.wait(2 * REPORT_S)
     return answers[0] if answers else None
+
+
+def check_evaluators(client: Client, rule: Rule) -> None:
+    """Raise RequestError if a messages node, which may take over at any time, could not evaluate the rule."""
+    if not needs_this_release(rule):
+        return
+
+    def is_outdated(address: str) -> bool:
+        with contextlib.suppress(PeerError):  # if a silent node is outdated, it will show an error for the rule
+            return previous_release.lacks_rule_options(client.transport, address, REPORT_S)
+        return False
+
+    addresses = client.connection.addresses(MESSAGES)
+    probes = {address: client.scheduler.started(partial(is_outdated, address)) for address in addresses}
+    if outdated := [address for address, probe in probes.items() if client.scheduler.wait(probe)]:
+        raise RequestError(
+            f"delay, for and new need all hosts to be upgraded, but the messages node {outdated[0]} runs 0.4.0; "
+            "finish the upgrade, or leave the option out until then"
+        )
 
 
 def send_test(client: Client, name: str) -> tuple[Delivery, ...]:

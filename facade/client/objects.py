@@ -32,7 +32,7 @@ def read(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> dict[st
 
 def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing: Timing) -> None:
     """Store an entry, and compact its topic if that is due. Raises TooLargeError if it does not fit a message."""
-    append(client, kind.topic, entry, timing)
+    _append_text(client, kind.topic, entry.name, kind.encode(entry), timing)
     if kind.writers_compact:
         try:
             _compact_if_due(client, kind, timing)
@@ -41,10 +41,8 @@ def write(client: Client, kind: ObjectKind[EntryType], entry: EntryType, timing:
 
 
 def append(client: Client, topic: str, entry: VersionedEntry, timing: Timing) -> None:
-    """Store an entry without compacting its topic. Raises TooLargeError if it does not fit a message."""
-    if len(encoded := msgspec.json.encode(entry)) > MESSAGE_BYTES:
-        raise TooLargeError(f"{entry.name} takes over {MESSAGE_BYTES:,} bytes, which is the limit")
-    client.append(Message(ids.new_id(), encoded.decode(), topic=topic), timing)
+    """Store an entry that is no object, such as the mute of a group. Raises TooLargeError like `write`."""
+    _append_text(client, topic, entry.name, msgspec.json.encode(entry).decode(), timing)
 
 
 def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
@@ -60,6 +58,12 @@ def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
         texts += (message.msg for message in page.entries)
         after = page.next
     return texts
+
+
+def _append_text(client: Client, topic: str, name: str, text: str, timing: Timing) -> None:
+    if len(text.encode()) > MESSAGE_BYTES:
+        raise TooLargeError(f"{name} takes over {MESSAGE_BYTES:,} bytes, which is the limit")
+    client.append(Message(ids.new_id(), text, topic=topic), timing)
 
 
 def _compact_if_due(client: Client, kind: ObjectKind[EntryType], timing: Timing) -> None:

@@ -106,6 +106,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     position = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
     entry = entries.with_rule(old, rule, new_version(old), position, ids.now_ms())
     if change != "unchanged":
+        alerts.check_evaluators(client, rule)
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
     if change != "unchanged" and dry_run == "false":
         objects.write(client, RULES, entry, timing)
@@ -229,7 +230,10 @@ def _amend(
     """Store a mute or a retirement. Returns the rule as it is then, with a hint if the group did not fire."""
     client, name = services.client, amendment.name
     report = alerts.report(client, name)
-    objects.append(client, RULES.topic, amendment, request.context.timing)
+    if isinstance(amendment, RuleEntry):
+        objects.write(client, RULES, amendment, request.context.timing)
+    else:
+        objects.append(client, RULES.topic, amendment, request.context.timing)
     entry, rule, stored = _find(services, request, name)
     state = views.state_of(report, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from common import ids
 from common.client.object_kinds import RULES
+from common.errors import InvalidMessageError
 from common.protocol.alert_rules import RuleKind
 from common.protocol.alerts import Delivery, FiringGroup, Notified, RuleReport
 from common.protocol.content import Message
 from common.protocol.notifications import Notification, Occasion
-from common.protocol.search import NO_SEARCH
+from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
 from facade.api.alerts import handlers, preview
@@ -173,6 +174,32 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
     assert 400 == api("PUT", "/a?dry_run=yes", RULE).status_code
     assert 413 == api("PUT", "/a", RULE | {"query": "x" * 70_000}).status_code
     assert {} == api.entries()
+
+
+NEW_OPTIONS = [{"new": "30d"}, {"absent": "1h", "delay": "5m", "query": ""}, COMPUTED | {"for": "5m"}]
+
+
+def test_new_options_are_refused_while_a_node_of_the_previous_release_could_evaluate_them(api):
+    api.evaluator.is_previous_release = True
+
+    for members in NEW_OPTIONS:
+        assert "runs 0.4.0" in api("PUT", "/a", RULE | members).json["detail"]
+    assert 201 == api("PUT", "/a", RULE).status_code
+
+
+@pytest.mark.parametrize("members", NEW_OPTIONS)
+def test_the_previous_release_can_neither_ignore_nor_drop_new_options(api, members):
+    """It copies only the members that it knows, and fails on a search that it cannot decode."""
+    api("PUT", "/a", RULE | members)
+    api("POST", "/a/mute", {"for": "1h"})
+
+    for text in objects.read_texts(api.system.client, RULES.topic, Timing()):
+        stored = json.loads(text)["rule"]
+        assert not stored.keys() & {"delay_ms", "for_ms", "new_ms"}
+        with pytest.raises(InvalidMessageError, match="need a release after"):
+            staged_of(Search(tree=stored["search"][2]))
+    shown = api("PUT", "/a", RULE | members).json
+    assert shown == shown | members | {"change": "unchanged", "state": "muted"}
 
 
 def test_the_number_and_the_size_of_rules_are_limited(api, monkeypatch):

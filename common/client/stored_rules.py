@@ -1,0 +1,64 @@
+"""The stored form of an alert rule, which keeps release 0.4.0 from ignoring or dropping the options that it lacks.
+
+0.4.0 skips unknown members of a rule, and leaves them out when it copies the rule for a mute or a compaction. But it
+copies the tree of the search as a text. So `delay`, `for` and `new` are stored in an envelope around that tree. 0.4.0
+keeps the envelope, cannot evaluate it, and shows its tag in the error of the rule.
+"""
+
+from collections.abc import Iterable, Iterator
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from common.client.objects import ObjectKind
+from common.protocol.alert_rules import Rule, RuleEntry
+
+_TAG = "delay, for and new need a release after 0.4.0"
+_NO_TREE = "null"
+
+
+class _Envelope(Struct, frozen=True, array_like=True, tag=_TAG):
+    """It has the form of a node of a tree."""
+
+    delay_ms: int
+    for_ms: int
+    new_ms: int
+    tree: Raw
+
+
+_decode_envelope = msgspec.json.Decoder(_Envelope).decode
+
+
+class StoredRules(ObjectKind[RuleEntry]):
+    """Adds and removes the envelope, so that nothing else sees it."""
+
+    def encode(self, entry: RuleEntry) -> str:
+        if entry.rule and needs_this_release(entry.rule):
+            entry = replace(entry, rule=_wrapped(entry.rule))
+        return super().encode(entry)
+
+    def decode(self, texts: Iterable[str]) -> Iterator[tuple[RuleEntry, str]]:
+        for entry, text in super().decode(texts):
+            if entry.rule and entry.rule.search.tree.startswith(f'["{_TAG}"'):
+                yield replace(entry, rule=_unwrapped(entry.rule)), text
+            else:
+                yield entry, text
+
+
+def needs_this_release(rule: Rule) -> bool:
+    """True if a rule has an option that 0.4.0 lacks."""
+    return bool(rule.delay_ms or rule.for_ms or rule.new_ms)
+
+
+def _wrapped(rule: Rule) -> Rule:
+    envelope = _Envelope(rule.delay_ms, rule.for_ms, rule.new_ms, Raw(rule.search.tree or _NO_TREE))
+    search = rule.search._replace(tree=msgspec.json.encode(envelope).decode())
+    return replace(rule, search=search, delay_ms=0, for_ms=0, new_ms=0)
+
+
+def _unwrapped(rule: Rule) -> Rule:
+    envelope = _decode_envelope(rule.search.tree)
+    tree = bytes(envelope.tree).decode()
+    search = rule.search._replace(tree="" if tree == _NO_TREE else tree)
+    return replace(rule, search=search, delay_ms=envelope.delay_ms, for_ms=envelope.for_ms, new_ms=envelope.new_ms)
