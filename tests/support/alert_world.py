@@ -6,6 +6,8 @@ import json
 import random
 from collections import Counter, defaultdict
 
+import msgspec
+
 from common import ids
 from common.client.alert_groups import GroupTable
 from common.client.alert_rules import RuleTable
@@ -176,6 +178,13 @@ class AlertWorld:
         del self.services[host]
         task.cancel()
 
+    async def stop(self, host):
+        """End a host in order, so that it stores what it has done."""
+        _, task = self._running[host]
+        task.cancel()
+        await asyncio.wait([task])
+        self.kill(host)
+
     def split(self, *hosts):
         """Separate these hosts from the others; none to heal the network."""
         self.apart = set(hosts)
@@ -266,7 +275,8 @@ class AlertWorld:
             self._store(RuleEntry(name=name, version=version, rule=None))
 
     def _store(self, entry):
-        self.logs["c"].append([Message(new_id(self.clock_ms("c")), RULES.encode(entry), topic=TOPIC)])
+        text = RULES.encode(entry) if isinstance(entry, RuleEntry) else msgspec.json.encode(entry).decode()
+        self.logs["c"].append([Message(new_id(self.clock_ms("c")), text, topic=TOPIC)])
 
     async def beat(self, hosts, seconds, every_s=1):
         """Post the heartbeat `alive` of these hosts for some time."""
