@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+from common.episodes import episodes, has_lasted
 from common.protocol.alert_rules import Rule
 from common.query.schema import Cell
 
@@ -25,6 +26,14 @@ class Firing(NamedTuple):
     values: dict[str, Cell]
 
 
+class _Burst(NamedTuple):
+    """Consecutive steps whose windows fire with the same values."""
+
+    from_ms: int
+    to_ms: int
+    values: dict[str, Cell]
+
+
 def of_matches(steps: Sequence[StepMatches]) -> Iterator[Firing]:
     """One firing for each step with matches."""
     return (Firing(step.first_ms, step.first_ms, {}) for step in steps)
@@ -32,10 +41,11 @@ def of_matches(steps: Sequence[StepMatches]) -> Iterator[Firing]:
 
 def of_absence(rule: Rule, steps: Sequence[StepMatches], from_ms: int, to_ms: int) -> Iterator[Firing]:
     """The gaps between the steps, which must be in order and no longer than the absence."""
-    start = StepMatches(0, from_ms - rule.absent_ms, 0)
+    allowed_ms = rule.absent_ms + rule.delay_ms
+    start = StepMatches(0, from_ms - allowed_ms, 0)
     known = steps if rule.by and steps else [start, *steps]  # a group is known only from its first match on
     for earlier, later in pairwise([*known, StepMatches(to_ms, to_ms, 0)]):
-        if later.first_ms > (due_ms := max(earlier.last_ms + rule.absent_ms, from_ms)):
+        if later.first_ms > (due_ms := max(earlier.last_ms + allowed_ms, from_ms)):
             yield Firing(due_ms, later.first_ms, {})
 
 
@@ -49,13 +59,16 @@ def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
     for begin_ms, end_ms in pairwise(sorted(changes)):
         count += changes[begin_ms]
         if count > (rule.above or 0):
-            windows.append(Firing(begin_ms, end_ms + rule.step_ms, {"count": count}))
-    return _joined(windows, rule.step_ms) if rule.every_ms else iter(windows)
+            windows.append(_Burst(begin_ms, end_ms, {"count": count}))
+    if rule.every_ms or rule.for_ms:
+        return _of_episodes(rule, windows, wait_ms=0)
+    return (Firing(window.from_ms, _resolved_ms(rule, window.to_ms), window.values) for window in windows)
 
 
 def of_rows(rule: Rule, rows: Mapping[int, dict[str, Cell]]) -> Iterator[Firing]:
     """The runs of windows that have a row. `rows` has the values by the end of their window."""
-    return _joined((Firing(end_ms, end_ms + rule.step_ms, rows[end_ms]) for end_ms in sorted(rows)), 0)
+    windows = [_Burst(end_ms - rule.step_ms, end_ms, rows[end_ms]) for end_ms in sorted(rows)]
+    return _of_episodes(rule, windows, wait_ms=rule.step_ms + rule.delay_ms)
 
 
 def after_cooldown(firings: Iterable[Firing], cooldown_ms: int) -> Iterator[Firing]:
@@ -67,12 +80,19 @@ def after_cooldown(firings: Iterable[Firing], cooldown_ms: int) -> Iterator[Firi
             yield Firing(sent_ms, max(firing.to_ms, sent_ms), firing.values)
 
 
-def _joined(firings: Iterable[Firing], overlap_ms: int) -> Iterator[Firing]:
-    """Join the firings of consecutive windows, which overlap by `overlap_ms`."""
-    bursts: list[Firing] = []
-    for firing in firings:
-        if bursts and bursts[-1].to_ms - overlap_ms == firing.from_ms:
-            bursts[-1] = bursts[-1]._replace(to_ms=firing.to_ms)
-        else:
-            bursts.append(firing)
-    return iter(bursts)
+def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Iterator[Firing]:
+    """One firing for each episode that lasts. Bursts are in order. A window fires `wait_ms` after its step begins."""
+    step_ms, for_ms, unread = rule.step_ms, rule.for_ms, iter(bursts)
+    for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), for_ms):
+        if not has_lasted((from_ms, to_ms), step_ms, for_ms):
+            continue
+        burst = next(burst for burst in unread if has_lasted((from_ms, burst.to_ms), step_ms, for_ms))
+        steps = range(burst.from_ms, burst.to_ms, step_ms)
+        begin_ms = next(step for step in steps if has_lasted((from_ms, step + step_ms), step_ms, for_ms))
+        yield Firing(begin_ms + wait_ms, _resolved_ms(rule, to_ms), burst.values)
+
+
+def _resolved_ms(rule: Rule, to_ms: int) -> int:
+    """When a firing ends whose last window ends at `to_ms`: with the first window that is over `for` later."""
+    quiet_steps = rule.for_ms // rule.step_ms + 1
+    return to_ms + quiet_steps * rule.step_ms + rule.delay_ms

@@ -6,40 +6,35 @@ It asks for tables about ever longer ranges, the newest first. So a preview that
 import contextlib
 import heapq
 import math
-import time
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
 from common import ids
-from common.errors import UnavailableError
 from common.protocol.alert_rules import Group, Rule, RuleKind
-from common.protocol.tables import Tabulate, decoded_plan, encoded_plan
-from common.query.caveats import Caveats
+from common.protocol.tables import decoded_plan
 from common.query.expressions import Aggregate, Arithmetic, Constant, Dimension, Value
 from common.query.plan import STAGES, Plan
 from common.query.schema import INTERNAL, TIME, Cell
 from common.query.stages.base import RowStage, Stage, TableStage
-from common.query.stages.limit import Limit
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing
 from facade.api.alerts import firings
+from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing, StepMatches
 from facade.api.alerts.schema import AlertFiring, AlertPreview
 from facade.api.alerts.validation import DAY_MS
 from facade.api.alerts.views import group_values
 from facade.client.client import Client
-from facade.client.tables import tabulate
 
 PREVIEW_S = 10.0
 MOST_ROWS = 300_000  # limit on the rows in memory, one for each group and step
 LISTED_FIRINGS = 100
-GROWTH = 4  # each range is this many times as long as the one before
 
 _WINDOW = f"{INTERNAL}window"  # the column that tells apart the windows of one table
 
@@ -52,16 +47,12 @@ class _Replay(NamedTuple):
     matches: int
 
 
-class _ExhaustedError(Exception):
-    """Raised when a preview has used up its time or its rows."""
-
-
 def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> AlertPreview:
     """Apply the rule's condition to the last day; raises ServiceError and TableLimitError."""
     step_ms, to_ms = rule.step_ms or _step_ms(rule), ids.now_ms() + 1
     from_ms = (to_ms - DAY_MS) // step_ms * step_ms
     replay_rule = _replay_table if rule.plan else _replay_counts
-    tables = _Tables(client, rule, timing, must_end)
+    tables = _Tables(client, rule, timing, must_end, limit_s=PREVIEW_S, most_rows=MOST_ROWS)
     replay = replay_rule(tables, rule, from_ms, to_ms)
     fired = [
         (group, firing)
@@ -86,51 +77,17 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
     return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning)
 
 
-class _Tables:
-    """Computes tables about the matches of a rule, within the limits of one preview."""
-
-    def __init__(self, client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> None:
-        self.paced = client.scheduler.paced
-        self.caveats = Caveats()
-        self._client, self._rule, self._timing, self._must_end = client, rule, timing, must_end
-        self._deadline_s, self._rows_left = time.monotonic() + PREVIEW_S, MOST_ROWS
-
-    def rows(self, plan: Plan, from_ms: int, to_ms: int) -> list[list[Any]]:
-        """The rows for a range without its end; raises _ExhaustedError."""
-        if self._is_over():
-            raise _ExhaustedError
-        request = Tabulate(
-            after=ids.last_id(from_ms - 1),
-            before=ids.first_id(to_ms),
-            search=self._rule.search,
-            topics=self._rule.topics,
-            plan=encoded_plan(replace(plan, stages=(*plan.stages, Limit(self._rows_left + 1))[:STAGES])),
-            now_ms=to_ms if plan.reads_clock else 0,
-        )
-        try:
-            with tabulate(self._client, request, self._timing, self._is_over) as answer:
-                rows = list(self.paced(answer.rows()))
-                self.caveats.add(answer.caveats.without_internal())
-        except UnavailableError as error:
-            if self._is_over():
-                raise _ExhaustedError from error
-            raise
-        self._rows_left -= len(rows)
-        if self._rows_left < 0:
-            raise _ExhaustedError
-        return rows
+class _Tables(BoundedTables):
+    """The tables of one preview."""
 
     def matches(self, by: Sequence[str], from_ms: int, to_ms: int) -> Iterator[tuple[Group, StepMatches]]:
-        """The matches of each group and step, the oldest step first; raises _ExhaustedError."""
+        """The matches of each group and step, the oldest step first; raises ExhaustedError."""
         dimensions = (Dimension(f"by{index}", Value(name)) for index, name in enumerate(by))
         columns = Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME)), Aggregate("n", "count")
         stats = Stats(columns, (Dimension(TIME, Value(TIME)), *dimensions))
         as_numbers = Math("first", Value("first")), Math("last", Value("last"))
         rows = self.rows(Plan((stats, *as_numbers), _step_ms(self._rule)), from_ms, to_ms)
         return ((tuple(row[1:-3]), StepMatches(*row[-3:])) for row in self.paced(rows))
-
-    def _is_over(self) -> bool:
-        return time.monotonic() > self._deadline_s or self._must_end()
 
 
 def _step_ms(rule: Rule) -> int:
@@ -142,20 +99,12 @@ def _step_ms(rule: Rule) -> int:
     return 1_000 * min(max(rule.cooldown_ms // 10_000, 5), 60)  # a tenth of the cooldown
 
 
-def _ranges(from_ms: int, to_ms: int, step_ms: int) -> Iterator[tuple[int, int]]:
-    """Divide a range at multiples of a step, the newest and shortest part first."""
-    length_ms = step_ms
-    while to_ms > from_ms:
-        begin_ms = max((to_ms - length_ms) // step_ms * step_ms, from_ms)
-        yield begin_ms, to_ms
-        to_ms, length_ms = begin_ms, length_ms * GROWTH
-
-
 def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
-    lookback_ms, read_ms = rule.absent_ms or rule.window_ms - rule.step_ms, to_ms
+    lookback_ms = rule.absent_ms + rule.delay_ms if rule.absent_ms else rule.window_ms - rule.step_ms
+    read_ms = to_ms
     groups: dict[Group, list[StepMatches]] = defaultdict(list)
-    with contextlib.suppress(_ExhaustedError):
-        for begin_ms, end_ms in _ranges(from_ms - lookback_ms, to_ms, _step_ms(rule)):
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in ranges(from_ms - lookback_ms, to_ms, _step_ms(rule)):
             for group, step in tables.matches(rule.by, begin_ms, end_ms):
                 groups[group].append(step)
             read_ms = begin_ms
@@ -177,8 +126,8 @@ def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Rep
     names = list(decoded_plan(rule.plan).schema().shown)
     groups: dict[Group, dict[int, dict[str, Cell]]] = defaultdict(dict)
     read_ms, matches = to_ms, 0
-    with contextlib.suppress(_ExhaustedError):
-        for begin_ms, end_ms in _ranges(from_ms, to_ms, rule.step_ms):
+    with contextlib.suppress(ExhaustedError):
+        for begin_ms, end_ms in ranges(from_ms, to_ms, rule.step_ms):
             steps = [step for _, step in tables.matches((), begin_ms - rule.window_ms, end_ms)]
             windows = _rows_by_window(tables, rule, range(begin_ms, end_ms, rule.step_ms), steps)
             for window_end_ms, row in tables.paced(windows):

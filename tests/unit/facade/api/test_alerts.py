@@ -338,6 +338,25 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
 
 
 @pytest.mark.parametrize(
+    ("rule", "expected"),
+    [
+        ({"above": 0, "for": "5m"}, [(26, 35)]),
+        ({"above": 0, "for": "5m", "delay": "2m"}, [(26, 37)]),
+        ({"above": 0, "for": "9m"}, []),
+        ({"query": "| stats count() as n | where n>0", "for": "5m", "delay": "2m"}, [(29, 37)]),
+    ],
+)
+def test_in_the_preview_a_blip_does_not_fire_and_a_flapping_rate_fires_once(api, rule, expected):
+    start_ms = ids.now_ms() // HOUR_MS * HOUR_MS - 2 * HOUR_MS
+    api.system.store([Message(ids.first_id(start_ms + at * MINUTE_MS), "x") for at in (0, 20, 22, 24, 26, 28)])
+
+    firings = api("POST", "/a/preview", {"query": "x", "window": "1m"} | rule).json["firings"]
+
+    times = [[ids.text_of_ms(start_ms + minute * MINUTE_MS) for minute in span] for span in expected]
+    assert times == [[firing["from"], firing["to"]] for firing in firings]
+
+
+@pytest.mark.parametrize(
     "query",
     [
         ERROR_RATE,
