@@ -172,7 +172,7 @@ class DeliveryError(ThreefoldError):
     """Raised when a destination has not confirmed a notification; it may have received it nevertheless.
 
     `reason` never contains a secret. `retry_after_s` is the wait that the destination has asked for, or 0.
-    `delivered_to` lists the recipients that have the message.
+    `delivered_to` lists the recipients that have the message. `status` is that of HTTP or SMTP, or 0.
     """
 
     def __init__(
@@ -181,12 +181,14 @@ class DeliveryError(ThreefoldError):
         retry_after_s: float = 0.0,
         scope: FailureScope = FailureScope.DESTINATION,
         delivered_to: tuple[str, ...] = (),
+        status: int = 0,
     ) -> None:
         super().__init__(reason)
         self.reason = reason
         self.retry_after_s = retry_after_s
         self.scope = scope
         self.delivered_to = delivered_to
+        self.status = status
 
 
 class OverrunError(ThreefoldError):

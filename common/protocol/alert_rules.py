@@ -30,6 +30,11 @@ class RuleKind(enum.StrEnum):
     COMPUTED = "computed"  # for each row that a table query gives for a window
     NEW = "new"  # once for each kind of message that has not occurred for some time
 
+    @property
+    def has_state(self) -> bool:
+        """True if a group fires until a later notification ends it. The other kinds report events."""
+        return self not in (RuleKind.ANY, RuleKind.NEW)
+
 
 class Rule(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A valid rule.

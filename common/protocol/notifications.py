@@ -10,7 +10,7 @@ from common.protocol.alert_rules import Group, RuleKind
 from common.topics import Topics
 
 LINES = 5  # limit on the messages that a notification shows
-RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until the destinations were told of it
+RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until its notices are queued
 
 
 Values = tuple[tuple[str, int | float | str | None], ...]

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import RuleKind
+from common.protocol.alert_rules import Group, RuleKind
 from common.protocol.notifications import LINES, Notification, Occasion
 from nodes.alerts.deliveries import StoredDelivery, Subject
 
@@ -30,6 +30,7 @@ class QueuedDelivery(Struct, eq=False):
         may_overtake: the delivery before it keeps failing for an unknown cause, so this one gets one attempt.
         failed_s: when its last attempt failed; None if the time since then does not count as tried.
         max_batch: the largest summary in which it may be sent.
+        erased_group: the values that its delivery has lost, if the destination needs them to end the alert.
     """
 
     delivery: StoredDelivery
@@ -40,6 +41,7 @@ class QueuedDelivery(Struct, eq=False):
     may_overtake: bool = False
     failed_s: float | None = None
     max_batch: int = sys.maxsize
+    erased_group: Group = ()
 
     @property
     def due_s(self) -> float:
@@ -126,44 +128,66 @@ class RuleBacklog:
                 return [waiting]
         return []
 
-    def gather(self, new: QueuedDelivery, *, is_muted: bool) -> list[StoredDelivery]:
+    def gather(self, new: QueuedDelivery, *, is_muted: bool, is_open: bool) -> list[StoredDelivery]:
         """Let a new delivery take over the count and the turn of an unsent one, during a mute or in a long queue.
 
-        Returns the deliveries that have become needless, which may include the new one.
+        `is_open` says that the destination believes the group to fire. Returns the deliveries that have become
+        needless, which may include the new one.
         """
         delivery, notification = new.delivery, new.delivery.notification
         if not delivery.is_state and len(self.waiting) >= GATHER_GROUPS and delivery.subject not in self.subjects:
             delivery.notification = notification = replace(notification, group=(), sources=())
         if not (queued := self.subjects.get(delivery.subject)):
             return []
-        last = queued[-1]
-        if notification.occasion is Occasion.REMINDER and last.delivery.is_firing and not last.is_refused:
-            return [delivery]
-        has_returned = notification.kind is RuleKind.ABSENT and not delivery.is_firing
-        if is_muted and has_returned and last.is_unsent and last.delivery.notification.occasion is Occasion.FIRING:
-            return [last.delivery, delivery]  # an absence that begins and ends within a mute is not reported
+        if needless := _needless(queued[-1], delivery, is_muted=is_muted):
+            return needless
         is_long = len(queued) >= GATHER_CHANGES if delivery.is_state else len(self.waiting) >= GATHER_MATCHES
+        if not (is_muted or is_long):
+            return []
+        # The end of what was announced keeps its place, so that the bursts after it stay apart.
+        movable = queued[len(until_first_end(queued)) :] if is_open else queued
         key = _merge_key(delivery)
-        alike = (other for other in reversed(queued) if other.is_unsent and _merge_key(other.delivery) == key)
-        if (is_muted or is_long) and (earlier := next(alike, None)):
-            delivery.notification = _merged(earlier.delivery.notification, notification)
-            new.turn_s = earlier.turn_s
-            new.held_s = earlier.held_s or new.held_s  # else a steady flood would hold it for ever
-            return [earlier.delivery]
-        return []
+        alike = (other for other in reversed(movable) if other.is_unsent and _merge_key(other.delivery) == key)
+        if not (earlier := next(alike, None)):
+            return []
+        delivery.notification = replace(merged(earlier.delivery.notification, notification), id=secrets.token_hex(16))
+        new.turn_s = earlier.turn_s
+        new.held_s = earlier.held_s or new.held_s  # else a steady flood would hold it for ever
+        return [earlier.delivery]
 
 
-def _merge_key(delivery: StoredDelivery) -> tuple[object, ...]:
-    notification = delivery.notification
-    return delivery.origin, delivery.is_sign_off, notification.kind, notification.occasion, notification.topics
+def until_first_end(queued: Sequence[QueuedDelivery]) -> Sequence[QueuedDelivery]:
+    """The waiting states of a group up to the first one that ends it; none if none does."""
+    for number, waiting in enumerate(queued, 1):
+        if not waiting.delivery.is_firing:
+            return queued[:number]
+    return ()
 
 
-def _merged(old: Notification, new: Notification) -> Notification:
+def merged(old: Notification, new: Notification) -> Notification:
+    """The newer notification, with the matches and the range of both."""
     return replace(
         new,
-        id=secrets.token_hex(16),
         count=old.count + new.count,
         ids=(*old.ids, *new.ids)[:LINES],
         from_ms=min(old.from_ms, new.from_ms),
         to_ms=max(old.to_ms, new.to_ms),
     )
+
+
+def _needless(last: QueuedDelivery, new: StoredDelivery, *, is_muted: bool) -> list[StoredDelivery]:
+    """Those of the last waiting delivery of a group and of its new one that need not be sent."""
+    last_occasion = last.delivery.notification.occasion
+    if new.notification.occasion is Occasion.REMINDER and last_occasion.is_firing and not last.is_refused:
+        return [new]
+    if is_muted and not new.is_firing:
+        if last_occasion is Occasion.REMINDER:
+            return [last.delivery]  # it would hold up the end, which is not muted
+        if last_occasion is Occasion.FIRING and last.is_unsent and new.notification.kind is RuleKind.ABSENT:
+            return [last.delivery, new]  # an absence that begins and ends within a mute is not reported
+    return []
+
+
+def _merge_key(delivery: StoredDelivery) -> tuple[object, ...]:
+    notification = delivery.notification
+    return delivery.origin, delivery.is_sign_off, notification.kind, notification.occasion, notification.topics

@@ -40,6 +40,9 @@ class Courier:
     def settings(self, destination: str) -> NotifySettings | None:
         return self._destinations.settings(destination)
 
+    def revision(self, destination: str) -> object:
+        return self._destinations.revision(destination)
+
     def rule(self, delivery: StoredDelivery) -> Rule:
         """The rule with which a delivery is sent; raises DeliveryError."""
         rule = delivery.earlier or self._store.last_rule(delivery.notification.rule, delivery.origin)
@@ -91,7 +94,11 @@ class Courier:
     def _content(self, delivery: StoredDelivery) -> NotificationContent:
         rule = replace(self.rule(delivery), by=delivery.by, topics=delivery.notification.topics)
         return NotificationContent(
-            delivery.notification, rule, label_sets=delivery.label_sets, delivered_to=delivery.delivered_to
+            delivery.notification,
+            rule,
+            label_sets=delivery.label_sets,
+            delivered_to=delivery.delivered_to,
+            alert_key=delivery.alert_key,
         )
 
     async def _with_lines(self, content: NotificationContent) -> NotificationContent:

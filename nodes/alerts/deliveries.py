@@ -4,7 +4,7 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-from common.protocol.alert_rules import Group, Rule, RuleKind
+from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import LabelSet, Notification
 
 FAILED_MS = 86_400_000  # a delivery that was given up is listed for this long
@@ -13,11 +13,12 @@ DeliveryKey = tuple[str, str]  # the id of a notification, and a destination
 
 
 class Subject(NamedTuple):
-    """What a notification is about: one group of one rule."""
+    """What a notification is about: one group of one rule. After an erasure, `alert_key` stands for its values."""
 
     rule: str
     by: tuple[str, ...]
     group: Group
+    alert_key: str = ""
 
 
 class Receipt(Struct, frozen=True, array_like=True):
@@ -47,8 +48,9 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         by: the dimensions of its group, which the rule may no longer have.
         earlier: the rule that made it, if that had already been changed or removed.
         had_values: its values were erased, so it says nothing about the group ().
-        is_sign_off: it ends its group only at this destination, which the rule no longer names.
-        label_sets: every set of labels under which its group was sent to the destination since it began to fire.
+        alert_key: identifies the alert that it is about, if its values were erased or it ends an event.
+        is_sign_off: it ends an alert only at this destination: a group if the rule no longer names it, or an event.
+        label_sets: the labels under which its group began to fire at the destination. Release 0.4.0 stored several.
         sequence: orders the notifications.
         routed: all destinations that have a delivery of this notification.
         delivered_to: the e-mail recipients that have accepted it. Retries go only to the others.
@@ -62,6 +64,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     by: tuple[str, ...] = ()
     earlier: Rule | None = None
     had_values: bool = False
+    alert_key: str = ""
     is_sign_off: bool = False
     label_sets: tuple[LabelSet, ...] = ()
     state: Literal["pending", "delivered", "failed", "gathered"] = "pending"
@@ -81,12 +84,17 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
 
     @property
     def subject(self) -> Subject:
-        return Subject(self.notification.rule, self.by, self.notification.group)
+        return Subject(self.notification.rule, self.by, self.notification.group, self.alert_key)
 
     @property
     def is_state(self) -> bool:
         """True if it gives the state of a group, which holds until the next notification of that group."""
-        return self.notification.kind is not RuleKind.ANY and not self.had_values
+        return self.notification.kind.has_state and (bool(self.alert_key) or not self.had_values)
+
+    @property
+    def is_expiry(self) -> bool:
+        """True if it ends the event that a pager has got for a past burst."""
+        return self.is_sign_off and not self.notification.kind.has_state
 
     @property
     def is_firing(self) -> bool:
@@ -121,6 +129,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
             by=self.by,
             earlier=self.earlier,
             had_values=self.had_values,
+            alert_key=self.alert_key,
             sequence=self.sequence,
             routed=self.routed,
         )

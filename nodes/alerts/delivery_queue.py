@@ -1,52 +1,50 @@
-"""The queue of one destination: fair turns, its rate limit, summaries, retries and re-sending."""
+"""The queue of one destination: fair turns, mutes, its rate limit and pause, summaries and retries."""
 
 import asyncio
 import contextlib
-import math
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 
 import structlog
+from msgspec.structs import replace
 
-from common.backoff import Backoff
 from common.client.log import loop_time
 from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
 from common.protocol.messages import REASON_CHARACTERS
-from nodes.alerts.backlog import QueuedDelivery, RuleBacklog
+from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject
-from nodes.alerts.destinations import DeliveryLimits
+from nodes.alerts.destinations.pagers import LIFETIME_MS
+from nodes.alerts.erased_groups import RuleGroup
 from nodes.alerts.ledger import Ledger
+from nodes.alerts.paging import Dispatch, event_of, expiry_of, present_state, with_erased_values
+from nodes.alerts.pause import BACKOFF, DestinationPause
+from nodes.alerts.resending import Resending
 
 log = structlog.get_logger()
 
 RETRY_S = 86_400.0  # a delivery is given up when it has been tried for this long
-PAUSE_S = 1.0  # after a failure of the destination, and before the first retry of a delivery
-BACKOFF = Backoff(PAUSE_S, 30.0)  # between two attempts at one delivery
 OVERTAKE_ATTEMPTS = 4  # after so many failures of unknown cause, the next state of the group is tried too
 COMMIT_S = 2.0  # a new delivery waits this long for its commit, and is then sent unstored
 POLL_S = 1.0  # interval at which mutes and the configuration are checked
 
 
 class DeliveryQueue:
-    """Sends the pending deliveries of one destination, one request at a time, and records the outcomes.
-
-    Attributes:
-        resend_errors: by rule, why the last re-sending of its firing groups failed.
-    """
+    """Sends the pending deliveries of one destination, one request at a time, and records the outcomes."""
 
     def __init__(self, destination: str, ledger: Ledger, courier: Courier, now_ms: Callable[[], int]) -> None:
-        self.resend_errors: dict[str, str] = {}
+        self.resending = Resending(ledger.told[destination], self._still_fires)
         self._destination = destination
         self._ledger = ledger
         self._courier = courier
         self._now_ms = now_ms
+        self._limits = courier.limits(destination)
         self._backlogs: dict[str, RuleBacklog] = defaultdict(RuleBacklog)  # by rule, in the order of their turns
-        self._resends: dict[str, list[Subject]] = {}  # by rule, what remains of the current re-sending
-        self._resent_s = -math.inf
-        self._paused_s = 0.0  # no request begins before this time
+        self._pause = DestinationPause()
+        self._outage = ""  # the error of the last request, if any other message would have got it too
+        self._revision: object = None  # of the destination, at the last request
         self._bucket = TokenBucket()
         self._is_closed = False
         self._wake = Notifier()
@@ -55,7 +53,11 @@ class DeliveryQueue:
         """Record and queue a new delivery."""
         backlog = self._backlogs[delivery.notification.rule]
         waiting = QueuedDelivery(delivery, loop_time(), held_s=loop_time() + COMMIT_S, is_unsent=True)
-        needless = backlog.gather(waiting, is_muted=self._courier.is_muted(delivery))
+        is_muted = self._courier.is_muted(delivery)
+        if not is_muted:
+            delivery.error = self._outage  # its rule shows why it waits, although its first attempt may be far away
+        is_open = self._ledger.is_open(self._destination, delivery.subject)
+        needless = backlog.gather(waiting, is_muted=is_muted, is_open=is_open)
         backlog.put(waiting)
         self._ledger.record(delivery)
         for gathered in needless:
@@ -83,6 +85,15 @@ class DeliveryQueue:
     def has(self, subject: Subject) -> bool:
         return subject in self._backlogs[subject.rule].subjects
 
+    def keep_labels(self, erased: Container[RuleGroup]) -> None:
+        """Before these groups lose their values, keep them in memory for the ends that cannot be sent without."""
+        if not self._limits.is_keyed_by_values:
+            return
+        for waiting in self._waiting():
+            notification = waiting.delivery.notification
+            if not waiting.delivery.is_firing and (notification.rule, notification.group) in erased:
+                waiting.erased_group = notification.group
+
     def regroup(self) -> None:
         for backlog in self._backlogs.values():
             backlog.regroup()
@@ -95,43 +106,57 @@ class DeliveryQueue:
     async def run(self) -> None:
         settings = None
         while not self._is_closed:
-            if settings != (current := self._courier.settings(self._destination)):
-                settings = current
+            is_repaired = self._pause.failures > 0 and self._revision != self._courier.revision(self._destination)
+            if is_repaired or settings != self._courier.settings(self._destination):
+                settings = self._courier.settings(self._destination)
                 self._resume()
-            limits = self._courier.limits(self._destination)
-            if (wait_s := self._wait_s(limits)) > 0:
+            self._limits = self._courier.limits(self._destination)
+            if (wait_s := self._wait_s()) > 0:
                 await self._sleep(min(wait_s, POLL_S))
                 continue
-            if due := self._next_turn(limits):
-                await self._attempt(self._summarised(due, limits), limits)
-            if self._wait_s(limits) <= 0 and (firing := self._next_resend(limits)):
-                await self._resend(firing, limits)
+            if due := self._next_turn():
+                await self._attempt(self._summarised(due))
+            if self._wait_s() <= 0 and (firing := self.resending.next_batch(self._limits, loop_time())):
+                await self._resend(firing)
             elif not due:
                 await self._sleep(POLL_S)
 
     def _resume(self) -> None:
         """End all pauses, because the name of the destination may stand for another server now."""
-        self._paused_s, self._resent_s = 0.0, -math.inf
+        self._pause.end()
+        self.resending.hurry()
         for backlog in self._backlogs.values():
             backlog.reset_backoff(loop_time())
 
-    def _wait_s(self, limits: DeliveryLimits) -> float:
+    def _wait_s(self) -> float:
         """The time until the destination takes the next request."""
-        return round(max(self._paused_s, self._bucket.ready_s(limits.rate)) - loop_time(), 3)
+        return round(max(self._pause.until_s, self._bucket.ready_s(self._limits.rate)) - loop_time(), 3)
 
     async def _sleep(self, seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._wake.wait()
 
-    def _next_turn(self, limits: DeliveryLimits) -> list[QueuedDelivery]:
+    def _waiting(self) -> list[QueuedDelivery]:
+        return [waiting for backlog in self._backlogs.values() for waiting in backlog.waiting.values()]
+
+    def _queued(self, subject: Subject) -> Sequence[QueuedDelivery]:
+        """The waiting deliveries of a subject, the oldest first."""
+        backlog = self._backlogs.get(subject.rule)
+        return backlog.subjects.get(subject, ()) if backlog else ()
+
+    def _is_paged(self, delivery: StoredDelivery) -> bool:
+        """True if it is not sent as it is, but as a part of the present state of its group."""
+        return self._limits.is_pager and delivery.is_state
+
+    def _next_turn(self) -> list[QueuedDelivery]:
         """The due deliveries of the first rule that has any, in their order. That rule then goes last."""
         now_s = loop_time() + 0.001  # a timer may end slightly early
         for rule, backlog in list(self._backlogs.items()):
-            due = self._due(backlog.next_ranked(), now_s)
+            due = [*self._due(backlog.next_ranked(), now_s)]
             if not due:
                 due = sorted(self._due(backlog.heads(), now_s), key=backlog.rank)
-                backlog.remember_order(due if limits.batch == 1 else [])
+                backlog.remember_order(due if self._limits.batch == 1 else [])
             if due:
                 self._backlogs[rule] = self._backlogs.pop(rule)
                 return due
@@ -139,94 +164,182 @@ class DeliveryQueue:
                 del self._backlogs[rule]
         return []
 
-    def _due(self, candidates: Iterable[QueuedDelivery], now_s: float) -> list[QueuedDelivery]:
-        due = []
+    def _due(self, candidates: Iterable[QueuedDelivery], now_s: float) -> Iterator[QueuedDelivery]:
         for waiting in candidates:
             if waiting.due_s > now_s:
                 continue
-            if self._courier.is_muted(waiting.delivery):
+            if self._is_paged(waiting.delivery) and self._queued(waiting.delivery.subject)[-1].held_s > now_s:
+                continue  # the message would tell of that last state
+            if self._is_withheld(waiting):
                 waiting.failed_s = None
             else:
-                due.append(waiting)
-        return due
+                yield waiting
 
-    def _summarised(self, due: Sequence[QueuedDelivery], limits: DeliveryLimits) -> Sequence[QueuedDelivery]:
-        """The deliveries for the next request: the first one, and in a flood those that can go with it."""
+    def _is_withheld(self, waiting: QueuedDelivery) -> bool:
+        """True during its mute, or until the event that it ends has had time to page."""
+        delivery = waiting.delivery
+        if delivery.is_expiry:
+            return abs(self._now_ms() - delivery.notification.made_ms) < LIFETIME_MS
+        return self._courier.is_muted(delivery) and waiting not in self._never_muted(delivery.subject)
+
+    def _never_muted(self, subject: Subject) -> Sequence[QueuedDelivery]:
+        """The end of a group that the destination believes to fire, and the deliveries that must go before it."""
+        return until_first_end(self._queued(subject)) if self._ledger.is_open(self._destination, subject) else ()
+
+    def _summarised(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
+        """The messages for the next request: the first one, and in a flood those that can go with it."""
         first = due[0]
-        if len(due) <= limits.flood:
-            return [first]
-        alike = [waiting for waiting in due if waiting.summary_key == first.summary_key]
-        return alike[: min(first.max_batch, limits.batch)]
+        batch = [first]
+        if len(due) > self._limits.flood:
+            alike = [waiting for waiting in due if waiting.summary_key == first.summary_key]
+            batch = alike[: min(first.max_batch, self._limits.batch)]
+        if not self._limits.is_pager:
+            return [*map(Dispatch.of, batch)]
+        reopened = self._ledger.reopened(self._destination, [waiting.delivery for waiting in batch])
+        return [self._for_pager(waiting, reopened) for waiting in batch]
 
-    async def _attempt(self, batch: Sequence[QueuedDelivery], limits: DeliveryLimits) -> None:
-        backlog = self._backlogs[batch[0].delivery.notification.rule]
-        backlog.has_retried_refused = batch[0].is_refused
-        try:
-            batch = batch[: self._courier.fitting([waiting.delivery for waiting in batch])]
-            for waiting in batch:
-                waiting.is_unsent = False
-            warning = await self._request([waiting.delivery for waiting in batch], limits)
-        except DeliveryError as error:
-            self._pause(error)
-            if not (first := batch[0].delivery).attempts:
-                self._warn("a delivery failed, and will be retried", first, str(error))
-            for waiting in batch:
-                self._retry(waiting, error, len(batch))
-        else:
-            if batch[0].failed_s is not None:  # the cause of the failures is gone
-                backlog.reset_backoff(loop_time())
-            for waiting in batch:
-                self._confirm(waiting.delivery, warning[:REASON_CHARACTERS])
+    def _for_pager(self, waiting: QueuedDelivery, reopened: Container[str]) -> Dispatch:
+        """The message that a pager gets at the turn of a delivery. `reopened` is as in `Ledger.reopened`."""
+        delivery, subject = waiting.delivery, waiting.delivery.subject
+        if not delivery.is_state:
+            return event_of(waiting)
+        queued = self._never_muted(subject) if self._courier.is_muted(delivery) else ()
+        dispatch = present_state(
+            queued or self._queued(subject), is_open=self._ledger.is_open(self._destination, subject)
+        )
+        if not delivery.had_values or dispatch.source.is_firing:
+            return dispatch
+        if delivery.alert_key in reopened:
+            return dispatch._replace(notification=None)
+        return with_erased_values(dispatch) if self._limits.is_keyed_by_values else dispatch
+
+    async def _attempt(self, dispatches: Sequence[Dispatch]) -> None:
+        for dispatch in dispatches:
+            if not dispatch.notification:
+                self._settle(dispatch, "")
+        if dispatches := [dispatch for dispatch in dispatches if dispatch.notification]:
+            await self._send(dispatches)
         await asyncio.sleep(0)  # an attempt may fail without any I/O
 
-    async def _request(self, deliveries: Sequence[StoredDelivery], limits: DeliveryLimits) -> str:
-        if limits.resend_s:
-            for delivery in deliveries:
-                self._ledger.add_labels(delivery, self._courier.rule(delivery))
+    async def _send(self, dispatches: Sequence[Dispatch]) -> None:
+        """Make one request with as many of the messages as fit, and record its outcome."""
+        first = dispatches[0].settled[0]
+        backlog = self._backlogs[first.delivery.notification.rule]
+        backlog.has_retried_refused = first.is_refused
+        messages = [*map(self._message, dispatches)]
         try:
-            return await self._courier.send(deliveries)
-        finally:
-            self._bucket.take(limits.rate, loop_time())
+            dispatches = dispatches[: self._courier.fitting(messages)]
+            with _under_way(dispatches):
+                warning = await self._request(messages[: len(dispatches)])
+        except DeliveryError as error:
+            self._fail([dispatch.settled[0] for dispatch in dispatches], error)
+        else:
+            if first.delivery.attempts:  # the cause of the failures is gone
+                backlog.reset_backoff(loop_time())
+            for dispatch in dispatches:
+                self._settle(dispatch, warning[:REASON_CHARACTERS])
 
-    def _pause(self, error: DeliveryError) -> None:
-        if error.scope in (FailureScope.DESTINATION, FailureScope.UNKNOWN):
-            self._paused_s = loop_time() + max(error.retry_after_s, PAUSE_S)
+    def _message(self, dispatch: Dispatch) -> StoredDelivery:
+        """The delivery that the courier gets."""
+        source = dispatch.source
+        if self._limits.is_keyed_by_values and source.is_state:
+            with contextlib.suppress(DeliveryError):  # without a rule, the request fails for the same reason
+                self._ledger.fix_labels(source, self._courier.rule(source))
+        return replace(source, notification=dispatch.notification or source.notification)
+
+    async def _request(self, deliveries: Sequence[StoredDelivery]) -> str:
+        self._revision = self._courier.revision(self._destination)
+        self._outage = ""
+        try:
+            warning = await self._courier.send(deliveries)
+        finally:
+            self._bucket.take(self._limits.rate, loop_time())
+        self._pause.end()
+        return warning
+
+    def _settle(self, dispatch: Dispatch, warning: str) -> None:
+        for waiting in dispatch.settled:
+            self._confirm(waiting.delivery, warning)
+        is_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
+        if is_burst and self._limits.is_pager and not self._limits.resend_s:
+            expiry = expiry_of(dispatch, self._now_ms())
+            expiry.sequence = self._ledger.next_sequence()
+            with contextlib.suppress(DeliveryError):  # the rule may be removed before the expiry is sent
+                expiry.earlier = self._courier.rule(dispatch.source)
+            self.add(expiry)
 
     def _confirm(self, delivery: StoredDelivery, warning: str) -> None:
         """Record an accepted delivery, and deal with the earlier states of its group that it has overtaken."""
-        backlog = self._backlogs[delivery.notification.rule]
-        backlog.remove(delivery)
+        self._backlogs[delivery.notification.rule].remove(delivery)
         delivery.attempts += 1
         self._ledger.confirm(delivery, warning)
-        for overtaken in list(backlog.subjects.get(delivery.subject, ())):
+        for overtaken in list(self._queued(delivery.subject)):
             if not overtaken.delivery.is_state or overtaken.delivery.sequence > delivery.sequence:
                 continue
             if overtaken.is_refused or not overtaken.delivery.is_firing:
                 self._give_up(overtaken.delivery)  # it would replace a newer state at the receiver
             else:  # An outage may just have ended, so it gets a last attempt. The outbox then repeats the newer state.
-                overtaken.turn_s, overtaken.delivery.tried_s = loop_time(), RETRY_S
+                overtaken.turn_s = loop_time()
+                overtaken.delivery.tried_s = RETRY_S
 
-    def _retry(self, waiting: QueuedDelivery, error: DeliveryError, batch: int) -> None:
-        """Schedule the next attempt at a delivery, or give it up. The failed request had `batch` deliveries."""
-        delivery, now_s = waiting.delivery, loop_time()
-        if error.scope in (FailureScope.MESSAGE, FailureScope.UNKNOWN) and batch > 1:
-            waiting.max_batch, waiting.failed_s = batch // 2, None  # bisect the summary to find what is refused
+    def _fail(self, batch: Sequence[QueuedDelivery], error: DeliveryError) -> None:
+        """Pause the destination and schedule the retries, as far as the error is about each."""
+        first = batch[0]
+        if not first.delivery.attempts:
+            self._warn("a delivery failed, and will be retried", first.delivery, str(error))
+        if error.scope is FailureScope.UNKNOWN:
+            # Only a failure of one more message points to the destination. One bad message must not slow the others.
+            is_another = len(batch) == 1 and not first.delivery.attempts
+            self._pause.begin(error, self._limits, loop_time(), grows=is_another)
+        if error.scope in (FailureScope.MESSAGE, FailureScope.UNKNOWN) and len(batch) > 1:
+            for waiting in batch:  # bisect the summary to find what is refused
+                waiting.max_batch = len(batch) // 2
+                waiting.failed_s = None
             return
+        for waiting in batch:
+            self._schedule_retry(waiting, error, len(batch))
+        if error.scope is FailureScope.DESTINATION:
+            self._note_outage(error)
+        else:
+            for waiting in batch:
+                self._count_as_tried(waiting, error)
+
+    def _note_outage(self, error: DeliveryError) -> None:
+        """Pause. The failure counts for all that waits, because few deliveries get an attempt of their own."""
+        self._pause.begin(error, self._limits, loop_time(), grows=True)
+        self._outage = str(error)[:REASON_CHARACTERS]
+        for waiting in self._waiting():
+            if self._is_withheld(waiting):
+                waiting.failed_s = None
+            else:
+                self._count_as_tried(waiting, error)
+
+    def _schedule_retry(self, waiting: QueuedDelivery, error: DeliveryError, batch: int) -> None:
+        """Set the turn of a delivery whose request had `batch` messages, and whether later ones may overtake it."""
+        delivery, now_s = waiting.delivery, loop_time()
+        delivery.attempts += 1
+        waiting.turn_s = now_s + BACKOFF.pause_s(delivery.attempts)
+        waiting.may_overtake = False
         if len(error.delivered_to) > len(delivery.delivered_to):
             delivery.delivered_to = error.delivered_to
             self._ledger.record(delivery)
-        if error.scope is not FailureScope.DESTINATION:
-            waiting.max_batch = batch
-            # An overtaken state is given up, so a state counts as refused only if that is certain.
-            waiting.is_refused = error.scope is not FailureScope.UNKNOWN or not delivery.is_state
-        delivery.attempts, delivery.error = delivery.attempts + 1, str(error)[:REASON_CHARACTERS]
-        if error.scope is FailureScope.UNKNOWN and delivery.is_state and delivery.attempts >= OVERTAKE_ATTEMPTS:
+        if error.scope is FailureScope.DESTINATION:
+            return
+        waiting.max_batch = batch
+        if self._is_paged(delivery):  # its next attempt tells of the later states anyway
+            return
+        # An overtaken state is given up, so a state counts as refused only if that is certain.
+        waiting.is_refused = error.scope is not FailureScope.UNKNOWN or not delivery.is_state
+        if not waiting.is_refused and delivery.attempts >= OVERTAKE_ATTEMPTS:
             self._backlogs[delivery.notification.rule].allow_overtaking(waiting, now_s)
-        waiting.may_overtake = False
+
+    def _count_as_tried(self, waiting: QueuedDelivery, error: DeliveryError) -> None:
+        """Add the time since its last failure to a delivery, and give it up when its time is over."""
+        delivery, now_s = waiting.delivery, loop_time()
+        delivery.error = str(error)[:REASON_CHARACTERS]
         if waiting.failed_s is not None:
             delivery.tried_s += now_s - waiting.failed_s
         waiting.failed_s = now_s
-        waiting.turn_s = now_s + BACKOFF.pause_s(delivery.attempts)
         if delivery.tried_s >= RETRY_S and delivery.state == "pending":
             self._give_up(delivery)
 
@@ -238,28 +351,42 @@ class DeliveryQueue:
     def _warn(self, event: str, delivery: StoredDelivery, reason: str) -> None:
         log.warning(event, rule=delivery.notification.rule, destination=self._destination, reason=reason)
 
-    def _next_resend(self, limits: DeliveryLimits) -> list[StoredDelivery]:
-        """Firing groups of one rule for a destination that ends an alert unless it hears of it again."""
-        told = self._ledger.told[self._destination]
-        if limits.resend_s and not self._resends and loop_time() >= self._resent_s + limits.resend_s:
-            self._resent_s, self.resend_errors = loop_time(), {}
-            for subject in told:
-                self._resends.setdefault(subject.rule, []).append(subject)
-        for rule, subjects in list(self._resends.items()):
-            firing = [told[subject] for subject in subjects if subject in told and told[subject].is_firing]
-            firing = [*filter(self._courier.is_routed, firing)]
-            if firing:
-                self._resends[rule] = [delivery.subject for delivery in firing]
-                return firing[: limits.batch]
-            del self._resends[rule]
-        return []
+    def _still_fires(self, told: StoredDelivery) -> bool:
+        """True if the alert that a delivery has opened is not about to end."""
+        if not told.is_firing or told.notification.is_over or told.had_values:
+            return False
+        has_ended = not self._ledger.latest.get(told.subject, told).is_firing
+        is_ending = bool(until_first_end(self._queued(told.subject)))
+        return not (has_ended or is_ending) and self._courier.is_routed(told)
 
-    async def _resend(self, firing: Sequence[StoredDelivery], limits: DeliveryLimits) -> None:
+    async def _resend(self, firing: Sequence[StoredDelivery]) -> None:
         rule = firing[0].notification.rule
         try:
             firing = firing[: self._courier.fitting(firing)]
-            await self._request(firing, limits)
+            for delivery in firing:
+                self._ledger.fix_labels(delivery, self._courier.rule(delivery))
+            await self._request(firing)
         except DeliveryError as error:
-            self._pause(error)
-            self.resend_errors[rule] = str(error)
-        del self._resends[rule][: len(firing)]
+            self.resending.errors[rule] = str(error)
+            if error.scope is FailureScope.DESTINATION:
+                self._note_outage(error)
+            elif error.scope is FailureScope.UNKNOWN:
+                self._pause.begin(error, self._limits, loop_time(), grows=True)
+        self.resending.advance(rule, len(firing))
+
+
+@contextlib.contextmanager
+def _under_way(dispatches: Sequence[Dispatch]) -> Iterator[None]:
+    """Keep the deliveries of a request from being gathered.
+
+    Afterwards only the first one of each message counts as attempted, so that a flapping group is still gathered.
+    """
+    later = [waiting for dispatch in dispatches for waiting in dispatch.settled[1:] if waiting.is_unsent]
+    for dispatch in dispatches:
+        for waiting in dispatch.settled:
+            waiting.is_unsent = False
+    try:
+        yield
+    finally:
+        for waiting in later:
+            waiting.is_unsent = True

@@ -2,17 +2,17 @@
 
 import secrets
 from collections import defaultdict
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import LabelSet, Notification
 from nodes.alerts.deliveries import DeliveryKey, Receipt, StoredDelivery, Subject
+from nodes.alerts.destinations.content import alert_key
 from nodes.alerts.erased_groups import RuleGroup
 
 HISTORY = 10  # finished notifications that are kept for each rule
-LABEL_SETS = 5  # limit for one firing group; beyond it, the oldest is dropped
 
 GroupKey = tuple[tuple[str, ...], Group]  # the dimensions of a group, and its values
 
@@ -78,12 +78,12 @@ class Ledger:
         self.record(delivery)
         self._note_told(delivery)
 
-    def add_labels(self, delivery: StoredDelivery, rule: Rule) -> None:
-        """Before a state is sent, give it the rule's current labels and the earlier ones that still fire."""
+    def fix_labels(self, delivery: StoredDelivery, rule: Rule) -> None:
+        """Before a state is sent, give it the labels of the open alert of its group, or else those of the rule."""
         told = self.told[delivery.destination].get(delivery.subject)
-        earlier = told.label_sets if told and told.is_firing else ()
-        label_sets = tuple(dict.fromkeys([*earlier, LabelSet(rule.severity, rule.labels)]))[-LABEL_SETS:]
-        if delivery.is_state and label_sets != delivery.label_sets:
+        opened = told.label_sets if told and told.is_firing else ()
+        label_sets = opened or delivery.label_sets or (LabelSet(rule.severity, rule.labels),)
+        if label_sets != delivery.label_sets:
             delivery.label_sets = label_sets
             self.record(delivery)
 
@@ -104,7 +104,8 @@ class Ledger:
             adopted[delivery.key] = delivery
             self._index(delivery)
         for delivery in sorted(ordered, key=_sending_order):
-            self._note_told(delivery)
+            known = self.find(delivery)
+            self._note_told(known if known and known.had_values else delivery)  # an old copy may have erased values
         return [*adopted.values()]
 
     def is_informed(self, destination: str, subject: Subject) -> bool:
@@ -112,13 +113,34 @@ class Ledger:
         heard = {delivery.is_firing for delivery in self._last_heard(destination, subject)} or {False}
         return heard == {self.latest[subject].is_firing}
 
+    def is_open(self, destination: str, subject: Subject) -> bool:
+        """True if a destination may believe that a group fires."""
+        return any(delivery.is_firing for delivery in self._last_heard(destination, subject))
+
+    def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
+        """The keys of the alerts that a destination was told to open after the erased ones among some deliveries.
+
+        An erased group that has new messages is another subject, but its alert has the same key.
+        """
+        erased = [delivery.sequence for delivery in deliveries if delivery.had_values]
+        if not erased:
+            return set()
+        oldest = min(erased)
+        later = (told for told in self.told[destination].values() if told.sequence > oldest)
+        return {alert_key(told.notification, told.by) for told in later if told.is_firing and not told.had_values}
+
     def forget(self, erased: Container[RuleGroup]) -> None:
-        """Drop the values of these groups from all deliveries."""
-        for delivery in self.deliveries():
-            if (delivery.notification.rule, delivery.notification.group) in erased:
-                self._drop(delivery.subject)
-                delivery.notification = replace(delivery.notification, group=(), sources=(), values=())
-                delivery.had_values = True
+        """Drop the values of these groups from all deliveries. A state keeps the key that ends its alert."""
+        deliveries = [each for each in self.deliveries() if (each.notification.rule, each.notification.group) in erased]
+        for delivery in deliveries:
+            self._drop(delivery.subject)
+            if delivery.is_state:
+                delivery.alert_key = alert_key(delivery.notification, delivery.by)
+            delivery.notification = replace(delivery.notification, group=(), sources=(), values=())
+            delivery.had_values = True
+        for delivery in sorted(deliveries, key=_sending_order):
+            self._index(delivery)
+            self._note_told(delivery)
 
     def prune(self, removed: Container[str], now_ms: int) -> None:
         """Keep only what is pending, has failed lately, is in a history, or gives the state of a group.
@@ -126,13 +148,18 @@ class Ledger:
         `removed` has the origins of the rules that no longer exist.
         """
         kept = {delivery.key: delivery for delivery in self._listed(removed, now_ms)}
-        subjects = {delivery.subject for delivery in kept.values()}
+        listed = {delivery.subject for delivery in kept.values()}
+        pending = {delivery.subject for delivery in kept.values() if delivery.state == "pending"}
         for subject, latest in list(self.latest.items()):
             states = [latest, *(heard for destination in self.told for heard in self._last_heard(destination, subject))]
-            if subject in subjects or any(state.is_firing and state.origin not in removed for state in states):
+            is_open = any(state.is_firing and state.origin not in removed for state in states)
+            if is_open or subject in (pending if subject.alert_key else listed):
                 kept |= {state.key: self.find(state) or state for state in states}
             else:
                 self._drop(subject)
+        for delivery in kept.values():
+            if delivery.had_values and delivery.state != "pending" and delivery.subject not in self.latest:
+                delivery.alert_key = ""  # its alert has ended, and a hash lets one confirm a guess of the values
         self._ids = {notification_id for notification_id, _ in kept}
         self._by_rule.clear()
         for key, delivery in kept.items():
@@ -160,6 +187,8 @@ class Ledger:
         ):
             return
         self.latest[subject] = delivery
+        if delivery.had_values:
+            return
         if delivery.is_firing:
             self.firing[subject.rule][subject.by, subject.group] = delivery.notification
         else:
@@ -181,7 +210,8 @@ class Ledger:
 
     def _drop(self, subject: Subject) -> None:
         self.latest.pop(subject, None)
-        self.firing[subject.rule].pop((subject.by, subject.group), None)
+        if not subject.alert_key:
+            self.firing[subject.rule].pop((subject.by, subject.group), None)
         for destination, told in self.told.items():
             told.pop(subject, None)
             self._concurrent.pop((destination, subject), None)

@@ -99,6 +99,9 @@ class Outbox:
             if not draft.is_state or draft.is_firing == was_firing:
                 return
             draft.notification = replace(notification, id=secrets.token_hex(16))
+        last = self.firing(rule.name).get((rule.by, notification.group))
+        if last and last.kind is not notification.kind:  # the alert of the earlier condition has another key
+            self.unwatch(rule.name, [(rule.by, notification.group)])
         self._post(draft, notify)
 
     def unwatch(self, name: str, groups: Iterable[GroupKey]) -> None:
@@ -114,6 +117,8 @@ class Outbox:
             return
         for name in {name for name, _ in erased}:
             self.unwatch(name, [(by, group) for by, group in self.firing(name) if (name, group) in erased])
+        for queue in self._queues.values():
+            queue.keep_labels(erased)
         self._ledger.forget(erased)
         self._store.erased.update(erased)
         for queue in self._queues.values():
@@ -153,7 +158,7 @@ class Outbox:
         report = with_deliveries(report, deliveries, rule.topics, self._now_ms())
         reasons = {delivery.destination: delivery.error for delivery in deliveries if delivery.state == "delivered"}
         for name, queue in self._queues.items():
-            reasons[name] = queue.resend_errors.get(rule.name) or reasons.get(name, "")
+            reasons[name] = queue.resending.errors.get(rule.name) or reasons.get(name, "")
         warnings = (f"{name}: {reasons[name]}"[:REASON_CHARACTERS] for name in rule.notify if reasons.get(name))
         report = replace(report, error=report.error or next(warnings, ""))
         return replace(report, history=history(deliveries)) if has_history else report
@@ -190,7 +195,7 @@ class Outbox:
         """End the groups of removed rules, and move pending deliveries to the destinations that their rules name."""
         removed = self._removed_origins()
         for subject, latest in list(self._ledger.latest.items()):
-            if latest.origin in removed:
+            if latest.origin in removed and not latest.had_values:
                 self.unwatch(subject.rule, [(subject.by, subject.group)])
         pending = [delivery for delivery in self._ledger.deliveries() if delivery.state == "pending"]
         for delivery in sorted(pending, key=lambda delivery: delivery.sequence):
@@ -200,7 +205,7 @@ class Outbox:
                 if delivery.is_firing or not delivery.earlier:
                     self._queue(delivery.destination).drop(delivery)
             elif rule and delivery.is_sign_off:
-                if delivery.destination in rule.notify:
+                if delivery.destination in rule.notify and not delivery.is_expiry:
                     self._queue(delivery.destination).drop(delivery)
             elif rule:
                 self._reroute(delivery, rule.notify)
@@ -225,6 +230,8 @@ class Outbox:
     def _reconcile(self) -> None:
         """Repeat the state of a group for each destination that may not know it, such as a new one."""
         for subject, latest in list(self._ledger.latest.items()):
+            if latest.had_values and latest.is_firing:
+                continue  # an erased group can only end
             entry = self._store.entry(subject.rule, latest.origin)
             notify = entry.rule.notify if entry and entry.rule else ()
             for destination in notify:

@@ -4,6 +4,7 @@ import asyncio
 import math
 import secrets
 from collections.abc import Callable
+from pathlib import Path
 
 import structlog
 
@@ -22,6 +23,7 @@ from nodes.alerts.destinations import DeliveryError, Destinations, NotificationC
 from nodes.alerts.election import Election
 from nodes.alerts.evaluator import RuleEvaluator
 from nodes.alerts.outbox import Outbox
+from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
@@ -104,6 +106,10 @@ class AlertService:
             clock_ms=self._clock.local_ms(),
             median_ms=self._clock.now_ms(),
         )
+
+    async def announce_restore(self, marker: Path) -> None:
+        """Queue the notice for every destination, if `threefold restore` has left this marker."""
+        await announce_restore(marker, self._destinations.names, AlertStore(self._client, self._clock.now_ms))
 
     async def send_test(self, name: str) -> SentTest | Failure:
         """Make one attempt at each destination of a rule. Any node can, and reads the rule anew, as it may be new."""

@@ -15,7 +15,6 @@ from common.rpc.client import PipelinedTransport
 from common.rpc.server import Server
 from common.security import keyring
 from nodes.alerts.destinations import Destinations
-from nodes.alerts.restore_notice import announce_restore
 from nodes.alerts.service import AlertService
 from nodes.messages import MessagesNode
 
@@ -48,7 +47,7 @@ async def run(
         registration.use_registries(roster.registries)
 
     registration.renew()
-    announcing = announce_restore(directory / RESTORE_MARKER, destinations)
+    announcing = alerts.announce_restore(directory / RESTORE_MARKER)
     tasks = process.in_background(alerts.run(), announcing, *([hosts.follow(use_roster)] if hosts else []))
     await asyncio.wait({asyncio.create_task(stopping.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
     for task in tasks:

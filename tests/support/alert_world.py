@@ -68,6 +68,9 @@ class Receivers:
     def settings(self, _name):
         return None
 
+    def revision(self, _name):
+        return None
+
     def limits(self, _name):
         return self.pace
 

@@ -5,7 +5,7 @@ kind in `common.config`.
 """
 
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
@@ -58,6 +58,7 @@ class Destinations:
         self._alerts = config.alerts
         self._lanes = defaultdict[str, DeliveryLane](DeliveryLane)
         self._ahead_ms = defaultdict[str, int](int)  # how far the clock of each destination is ahead of ours
+        self._accepted = Counter[str]()  # requests by destination
         self._heartbeat_lane = DeliveryLane()
 
     @property
@@ -74,6 +75,10 @@ class Destinations:
 
     def settings(self, name: str) -> NotifySettings | None:
         return self._config.current.notify.get(name)
+
+    def revision(self, name: str) -> object:
+        """A value that changes when a destination may have been repaired: by a new secret, or as a test has shown."""
+        return self._secrets.file_times(self.settings(name) or _DEFAULTS), self._accepted[name]
 
     def limits(self, name: str) -> DeliveryLimits:
         return limits_of(self.settings(name) or _DEFAULTS)
@@ -92,7 +97,10 @@ class Destinations:
         """
         if not (destination := self.settings(name)):
             raise DeliveryError(missing_destination(name))
-        return await self._lanes[name].run(partial(self._deliver, name, destination, contents), destination.timeout_s)
+        deliver = partial(self._deliver, name, destination, contents)
+        warning = await self._lanes[name].run(deliver, destination.timeout_s)
+        self._accepted[name] += 1
+        return warning
 
     async def heartbeat(self) -> None:
         """Request the heartbeat URL once, if there is one; raises DeliveryError if that fails."""
@@ -135,7 +143,8 @@ class Destinations:
             )
             if response.refusal:
                 scope = service.scope_of(response.status, response.refusal)
-                raise DeliveryError(access.redacted(response.refusal), response.retry_after_s, scope)
+                reason = access.redacted(response.refusal)
+                raise DeliveryError(reason, response.retry_after_s, scope, status=response.status)
             return response
 
         now_ms = self._now_ms() + self._ahead_ms[name]

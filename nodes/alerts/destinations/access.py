@@ -1,6 +1,7 @@
 """Reads the secrets of destinations, and keeps them out of errors."""
 
 import base64
+import contextlib
 import functools
 import re
 import ssl
@@ -68,6 +69,15 @@ class Secrets:
         if scheme.startswith("smtp") and not (destination.user + password).isascii():  # a limit of smtplib
             raise DeliveryError(f"the user and the password of [{table}] must have only ASCII characters")
         return DestinationAccess(url, tls, token, destination.user, password)
+
+    def file_times(self, destination: NotifySettings) -> list[int]:
+        """When each file of a destination was last written, in nanoseconds. A missing one is left out."""
+        times = []
+        for file in (destination.url_file, destination.token_file, destination.password_file, destination.ca_file):
+            with contextlib.suppress(OSError, ValueError):
+                if file:
+                    times.append((self._folder / file).stat().st_mtime_ns)
+        return times
 
     def of_heartbeat(self, alerts: AlertSettings) -> DestinationAccess:
         url = alerts.heartbeat_url or self._secret("alerts", alerts, "heartbeat_url")

@@ -72,7 +72,7 @@ class DeliveryLane:
             try:
                 result = deliver(attempt)
             except DeliveryError as error:  # copied without its context
-                result = DeliveryError(error.reason, error.retry_after_s, error.scope, error.delivered_to)
+                result = DeliveryError(error.reason, error.retry_after_s, error.scope, error.delivered_to, error.status)
             except TimeoutError:
                 result = timed_out
             except Exception as error:  # its text and traceback may have a secret

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import msgspec
 from msgspec.structs import replace
 
-from common.protocol.alert_rules import Rule, RuleKind
+from common.protocol.alert_rules import Group, Rule
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, LabelSet, Notification, Occasion
 
@@ -19,6 +19,7 @@ class NotificationContent(NamedTuple):
     Attributes:
         label_sets: Alertmanager gets one alert for each of these. If it is empty, the rule's labels are used.
         delivered_to: the recipients that already have it.
+        alert_key: see `alert_key`; only if it cannot be derived from the notification.
     """
 
     notification: Notification
@@ -26,6 +27,7 @@ class NotificationContent(NamedTuple):
     lines: Sequence[Message] = ()
     label_sets: Sequence[LabelSet] = ()
     delivered_to: Sequence[str] = ()
+    alert_key: str = ""
 
     @property
     def key(self) -> str:
@@ -34,16 +36,18 @@ class NotificationContent(NamedTuple):
 
     @property
     def group(self) -> dict[str, str | None]:
-        """The group's values by dimension. They are numbered if the rule has got other dimensions since."""
-        values, names = self.notification.group, self.rule.by
-        if len(values) != len(names):
-            return {f"group{number}": value for number, value in enumerate(values, 1)}
-        return dict(zip(names, values, strict=True))
+        """The group's values by dimension."""
+        return _named(self.notification.group, self.rule.by)
 
     @property
     def is_event(self) -> bool:
         """True for a match or a test, which no later notification ends."""
-        return self.notification.kind == RuleKind.ANY or self.notification.occasion == Occasion.TEST
+        return not self.notification.kind.has_state or self.notification.occasion == Occasion.TEST
+
+    @property
+    def is_past_burst(self) -> bool:
+        """True if it fires for a burst or a silence that has already ended."""
+        return self.notification.is_over and self.notification.occasion.is_firing
 
     @property
     def has_ended(self) -> bool:
@@ -95,6 +99,18 @@ def combined(contents: Contents) -> NotificationContent:
     return NotificationContent(notification, leading.rule, lines)
 
 
+def alert_key(notification: Notification, by: Sequence[str]) -> str:
+    """Identifies the alert of a group at PagerDuty. It must not change: it ends what older releases opened."""
+    return digest([notification.kind, _named(notification.group, by)])
+
+
 def digest(value: object) -> str:
     """32 hexadecimal digits that identify a JSON value."""
     return hashlib.sha256(msgspec.json.encode(value)).hexdigest()[:32]
+
+
+def _named(values: Group, by: Sequence[str]) -> dict[str, str | None]:
+    """The values by dimension. They are numbered if the rule has got other dimensions since."""
+    if len(values) != len(by):
+        return {f"group{number}": value for number, value in enumerate(values, 1)}
+    return dict(zip(by, values, strict=True))

@@ -22,6 +22,7 @@ from nodes.alerts.destinations.rendering import Layout, headline
 REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limits only the length of each line
 LAYOUT = Layout(90_000)  # Gmail clips a message at 102 KB
 PERMANENT, TOO_LARGE = 500, 552  # reply codes of RFC 5321; one below PERMANENT asks for a retry
+WRONG_LOGIN = 535  # of RFC 4954
 _FULL_NAME = re.compile(r"(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\.)+(?!localdomain\Z)[A-Za-z][A-Za-z0-9-]*")
 
 Refusals = dict[str, tuple[int, bytes]]  # the code and the text of the reply, by recipient
@@ -139,7 +140,8 @@ def _failure(error: smtplib.SMTPResponseException, access: DestinationAccess) ->
     elif isinstance(error, smtplib.SMTPSenderRefused):
         subject = "the sender"
     text = reply if isinstance(reply, str) else reply.decode(errors="replace")
-    return DeliveryError(access.redacted(f"the server refused {subject} with code {code}: {text}"), scope=scope)
+    reason = access.redacted(f"the server refused {subject} with code {code}: {text}")
+    return DeliveryError(reason, scope=scope, status=code)
 
 
 def _refusal(recipients: Refusals) -> str:

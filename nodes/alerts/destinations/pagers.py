@@ -1,5 +1,6 @@
 """The requests for services that keep an alert for each group, from its firing to its end. Pure."""
 
+import itertools
 import re
 from collections.abc import Iterator
 from urllib.parse import urlsplit
@@ -8,7 +9,7 @@ import msgspec
 
 from common import ids
 from common.protocol.notifications import LabelSet
-from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, combined, digest
+from nodes.alerts.destinations.content import Contents, Envelope, NotificationContent, Post, alert_key, combined, digest
 from nodes.alerts.destinations.links import named_links, search_link
 from nodes.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, Layout, headline, plain, without_mentions
 
@@ -30,7 +31,13 @@ def pagerduty(envelope: Envelope) -> Post:
     """An event of the Events API v2. Its `dedup_key` is the same from a group's firing to its end."""
     contents, content = envelope.contents, combined(envelope.contents)
     notification, rule = content.notification, content.rule
-    identity = notification.id if content.is_event else digest([notification.kind, content.group])
+    labels = _labels(content)
+    if content.is_past_burst:
+        identity = labels["threefold_id"] = notification.id
+    elif content.is_event:
+        identity = content.alert_key or notification.id
+    else:
+        identity = content.alert_key or alert_key(notification, rule.by)
     links = named_links(envelope.page_url, contents)
     body = {
         "routing_key": envelope.token,
@@ -44,7 +51,7 @@ def pagerduty(envelope: Envelope) -> Post:
             "severity": rule.severity or "error",
             "timestamp": ids.text_of_ms(notification.made_ms),
             "class": notification.rule,
-            "custom_details": {"labels": _labels(content), "description": without_mentions(PAGERDUTY.body(contents))},
+            "custom_details": {"labels": labels, "description": without_mentions(PAGERDUTY.body(contents))},
         },
     }
     return Post(envelope.url, msgspec.json.encode(body))
@@ -52,7 +59,8 @@ def pagerduty(envelope: Envelope) -> Post:
 
 def pagerduty_fitting(contents: Contents) -> int:
     """Matches share an event. Each state needs its own, so that its group can be resolved."""
-    return PAGERDUTY.fitting(contents) if all(content.is_event for content in contents) else 1
+    matches = [*itertools.takewhile(lambda content: content.is_event and not content.has_ended, contents)]
+    return PAGERDUTY.fitting(matches) if matches else 1
 
 
 def _alerts(content: NotificationContent, envelope: Envelope) -> Iterator[dict[str, object]]:
@@ -74,12 +82,12 @@ def _alerts(content: NotificationContent, envelope: Envelope) -> Iterator[dict[s
         "endsAt": ids.text_of_ms(ends_ms),
         "generatorURL": search_link(envelope.page_url, content),
     }
-    if not content.is_event:
-        for label_set in content.label_sets or [LabelSet(rule.severity, rule.labels)]:
-            yield {"labels": _labels(content, label_set), **alert}
-    # What is noticed late is resolved at once, and Alertmanager drops what ends within its group_wait.
-    if content.is_event or (notification.is_over and not content.has_ended):
+    if content.is_event or content.is_past_burst:
         yield {"labels": _labels(content) | {"threefold_id": notification.id}, **alert}
+        return
+    # Release 0.4.0 has opened a further alert for each edit of the labels.
+    for label_set in content.label_sets or [LabelSet(rule.severity, rule.labels)]:
+        yield {"labels": _labels(content, label_set), **alert}
 
 
 def _labels(content: NotificationContent, label_set: LabelSet | None = None) -> dict[str, str]:

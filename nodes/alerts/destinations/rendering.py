@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from common import ids
+from common.formats.colours import without_colours
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
 from common.protocol.notifications import LINES, Notification, Occasion
@@ -113,7 +114,7 @@ class Layout(NamedTuple):
         for message in messages:
             share = room // len(messages) - len(" []\n")
             fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
-            text = plain(message.msg, min(LINE_BYTES, share - len(fields.encode())), self.escapes)
+            text = plain(without_colours(message.msg), min(LINE_BYTES, share - len(fields.encode())), self.escapes)
             yield f"{text} [{fields}]" if fields else text
 
 
@@ -126,14 +127,12 @@ def title(contents: Contents) -> str:
 def headline(contents: Contents) -> str:
     """The title with the error in it, for where people see only one line, as in a subject or on a pager."""
     whole = combined(contents)
-    notification = whole.notification
-    # The lines of an absence or of a computed row need not be errors, and an end must begin with "resolved".
-    has_error = notification.occasion.is_firing and notification.kind not in (RuleKind.ABSENT, RuleKind.COMPUTED)
-    if not (has_error and whole.lines and (error := _first_line(whole.lines[0].msg))):
-        return title(contents)
     rule, event, group = _title_parts(contents)
-    details = f"{event}, {group}" if group else event
-    return _header(f"{rule}: {plain(error, ERROR_BYTES)} ({details})")
+    details = [group, "already over" if len(contents) == 1 and whole.is_past_burst else ""]
+    if error := _error(whole):
+        details.insert(0, event)
+    detail = ", ".join(filter(None, details))
+    return _header(f"{rule}: {error or event}" + (f" ({detail})" if detail else ""))
 
 
 def count_within(room: int, sizes: Iterable[int]) -> int:
@@ -190,10 +189,15 @@ def _header(text: str) -> str:
     return plain(without_mentions(text).replace("=?", "=\N{FULLWIDTH QUESTION MARK}"), TITLE_BYTES)
 
 
-def _first_line(text: str) -> str:
-    """The first line of a message, without the time at its start."""
-    line = text.lstrip().partition("\n")[0]
-    return _LEADING_TIME.sub("", line).strip()
+def _error(content: NotificationContent) -> str:
+    """The first line of the first message, without the time at its start; "" if that need not be an error."""
+    notification = content.notification
+    if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED) or not (
+        notification.occasion.is_firing and content.lines
+    ):
+        return ""
+    line = without_colours(content.lines[0].msg).lstrip().partition("\n")[0]
+    return plain(_LEADING_TIME.sub("", line).strip(), ERROR_BYTES)
 
 
 def _time_range(notification: Notification) -> str:

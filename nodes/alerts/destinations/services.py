@@ -1,10 +1,11 @@
 """What each kind of destination accepts, and what its refusals mean, by the documentation of its service. Pure."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import NamedTuple
 
+from common.backoff import Backoff
 from common.config import NotifySettings
 from common.errors import FailureScope
 from common.pacing import RateLimit
@@ -21,6 +22,14 @@ _ABOUT_THE_MESSAGE = (
 # A web application firewall refuses log lines that look like attacks, and a receiver may crash on one message.
 _AMBIGUOUS = (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_ACCEPTABLE, HTTPStatus.INTERNAL_SERVER_ERROR, HTTPStatus.BAD_GATEWAY)
 
+# For a limit that a service reports without saying how long it lasts
+_THROTTLED: dict[int, Backoff] = {HTTPStatus.TOO_MANY_REQUESTS: Backoff(30.0, 300.0)}
+# For what only a person can repair. A new secret or a successful test ends the pause.
+_UNTIL_REPAIRED = Backoff(30.0, 900.0)
+_REVOKED: dict[int, Backoff] = dict.fromkeys(
+    (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.GONE), _UNTIL_REPAIRED
+)
+
 
 class DeliveryLimits(NamedTuple):
     """The pace of one destination.
@@ -30,6 +39,9 @@ class DeliveryLimits(NamedTuple):
         batch: the most notifications in one request.
         flood: if more notifications of a rule wait than this, they are sent together.
         resend_s: how often it must be told again which groups fire; 0: never.
+        pauses: by status, the pauses that its service asks for instead of the usual ones.
+        is_pager: it keeps an alert for each group, so it is told the present state instead of every change.
+        is_keyed_by_values: it identifies an alert by the labels of the rule and the values of the group.
     """
 
     burst: int = 1
@@ -37,6 +49,9 @@ class DeliveryLimits(NamedTuple):
     batch: int = 1_000
     flood: int = 3
     resend_s: float = 0.0
+    pauses: Mapping[int, Backoff] = {}
+    is_pager: bool = False
+    is_keyed_by_values: bool = False
 
     @property
     def rate(self) -> RateLimit:
@@ -76,46 +91,54 @@ SERVICES = {
     "slack": Service(
         chats.slack,
         chats.SLACK.fitting,
-        DeliveryLimits(interval_s=1.0),
+        DeliveryLimits(interval_s=1.0, pauses=_REVOKED),
         misconfigured="invalid_token|_not_found|action_prohibited|_denied",
     ),
     # A workflow may post 25 times in 5 minutes, 28 KB each. Every line of a card adds some 70 bytes.
     "teams": Service(
         chats.teams,
         chats.PLAIN.fitting,
-        DeliveryLimits(burst=8, interval_s=18.0, batch=100),
+        DeliveryLimits(burst=8, interval_s=18.0, batch=100, pauses=_THROTTLED | _REVOKED),
         misconfigured="TriggerIsNotEnabled|ApiVersion",
     ),
     "telegram": Service(
         chats.telegram,
         chats.PLAIN.fitting,
-        DeliveryLimits(interval_s=3.0),  # 20 a minute in a group
+        DeliveryLimits(interval_s=3.0, pauses=_REVOKED),  # 20 a minute in a group
         misconfigured="chat|blocked|rights|PEER_ID|TOPIC_CLOSED",
         has_bearer=False,
     ),
-    # 30 a minute in a channel
+    # 30 a minute in a channel. Discord restricts an address that keeps using a deleted webhook.
     "discord": Service(
         chats.discord,
         chats.DISCORD.fitting,
-        DeliveryLimits(burst=4, interval_s=2.4),
+        DeliveryLimits(burst=4, interval_s=2.4, pauses=_REVOKED | {HTTPStatus.NOT_FOUND: Backoff(300.0, 3_600.0)}),
         misconfigured="channel|thread|webhook",
     ),
-    # By default 60 at once, shared with other clients at the same address
+    # By default 60 at once, shared with other clients at the same address. ntfy.sh bans one that goes on after 429.
     "ntfy": Service(
-        chats.ntfy, chats.PLAIN.fitting, DeliveryLimits(burst=50, interval_s=5.0), misconfigured="topic|JSON"
+        chats.ntfy,
+        chats.PLAIN.fitting,
+        DeliveryLimits(burst=50, interval_s=5.0, pauses={HTTPStatus.TOO_MANY_REQUESTS: Backoff(10.0, 900.0)}),
+        misconfigured="topic|JSON",
     ),
-    # Exchange Online accepts 30 a minute.
-    "email": Service(None, mail.LAYOUT.fitting, DeliveryLimits(burst=10, interval_s=3.0)),
-    # 120 a minute for one key. An event opens or ends one alert.
+    # Exchange Online accepts 30 a minute. Servers lock an account after repeated wrong passwords.
+    "email": Service(
+        None, mail.LAYOUT.fitting, DeliveryLimits(burst=10, interval_s=3.0, pauses={mail.WRONG_LOGIN: _UNTIL_REPAIRED})
+    ),
+    # 120 a minute for one key; after 429, PagerDuty asks for a pause of minutes. An event opens or ends one alert.
     "pagerduty": Service(
         pagers.pagerduty,
         pagers.pagerduty_fitting,
-        DeliveryLimits(burst=20, interval_s=0.6, batch=500, flood=20),
+        DeliveryLimits(burst=20, interval_s=0.6, batch=500, flood=20, pauses=_THROTTLED, is_pager=True),
         misconfigured="routing.key",
         has_bearer=False,
     ),
     "alertmanager": Service(
-        pagers.alertmanager, len, DeliveryLimits(batch=500, flood=1, resend_s=60.0), has_clock=True
+        pagers.alertmanager,
+        len,
+        DeliveryLimits(batch=500, flood=1, resend_s=60.0, is_pager=True, is_keyed_by_values=True),
+        has_clock=True,
     ),
 }
 

@@ -57,7 +57,7 @@ def mute(fleet, chance):
         fleet.world.mute(name, 7_200, group)
     yield
     for sent in (content.notification for content in received[earlier:]):
-        if sent.made_ms > began_ms + 2_000 and muted[sent.rule] in (None, sent.group):
+        if sent.occasion.is_firing and sent.made_ms > began_ms + 2_000 and muted[sent.rule] in (None, sent.group):
             fleet.sent_while_muted.append(sent)
     for name, group in muted.items():
         fleet.world.mute(name, 0, group)

@@ -262,6 +262,7 @@ def test_a_refusal_has_the_reason_and_the_scope_that_the_service_gives(
     assert reason in error.reason
     assert len(error.reason) <= 300
     assert (FailureScope[scope], wait_s) == (error.scope, error.retry_after_s)
+    assert error.status == status
 
 
 @pytest.mark.parametrize(
@@ -343,7 +344,7 @@ def test_alertmanager_tells_matches_apart_and_resolves_what_fired(receiver):
     assert "payments" == labels["alertname"]
     assert labels == resolved != other_group
     assert resolved_ms < NOW_MS < NOW_MS + 600_000 < ends_ms
-    assert [True, False] == [found == labels for found, _ in late]
+    assert [found for found, _ in late] == [labels | {"threefold_id": firing.notification.id}]
     assert first[0] != second[0]
     assert NOW_MS + 600_000 < first[1] < NOW_MS + 3_600_000
 
@@ -414,6 +415,17 @@ def test_secrets_come_from_files_and_variables(receiver, tmp_path):
     basic = f"Basic {base64.b64encode(b'u:p').decode()}"
     assert ["Bearer old", "Bearer new", basic] == [request.headers["Authorization"] for request in receiver.requests]
     assert "/hook?key=1" == receiver.requests[-1].path
+
+
+def test_a_new_secret_or_a_successful_request_is_a_new_revision(receiver, tmp_path):
+    """That ends the pause of the destination."""
+    destinations = destinations_of({"kind": "slack", "url_file": "url"}, tmp_path)
+    missing = destinations.revision("ops")
+    (tmp_path / "url").write_text(receiver.url)
+    written = destinations.revision("ops")
+    assert missing != written == destinations.revision("ops")
+    send(destinations)
+    assert destinations.revision("ops") != written
 
 
 @pytest.mark.parametrize(

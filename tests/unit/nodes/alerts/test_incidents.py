@@ -1,13 +1,12 @@
 """Ordinary incidents in which an alert must still reach its receiver."""
 
-from asyncio import gather, sleep, wait_for
+from asyncio import gather, sleep
 
 import pytest
 
 from common.errors import DeliveryError
 from nodes.alerts.conditions import absence
-from nodes.alerts.restore_notice import announce_restore
-from tests.support.alert_world import HOSTS, AlertWorld, Receivers, now_ms
+from tests.support.alert_world import HOSTS, AlertWorld, now_ms
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS = 3_600_000
@@ -121,17 +120,20 @@ async def test_an_evaluator_with_a_wrong_clock_reports_just_what_happens(wrong, 
 
 @in_virtual_time
 async def test_a_restore_is_announced_once_in_spite_of_an_outage_a_restart_and_a_shared_folder(tmp_path):
-    marker, receivers = tmp_path / "restored", Receivers()
+    marker = tmp_path / "restored"
     marker.touch()
-    receivers.down["ops"] = 0
-    with pytest.raises(TimeoutError):
-        await wait_for(announce_restore(marker, receivers), 100)
-    receivers.down.clear()
-    for _ in range(2):
-        await gather(*(announce_restore(marker, receivers) for _ in HOSTS))
+    async with AlertWorld() as world:
+        world.receivers.down["ops"] = 0
+        await gather(*(world.services[host].announce_restore(marker) for host in "bc"))
+        await sleep(20)
+        restart(world, 0)
+        world.receivers.down.clear()
+        await sleep(15)
 
-    for name in receivers.names:
-        assert ["restored"] == [content.notification.occasion for content in receivers.received[name]]
+        assert not marker.exists()
+        for name in world.receivers.names:
+            assert world.told("threefold", name) == {"": ["restored"]}
+            assert len(world.receivers.received[name]) == 1
 
 
 @in_virtual_time

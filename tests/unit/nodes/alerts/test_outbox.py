@@ -1,87 +1,21 @@
 """Tests of delivery: an outbox gets notifications from the test, and stores them in a model log."""
 
-import asyncio
-import contextlib
 import itertools
 import math
 from asyncio import sleep
 
 import pytest
-from msgspec.structs import replace
 
-from common import ids
-from common.client.discovery import Discovery
-from common.client.log import LogClient
-from common.client.object_kinds import RULES
 from common.config import NotifySettings
 from common.errors import DeliveryError, FailureScope
-from common.protocol.alerts import RuleReport
-from common.protocol.content import Message
-from common.protocol.messages import LookupResult
 from common.protocol.notifications import Notification, Occasion
 from nodes.alerts import backlog, delivery_queue
 from nodes.alerts.destinations.services import SERVICES, limits_of
-from nodes.alerts.outbox import RECONCILE_S, Outbox
-from nodes.alerts.service import POLICY
-from nodes.alerts.store import AlertStore
-from tests.support.alert_world import AlertWorld, new_id, now_ms
-from tests.support.memory_transport import AsyncMemoryTransport
+from nodes.alerts.outbox import RECONCILE_S
+from tests.support.outbox import heard, mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
 
 ABSENT = {"absent_ms": 60_000}
-
-
-def world_with_rule(**members):
-    world = AlertWorld()
-    world.put("r", by=("host",), **members)
-    return world
-
-
-@contextlib.asynccontextmanager
-async def term(world, *, reads=True):
-    """An outbox with the rounds of an evaluator. Unless it `reads`, it learns nothing after its start."""
-
-    async def registry(request):
-        return LookupResult(name=request.name, values=("log:2",))
-
-    async def rounds():
-        while True:
-            if reads:
-                await outbox.read()
-            outbox.save([])
-            await sleep(1)
-
-    transport = AsyncMemoryTransport({"registry:1": registry, "log:2": world.logs["c"].handle})
-    client = LogClient(Discovery(transport, ["registry:1"]), POLICY, None)
-    outbox = Outbox(AlertStore(client, now_ms), client, world.receivers, now_ms)
-    await outbox.read()
-    task = asyncio.create_task(rounds())
-    try:
-        yield outbox
-    finally:
-        task.cancel()
-        await outbox.close(saves=True)
-
-
-def notify(world, outbox, hosts, occasion="firing", *, count=1):
-    entry = world.rules()["r"]
-    made = Notification(id="", rule="r", kind=entry.rule.kind, occasion=Occasion(occasion), made_ms=0, count=count)
-    for host in hosts:
-        outbox.add(replace(made, id=new_id(), group=(str(host),)), entry.origin, entry.rule)
-
-
-def mute(world, seconds):
-    entry = world.rules()["r"]
-    muted = replace(entry, version=ids.following(entry.version), muted_until_ms=now_ms() + 1_000 * seconds)
-    world.logs["c"].append([Message(new_id(), RULES.encode(muted), topic=RULES.topic)])
-
-
-def heard(world, name="ops"):
-    return [(*content.notification.group, content.notification.occasion) for content in world.receivers.received[name]]
-
-
-def report(outbox):
-    return outbox.report(RuleReport(name="r"), has_history=True)
 
 
 @pytest.mark.parametrize(
@@ -167,7 +101,7 @@ async def test_a_state_outlasts_the_day_of_retries(monkeypatch):
         notify(world, outbox, "a")
         await sleep(40)
         world.receivers.down.clear()
-        await sleep(RECONCILE_S)
+        await sleep(30)
 
         assert ([("a", "firing")], 1) == (heard(world), report(outbox).failed)
 
@@ -326,22 +260,73 @@ async def test_a_changed_destination_does_not_inherit_the_pause_of_the_old_one()
     assert [("a", "firing")] == heard(world)
 
 
+@pytest.mark.parametrize(
+    ("kind", "status", "attempts"),
+    [("webhook", 503, 7), ("webhook", 500, 7), ("ntfy", 429, 3), ("discord", 404, 1)],
+)
 @in_virtual_time
-async def test_alertmanager_gets_a_group_under_its_earlier_labels_until_it_ends():
-    world = world_with_rule(severity="info", **ABSENT)
-    world.receivers.pace = SERVICES["alertmanager"].limits
-    for severity in ("warning", "critical"):
-        async with term(world) as outbox:
-            notify(world, outbox, "" if heard(world) else "a")
-            await sleep(2)
-        world.put("r", by=("host",), severity=severity, **ABSENT)
+async def test_a_destination_that_refuses_everything_gets_one_growing_pause(kind, status, attempts):
+    """However many groups wait. They arrive at once when it is repaired."""
+    world = world_with_rule()
+    world.receivers.pace = SERVICES[kind].limits
+    error = DeliveryError("no", scope=SERVICES[kind].scope_of(status, ""), status=status)
+    world.receivers.refusal = lambda _: error
     async with term(world) as outbox:
-        notify(world, outbox, "a", "resolved")
+        notify(world, outbox, range(30))
+        await sleep(65)
+        assert len(world.receivers.attempts["ops"]) == attempts
+        world.receivers.refusal = lambda _: None
+        world.receivers.revision = lambda _name: "a new secret"
+        await sleep(6)
+
+    assert len(heard(world)) == 30
+
+
+@in_virtual_time
+async def test_a_rule_shows_the_error_of_a_destination_that_another_rule_has_paused():
+    world = world_with_rule()
+    world.put("other")
+    world.receivers.down["ops"] = 3_600
+    async with term(world) as outbox:
+        other = world.rules()["other"]
+        made = Notification(id="1", rule="other", kind=other.rule.kind, occasion=Occasion.FIRING, made_ms=0)
+        outbox.add(made, other.origin, other.rule)
+        await sleep(3)
         notify(world, outbox, "a")
+        await sleep(3)
+
+        assert len(world.receivers.attempts["ops"]) == 1
+        assert (report(outbox).pending, report(outbox).error) == (1, "ops: it is down")
+
+
+@in_virtual_time
+async def test_one_message_that_always_gets_an_internal_error_does_not_lengthen_the_pause():
+    world = world_with_rule()
+    world.receivers.refusal = lambda made: made.group == ("a",) and DeliveryError("500", 0, FailureScope.UNKNOWN)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(35)
+        notify(world, outbox, "b")
         await sleep(2)
 
-    *_, ended, again = ([labels.severity for labels in sent.label_sets] for sent in world.receivers.received["ops"])
-    assert (["info", "warning", "critical"], ["critical"]) == (ended, again)
+    assert heard(world) == [("b", "firing")]
+
+
+@in_virtual_time
+async def test_a_mute_does_not_hold_the_end_of_what_was_announced():
+    world = world_with_rule(above=1, window_ms=60_000)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(2)
+        mute(world, 20)
+        await sleep(2)
+        for occasion in ("reminder", "resolved", "firing", "resolved"):
+            notify(world, outbox, "a", occasion)
+        await sleep(5)
+        assert heard(world) == [("a", "firing"), ("a", "resolved")]
+        await sleep(20)
+
+    assert heard(world) == [("a", "firing"), ("a", "resolved")] * 2
 
 
 @in_virtual_time

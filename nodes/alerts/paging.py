@@ -1,0 +1,113 @@
+"""What a pager is told of a group whose notifications have waited. Pure.
+
+A pager keeps one alert for each group, so it needs the present state, and not the way there. One message therefore
+settles several deliveries. They stay unchanged in the ledger until the pager has accepted it.
+
+    the alert is   the last delivery is   the message is          it settles
+    any            a firing               that firing             all
+    open           an end                 the first end           those up to that end
+    not open       an end                 one event, which pages  all
+
+The event has a key of its own, because Alertmanager drops an alert that ends within its `group_wait`, and PagerDuty
+stops calling when it is resolved.
+"""
+
+import functools
+import itertools
+import secrets
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from common.protocol.alert_rules import RuleKind
+from common.protocol.notifications import Notification, Occasion
+from nodes.alerts.backlog import QueuedDelivery, merged, until_first_end
+from nodes.alerts.deliveries import StoredDelivery
+
+
+class Dispatch(NamedTuple):
+    """One message of a request.
+
+    Attributes:
+        settled: the deliveries that are done when it is accepted. The first one has the schedule of the attempts.
+        source: the one whose rule and labels it is sent with.
+        notification: what it says; None if there is nothing to say.
+    """
+
+    settled: Sequence[QueuedDelivery]
+    source: StoredDelivery
+    notification: Notification | None
+
+    @classmethod
+    def of(cls, waiting: QueuedDelivery) -> "Dispatch":
+        """A delivery as it is."""
+        return cls([waiting], waiting.delivery, waiting.delivery.notification)
+
+
+def present_state(queued: Sequence[QueuedDelivery], *, is_open: bool) -> Dispatch:
+    """The next message for the waiting states of one group, of which the oldest is first."""
+    first = queued[0]
+    queued = [*itertools.takewhile(lambda waiting: _is_same_alert(first.delivery, waiting.delivery), queued)]
+    last = queued[-1].delivery
+    if last.is_firing and not (last.notification.is_over or last.had_values):
+        is_reminder = last.notification.occasion is Occasion.REMINDER
+        return Dispatch(queued, last, last.notification if is_reminder else _firings(queued))
+    if (is_open or not first.delivery.is_firing) and (ending := until_first_end(queued)):
+        return Dispatch(ending, ending[-1].delivery, ending[-1].delivery.notification)
+    # The id is its key. That of the first delivery stays the same in a retry, also if further bursts have joined.
+    event = replace(_firings(queued), id=first.delivery.notification.id, occasion=Occasion.FIRING, is_over=True)
+    if not first.is_unsent and not last.is_firing:
+        queued = queued[:-1]  # an earlier attempt may have opened the group's alert, so the last end is sent too
+    return Dispatch(queued, first.delivery, event)
+
+
+def event_of(waiting: QueuedDelivery) -> Dispatch:
+    """The message for a delivery that is no state, such as a match, or one whose key release 0.4.0 has erased."""
+    delivery = waiting.delivery
+    if not delivery.notification.kind.has_state:
+        return Dispatch.of(waiting)
+    event = replace(delivery.notification, is_over=True) if delivery.is_firing else None
+    return Dispatch([waiting], delivery, event)
+
+
+def with_erased_values(end: Dispatch) -> Dispatch:
+    """The end of an erased group, for a pager that identifies its alert by the values.
+
+    They are only in the memory of the evaluator that has seen the erasure. A successor sends nothing, and the alert
+    expires, because it is no longer re-sent.
+    """
+    group = end.settled[-1].erased_group
+    return end._replace(notification=replace(end.source.notification, group=group) if group else None)
+
+
+def expiry_of(event: Dispatch, now_ms: int) -> StoredDelivery:
+    """The delivery that later ends the event for a burst, at a pager whose alerts do not expire."""
+    source = event.source
+    ending = Notification(
+        id=secrets.token_hex(16),
+        rule=source.notification.rule,
+        kind=RuleKind.ANY,  # so that no release takes it for the state of a group
+        occasion=Occasion.RESOLVED,
+        made_ms=now_ms,
+        topics=source.notification.topics,
+    )
+    return StoredDelivery(
+        notification=ending,
+        origin=source.origin,
+        destination=source.destination,
+        is_sign_off=True,
+        alert_key=source.notification.id,
+    )
+
+
+def _is_same_alert(first: StoredDelivery, other: StoredDelivery) -> bool:
+    """False if the rule has got another kind of condition between them, or was removed and made anew."""
+    return first.notification.kind is other.notification.kind and first.origin == other.origin
+
+
+def _firings(queued: Sequence[QueuedDelivery]) -> Notification:
+    """The last firing among some deliveries, with the matches and the range of all. Reminders add nothing."""
+    notifications = [waiting.delivery.notification for waiting in queued if waiting.delivery.is_firing]
+    firings = [notification for notification in notifications if notification.occasion is Occasion.FIRING]
+    return functools.reduce(merged, firings or notifications[-1:])

@@ -1,0 +1,227 @@
+"""What PagerDuty and Alertmanager are told, above all after notifications have waited."""
+
+import json
+from asyncio import sleep
+
+import pytest
+
+from common import ids
+from common.errors import DeliveryError, FailureScope
+from nodes.alerts import delivery_queue
+from nodes.alerts.destinations.content import Envelope
+from nodes.alerts.destinations.services import SERVICES
+from tests.support.alert_world import now_ms
+from tests.support.outbox import mute, notify, report, term, world_with_rule
+from tests.support.virtual_time import in_virtual_time
+
+KINDS = pytest.mark.parametrize("kind", ["pagerduty", "alertmanager"])
+BURSTS = {"above": 1, "window_ms": 60_000}
+# The keys of the group host=acme in release 0.4.0
+KEYS = {
+    "pagerduty": "threefold/r/103a5ced43283e6390560d379da2a26a",
+    "alertmanager": {
+        "host": "acme",
+        "alertname": "r",
+        "threefold_kind": "above",
+        "threefold_group": "07fad54f7446269a",
+    },
+}
+
+
+def world_with_pager(kind, **members):
+    world = world_with_rule(**BURSTS, **members)
+    world.receivers.pace = SERVICES[kind].limits
+    return world
+
+
+def requests(world, kind):
+    """What the pager was asked to do: to "open" or "end" the alert of the group, or an "event" or "other" one."""
+    actions = []
+    for content in world.receivers.received["ops"]:
+        body = json.loads(SERVICES[kind].post(Envelope([content], "http://p/", "", 0, "http://l/", now_ms())).body)
+        if kind == "pagerduty":
+            key, is_end = body["dedup_key"], body["event_action"] == "resolve"
+            is_event = "threefold_id" in body["payload"]["custom_details"]["labels"]
+        else:
+            (alert,) = body
+            key, is_end = alert["labels"], alert["endsAt"] < ids.text_of_ms(now_ms())
+            is_event = "threefold_id" in key
+        if key == KEYS[kind]:
+            actions.append("end" if is_end else "open")
+        else:
+            actions.append("event" if is_event and not is_end else "other")
+    return actions
+
+
+def flap(world, outbox, *occasions):
+    for occasion in occasions:
+        notify(world, outbox, ["acme"], occasion)
+
+
+def stored(world):
+    return "".join(message.msg for message in world.logs["c"].between(internal=True))
+
+
+@KINDS
+@pytest.mark.parametrize(
+    ("before", "during", "expected"),
+    [
+        ([], ["firing", "resolved"] * 2, ["event"]),
+        ([], ["firing", "resolved", "firing"], ["open"]),
+        (["firing"], ["reminder", "resolved", "firing", "resolved"], ["open", "end", "event"]),
+    ],
+)
+@in_virtual_time
+async def test_after_a_mute_a_pager_is_told_the_present_state(kind, before, during, expected):
+    world = world_with_pager(kind)
+    async with term(world) as outbox:
+        flap(world, outbox, *before)
+        await sleep(2)
+        mute(world, 10)
+        await sleep(2)
+        flap(world, outbox, *during)
+        await sleep(5)
+        assert requests(world, kind) == (["open", "end"] if before else [])
+        await sleep(8)
+
+        assert requests(world, kind) == expected
+        assert {entry.deliveries[0].state for entry in report(outbox).history} == {"delivered"}
+
+
+@KINDS
+@pytest.mark.parametrize(
+    ("before", "during", "expected"),
+    [
+        ([], ["firing", "resolved"] * 30, ["event", "end"]),  # a failed attempt may have opened the alert
+        (["firing"], ["resolved", "firing"] * 30, ["open", "open"]),
+        (["firing"], ["reminder", "resolved"], ["open", "end"]),
+    ],
+)
+@in_virtual_time
+async def test_after_an_outage_a_successor_tells_the_present_state(kind, before, during, expected):
+    world = world_with_pager(kind)
+    async with term(world) as outbox:
+        flap(world, outbox, *before)
+        await sleep(2)
+        world.receivers.down["ops"] = 0
+        flap(world, outbox, *during)
+        await sleep(5)
+    world.receivers.down.clear()
+    world.receivers.pace = world.receivers.pace._replace(resend_s=0) if before else world.receivers.pace
+    async with term(world):
+        await sleep(5)
+
+    assert requests(world, kind) == expected
+
+
+@in_virtual_time
+async def test_pagerduty_resolves_the_event_for_a_past_burst_when_it_has_had_time_to_page(monkeypatch):
+    monkeypatch.setattr(delivery_queue, "LIFETIME_MS", 20_000)
+    world = world_with_pager("pagerduty")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing", "resolved")
+        await sleep(15)
+        assert report(outbox).pending == 0
+    async with term(world):
+        await sleep(3)
+        assert len(world.receivers.received["ops"]) == 1
+        await sleep(5)
+
+    envelopes = (Envelope([sent], "", "", 0, "http://l/", 0) for sent in world.receivers.received["ops"])
+    trigger, resolve = (json.loads(SERVICES["pagerduty"].post(envelope).body) for envelope in envelopes)
+    assert (trigger["event_action"], resolve["event_action"]) == ("trigger", "resolve")
+    assert trigger["dedup_key"] == resolve["dedup_key"]
+    assert "already over" in trigger["payload"]["summary"]
+
+
+@in_virtual_time
+async def test_alertmanager_is_not_told_again_that_a_muted_group_fires_when_it_has_ended():
+    world = world_with_pager("alertmanager")
+    world.receivers.pace = world.receivers.pace._replace(resend_s=5)
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        mute(world, 600)
+        await sleep(1)
+        flap(world, outbox, "resolved")
+        await sleep(20)
+
+    assert requests(world, "alertmanager") == ["open", "end"]
+
+
+@KINDS
+@in_virtual_time
+async def test_an_alert_keeps_its_key_when_the_labels_of_its_rule_change(kind):
+    world = world_with_pager(kind)
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+    world.put("r", by=("host",), severity="critical", **BURSTS)
+    async with term(world) as outbox:
+        for occasion in ("reminder", "resolved", "firing"):
+            flap(world, outbox, occasion)
+            await sleep(2)
+
+    *opened, end, again = requests(world, kind)
+    assert (set(opened), end) == ({"open"}, "end")
+    assert again == ("open" if kind == "pagerduty" else "other")
+
+
+@in_virtual_time
+async def test_the_alert_of_an_earlier_condition_ends_when_the_new_one_fires():
+    world = world_with_pager("pagerduty")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        world.put("r", by=("host",), absent_ms=60_000)
+        flap(world, outbox, "firing")
+        await sleep(3)
+
+    assert requests(world, "pagerduty") == ["open", "end", "other"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_taken_over", "expected"),
+    [
+        ("pagerduty", False, ["open", "end"]),
+        ("pagerduty", True, ["open", "end"]),
+        ("alertmanager", False, ["open", "end"]),
+        ("alertmanager", True, ["open"]),  # it expires
+    ],
+)
+@in_virtual_time
+async def test_the_alert_of_an_erased_group_ends_although_its_values_are_not_stored(kind, is_taken_over, expected):
+    world = world_with_pager(kind)
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        assert "acme" in stored(world)
+        world.receivers.down["ops"] = 0
+        outbox.forget({("r", ("acme",))})
+        await sleep(4)
+        assert "acme" not in stored(world)
+        if not is_taken_over:
+            world.receivers.down.clear()
+            await sleep(10)
+    world.receivers.down.clear()
+    async with term(world) as outbox:
+        await sleep(20)
+
+        assert requests(world, kind) == expected
+        assert report(outbox).pending == 0
+
+
+@in_virtual_time
+async def test_the_late_end_of_an_erased_group_leaves_its_new_alert_open():
+    world = world_with_pager("pagerduty")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        world.receivers.refusal = lambda made: not made.group and DeliveryError("500", 0, FailureScope.UNKNOWN)
+        outbox.forget({("r", ("acme",))})
+        flap(world, outbox, "firing")
+        await sleep(5)
+        world.receivers.refusal = lambda _: None
+        await sleep(20)
+
+    assert requests(world, "pagerduty") == ["open", "open"]
