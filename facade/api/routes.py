@@ -499,6 +499,7 @@ ROUTES: Mapping[str, Route] = {
             {200: {JSON: Alert}},
             (400, 404, 503),
             query=_RULE_TOPICS,
+            headers={"Prefer": (str, f"`{alerts.MINIMAL}` leaves out the warnings that need a search of the log")},
         ),
         put=Operation(
             alerts.put,

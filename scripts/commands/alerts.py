@@ -76,7 +76,8 @@ def alerts() -> None:
 def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
     """Make or replace a rule, and show when it would have fired in the last day.
 
-    If the QUERY has stats, each row that it gives for a --window is a firing group.
+    If the QUERY has stats, each row that it gives for a --window is a firing group. With --absent, it also names the
+    groups that it watches, and those that have already stopped.
     """
     client = terminal.client()
     alert, preview = client.put_alert(name, query, **rule), None
@@ -91,6 +92,8 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
     elif preview:
         click.echo(_preview_text(preview))
         _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
+        if "senders" in preview:
+            click.echo("\n".join(_sender_lines(preview["senders"], has_groups=bool(alert["by"]))))
     notify("warning", preview.get("warning", "") if preview else "")
     notify("hint", preview.get("hint", "") if preview else "")
 
@@ -113,7 +116,7 @@ def list_rules(terminal: Terminal) -> None:
 @form_option
 @click.pass_obj
 def show(terminal: Terminal, name: str) -> None:
-    """Show a rule with its firing, muted and retired groups."""
+    """Show a rule with its firing, stopped, muted and retired groups."""
     alert = terminal.client().alert(name)
     if terminal.form != "table":
         output.record(alert, terminal.form)
@@ -126,6 +129,8 @@ def show(terminal: Terminal, name: str) -> None:
     lines += (f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups)
     if groups and (unlisted := alert["firing"] - len(groups)):
         lines.append(f"and {unlisted:,} more")
+    if "stopped" in alert:
+        lines += _seen_lines("already stopped, and not watched", alert["stopped"], len(alert["stopped"]["groups"]))
     for row in alert.get("muted_groups", ()):
         lines.append(f"muted until {row['until']}{_by(row.get('muted_by'))}  {_pairs_text(row['group'])}")
     for row in alert.get("retired_groups", ()):
@@ -288,6 +293,38 @@ def _print_firings(latest: list[dict[str, Any]], total: int) -> None:
     for firing in latest:
         span = f"{firing['from']} to {firing['to'] or 'now'}" if firing["to"] != firing["from"] else firing["from"]
         click.echo(f"  {span}  {_pairs_text(firing['group'] | firing['values'])}".rstrip())
+
+
+def _sender_lines(senders: dict[str, Any], *, has_groups: bool) -> list[str]:
+    """What an absence rule watches, and what it does not."""
+    titles = {
+        "watched": "watched",
+        "stopped": "already stopped, and not watched until they return",
+        "unwatched": "not watched until their next match",
+    }
+    if not any(senders[key]["count"] for key in titles):
+        lines = [f"nothing has matched since {senders['from']}"]
+    elif has_groups:
+        lines = [line for key, title in titles.items() for line in _seen_lines(title, senders[key], PREVIEW_LINES)]
+    else:
+        (sender,) = senders["watched"]["groups"]
+        state = "already stopped, so it will fire" if sender["overdue"] else "watched"
+        lines = [f"{state}: last seen {sender['last_seen']}"]
+    if not senders["complete"]:
+        lines.append(f"the search was cut short, so matches before {senders['from']} are left out")
+    return lines
+
+
+def _seen_lines(title: str, listed: dict[str, Any], most: int) -> list[str]:
+    if not listed["count"]:
+        return []
+    lines = [f"{title}: {listed['count']:,}"]
+    for sender in listed["groups"][:most]:
+        overdue = ", overdue" if sender["overdue"] else ""
+        lines.append(f"  {_pairs_text(sender['group'])}  last seen {sender['last_seen']}{overdue}")
+    if listed["count"] > most:
+        lines.append(f"  and {listed['count'] - most:,} more")
+    return lines
 
 
 def _is_group(stored: dict[str, str | None], given: dict[str, str | None]) -> bool:

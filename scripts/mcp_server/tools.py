@@ -32,7 +32,7 @@ Limit = Annotated[int, Field(ge=1, le=1_000, description="The most entries to li
 
 _NARROW = "Narrow the query or the time range, or raise `limit`."
 _RULE_PROPERTIES = (
-    *("name", "state", "firing", "last_fired", "muted_until", "muted_groups", "error"),
+    *("name", "state", "firing", "last_fired", "muted_until", "muted_groups", "error", "warning"),
     *("query", "topic", "above", "window", "absent", "new", "for", "delay", "severity", "labels", "runbook"),
 )
 

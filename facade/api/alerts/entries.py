@@ -11,7 +11,8 @@ def with_rule(old: RuleEntry | None, rule: Rule, version: str, position: str, no
     if old is None or old.rule is None:
         return RuleEntry(name=rule.name, version=version, rule=rule, origin=version, position=position, made_ms=now_ms)
     entry = replace(old, version=version, rule=rule)
-    if rule.watched != old.rule.watched:
+    looks_further_back = bool(rule.by) and rule.absent_ms > old.rule.absent_ms  # so it may watch more groups
+    if rule.watched != old.rule.watched or looks_further_back:
         entry = replace(entry, revision=version, changed_at=position)
     if rule.by != old.rule.by:
         entry = replace(entry, by_changed_ms=now_ms)

@@ -17,6 +17,7 @@ from common.client.object_kinds import RULES
 from common.client.objects import new_version
 from common.errors import ForbiddenError, MissingError, RequestError
 from common.protocol.alert_rules import MOST_RULES, Group, GroupMute, Retirement, Rule, RuleEntry, RuleKind
+from common.protocol.alerts import AlertReport
 from common.protocol.content import MESSAGE_BYTES
 from common.protocol.position import NOW
 from common.protocol.search import NO_SEARCH, Search, staged_of, upgraded_search
@@ -30,11 +31,13 @@ from facade.api.alerts.schema import (
     AlertDestination,
     AlertList,
     AlertRequest,
+    AlertSenders,
     AlertTest,
     Change,
     MuteRequest,
     RetireRequest,
 )
+from facade.api.alerts.senders import Senders, Watch
 from facade.api.alerts.warnings import recent_warning
 from facade.api.read import hints, omissions, table, table_hints
 from facade.api.services import Services
@@ -45,6 +48,7 @@ log = structlog.get_logger()
 
 RULE_BYTES = MESSAGE_BYTES // 2  # limit on a rule; the rest of its message is for its positions
 MOST_MUTES = 10_000  # limit on the muted groups of a rule
+MINIMAL = "return=minimal"  # RFC 7240. A server of 0.4.0 ignores a header, but would refuse a parameter.
 _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
 
 
@@ -76,10 +80,15 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     report = alerts.report(services.client, name)
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
-    found = recent_warning(services.within(rule.topics), rule, request.context.must_end)
-    found = found or _omission(services, request, rule)
-    warning = f"{alert.warning or ''} {found}".strip()
-    alert = replace(alert, retired_groups=retired or msgspec.UNSET, warning=warning or msgspec.UNSET)
+    alert = replace(alert, retired_groups=retired or msgspec.UNSET)
+    if request.get_header("Prefer") != MINIMAL:
+        found = recent_warning(services.within(rule.topics), rule, request.context.must_end)
+        alert = _with_warning(alert, found or _omission(services, request, rule))
+        if rule.kind is RuleKind.ABSENT:
+            senders = _senders(services, request, entry, rule, stored, report=report)
+            stopped = senders.stopped()
+            listed = senders.listed(stopped.last_ms) if stopped.last_ms else msgspec.UNSET
+            alert = _with_warning(replace(alert, stopped=listed), stopped.warning)
     json_body.answer(response, alert)
 
 
@@ -93,8 +102,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     stored = _read(client, timing)
     old = stored.entries.get(name)
     change: Change
-    if old and old.rule and old.rule.query == rule.query and _mean_the_same(old.rule.search, rule.search):
-        rule = replace(rule, search=old.rule.search)  # an upgrade is no change, which would restart the rule
+    rule = _spelled_as_stored(rule, old)
     if old is None or old.rule is None:
         if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
             raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
@@ -113,9 +121,12 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         log.info("alert rule stored", rule=name, change=change, client=request.context.client)
     report = None if change == "created" or dry_run == "true" else alerts.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
-    warning = f"{alert.warning or ''} {_omission(services, request, rule)}".strip()
-    alert = replace(alert, change=change, error=alert.error if report else None, warning=warning or msgspec.UNSET)
-    json_body.answer(response, alert)
+    alert = _with_warning(alert, _omission(services, request, rule))
+    if rule.kind is RuleKind.ABSENT and change != "unchanged":
+        earlier = None if change == "created" else report or alerts.report(client, name)  # also for a dry run
+        stopped = _senders(services, request, entry, rule, stored, report=earlier).stopped()
+        alert = _with_warning(alert, stopped.warning)
+    json_body.answer(response, replace(alert, change=change, error=alert.error if report else None))
 
 
 def delete(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
@@ -158,7 +169,12 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     group = validation.group(body.group, rule)
     retirement = entries.retirement(entry, group, stored.retirements.of(entry).get(group), ids.now_ms())
     retirement = replace(retirement, author=request.context.client, topics=rule.topics)
-    json_body.answer(response, _amend(services, request, retirement, group))
+    alert = _amend(services, request, retirement, group)
+    if alert.hint and rule.kind is RuleKind.ABSENT:
+        stopped = _senders(services, request, entry, rule, stored, report=None).stopped()
+        if group in stopped.last_ms:
+            alert = replace(alert, hint=msgspec.UNSET)  # it does not fire, but it is no typo
+    json_body.answer(response, alert)
     log.info("alert group retired", rule=name, client=request.context.client)
 
 
@@ -174,6 +190,8 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
     if (rule := _rule(services, request, name)).notify:
         validation.check_destinations(rule.notify, services.destinations)
     answer = preview.preview(services.client, rule, request.context.timing, request.context.must_end)
+    if rule.kind is RuleKind.ABSENT:
+        answer = replace(answer, senders=_survey(services, request, rule))
     within, must_end = services.within(rule.topics), request.context.must_end
     if rule.plan:
         question = table.parse({"q": rule.query}, has_topics=services.has_topics)
@@ -184,6 +202,34 @@ def show_preview(services: Services, request: falcon.Request, response: falcon.R
         hint = hints.for_search(within, wanted, must_end, has_matches=answer.matches > 0)
         hint = hint or hints.for_dimensions(within, rule.search, rule.by, must_end)
     json_body.answer(response, replace(answer, hint=hint or _omission(services, request, rule) or msgspec.UNSET))
+
+
+def _survey(services: Services, request: falcon.Request, rule: Rule) -> AlertSenders:
+    """The groups that an absence rule would watch if it were stored now, in place of any rule with its name."""
+    stored = _read(services.client, request.context.timing)
+    old = stored.entries.get(rule.name)
+    if not (old and old.rule and is_within(old.rule.topics, services.client.topics)):
+        old = None
+    entry = entries.with_rule(old, _spelled_as_stored(rule, old), new_version(old), "", ids.now_ms())
+    report = alerts.report(services.client, rule.name) if old else None
+    return _senders(services, request, entry, rule, stored, report=report).survey()
+
+
+def _senders(
+    services: Services,
+    request: falcon.Request,
+    entry: RuleEntry,
+    rule: Rule,
+    stored: _StoredRules,
+    *,
+    report: AlertReport | None,
+) -> Senders:
+    watch = Watch.of(entry, views.state_of(report, rule.name), stored.retirements.of(entry))
+    return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
+
+
+def _with_warning(alert: Alert, warning: str) -> Alert:
+    return replace(alert, warning=f"{alert.warning or ''} {warning}".strip() or msgspec.UNSET)
 
 
 def _omission(services: Services, request: falcon.Request, rule: Rule) -> str:
@@ -198,6 +244,13 @@ def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     rule = validation.rule(name, body, limit, has_topics=services.has_topics)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
+    return rule
+
+
+def _spelled_as_stored(rule: Rule, old: RuleEntry | None) -> Rule:
+    """The rule with the stored search, if its query is the same. An upgrade is no change, which would restart it."""
+    if old and old.rule and old.rule.query == rule.query and _mean_the_same(old.rule.search, rule.search):
+        return replace(rule, search=old.rule.search)
     return rule
 
 

@@ -81,6 +81,33 @@ class AlertRetirement(Struct, frozen=True):
     retired_by: Annotated[str, Meta(description="The token or user that retired it")] | UnsetType = UNSET
 
 
+class AlertSender(Struct, frozen=True, rename={"is_overdue": "overdue"}):
+    """A group of an absence rule."""
+
+    group: GroupValues
+    last_seen: Annotated[str, Meta(description="The time of its last match")]
+    is_overdue: Annotated[bool, Meta(description="That is longer ago than the rule allows")]
+
+
+class AlertSenderList(Struct, frozen=True):
+    """Some groups of an absence rule."""
+
+    count: Annotated[int, Meta(description="The number of all of them")]
+    groups: Annotated[list[AlertSender], Meta(description="Up to 100 of them")]
+
+
+class AlertSenders(Struct, frozen=True, kw_only=True, rename={"since": "from", "is_complete": "complete"}):
+    """The groups that have had a match within the duration of an absence rule, or in the week before."""
+
+    since: Annotated[str, Meta(description="How far back the log was searched")]
+    is_complete: Annotated[bool, Meta(description="False if the search was cut short, so that groups may be missing")]
+    watched: Annotated[AlertSenderList, Meta(description="The rule fires when they are overdue; longest silent first")]
+    stopped: Annotated[
+        AlertSenderList, Meta(description="Overdue before the rule began; not watched until they return")
+    ]
+    unwatched: Annotated[AlertSenderList, Meta(description="Not overdue, but watched only from their next match on")]
+
+
 class AlertDelivery(Struct, frozen=True):
     """A notification at one destination."""
 
@@ -140,7 +167,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     failed: Annotated[int, Meta(description="Its deliveries that were given up")]
     missed: Annotated[str | None, Meta(description="When retention last removed records that it had not read")]
     error: Annotated[str | None, Meta(description="Why it is not evaluated, or why a delivery is pending")]
-    warning: CaveatText | UnsetType = UNSET
+    warning: Annotated[str, Meta(description="What may keep it quiet by mistake, in words")] | UnsetType = UNSET
     skipped: SkippedValues | UnsetType = UNSET
     approximate: Annotated[list[str], Meta(description="The columns that may not be exact")] | UnsetType = UNSET
     unmatched: Annotated[int, Meta(description="The messages that did not fit a stage")] | UnsetType = UNSET
@@ -150,6 +177,7 @@ class Alert(Struct, frozen=True, kw_only=True, rename={"lasting": "for"}):
     history: Annotated[list[AlertNotification], Meta(description="The newest first; only in a GET")] | UnsetType = UNSET
     groups: Annotated[list[AlertGroup], Meta(description="Up to 1,000 that fire; only in a GET")] | UnsetType = UNSET
     retired_groups: Annotated[list[AlertRetirement], Meta(description="Of the last week; in a GET")] | UnsetType = UNSET
+    stopped: Annotated[AlertSenderList, Meta(description="Overdue, but not watched; in a GET")] | UnsetType = UNSET
     hint: Annotated[str, Meta(description="Why a muted or retired group may be mistyped")] | UnsetType = UNSET
     change: Annotated[Change, Meta(description="What a PUT has done")] | UnsetType = UNSET
 
@@ -193,5 +221,6 @@ class AlertPreview(Struct, frozen=True, rename={"since": "from", "until": "to", 
     until: Annotated[str, Meta(description="Its end, which is now")]
     is_approximate: Annotated[bool, Meta(description="`notifications` is an estimate")]
     firings: Annotated[list[AlertFiring], Meta(description="The last 100, the oldest first")]
+    senders: Annotated[AlertSenders, Meta(description="With `absent`: the groups that it watches")] | UnsetType = UNSET
     hint: Hint | UnsetType = UNSET
     warning: CaveatText | UnsetType = UNSET

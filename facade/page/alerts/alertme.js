@@ -16,14 +16,15 @@ async function queryOf({ search, levels }) {
   return withTerm(places.query, levels.length > 1 ? `(${filter})` : filter);
 }
 
-function Form({ view, query, destinations }) {
+function Form({ view, kind, query, destinations }) {
   const [name, setName] = useState(""); // of the saved rule
   const link = useRef(null);
   useLayoutEffect(() => link.current?.focus(), [name]);
   if (name)
     return html`<p role="status">The alert ${name} is on. <a ref=${link} href=${`alerts?name=${name}`}>Show it</a></p>`;
   const notify = destinations.length === 1 ? [destinations[0].name] : [];
-  const initial = { query, topic: view.topic, cooldown: "5m", notify };
+  const condition = kind === "new" ? { new: "30d", query: query || "level>=error" } : { cooldown: "5m", query };
+  const initial = { ...condition, topic: view.topic, notify };
   return html`<${RuleForm} initial=${initial} destinations=${destinations} onSaved=${setName} />`;
 }
 
@@ -35,7 +36,7 @@ async function prepare(view) {
   return { destinations, query: await queryOf(view) };
 }
 
-export function AlertMe({ view }) {
+export function AlertMe({ view, kind }) {
   const [{ destinations, query, error }, setAnswer] = useState({});
   useEffect(() => {
     prepare(view).then(setAnswer, (failure) => setAnswer({ error: failure }));
@@ -44,6 +45,6 @@ export function AlertMe({ view }) {
   if (error) return html`<p class="wrong" role="alert">${error.message}</p>`;
   if (!destinations) return html`<p>Loading …</p>`;
   return destinations.length
-    ? html`<${Form} view=${view} query=${query} destinations=${destinations} />`
+    ? html`<${Form} view=${view} kind=${kind} query=${query} destinations=${destinations} />`
     : html`<${NoDestinations} />`;
 }

@@ -6,13 +6,13 @@ import { moment, number, visible } from "./format.js";
 import { useStoredOutline } from "./outline.js";
 import { usePolled } from "./refresh.js";
 import { RuleForm } from "./ruleform.js";
-import { change, NoDestinations } from "./rules.js";
+import { change, NoDestinations, Pairs, Seen } from "./rules.js";
 import { dimensionTerm, nameTerm, SOURCES, withTerms } from "./search.js";
 import { Account, SignIn } from "./signin.js";
 import { State, useCluster } from "./state.js";
 
 const BADGES = { ok: "up", firing: "down", delivered: "up", pending: "suspect", failed: "down" };
-const CHECK_MS = 300_000; // each check searches an hour of messages
+const CHECK_MS = 300_000; // each check searches the log
 const MUTES = { "1h": "1 hour", "8h": "8 hours", "1d": "1 day", "7d": "7 days" };
 
 /** A link to the search of a rule, or to the group and the time range of one of its notifications. */
@@ -32,15 +32,10 @@ function searchOf({ topic, computed, window }, { text, outline }, { group = {}, 
   return `./?${new URLSearchParams(Object.entries({ q, topic, range, from, to }).filter(([, value]) => value?.length))}`;
 }
 
-function Pairs({ pairs }) {
-  return Object.entries(pairs).map(
-    ([name, value]) => html` <bdi key=${name}>${visible(`${name}=${value ?? "(none)"}`)}</bdi>`,
-  );
-}
-
-function conditionOf({ kind, computed, above, window, every, absent, cooldown, remind, by, topic, notify }) {
+function conditionOf(rule) {
+  const { kind, computed, above, window, every, absent, delay, cooldown, remind, by, topic, notify } = rule;
   const conditions = {
-    any: "Any match",
+    any: rule.new ? `Each kind of message not seen for ${rule.new}` : "Any match",
     above: `More than ${above} ${above === 1 ? "match" : "matches"} in ${window}`,
     absent: `No match for ${absent}`,
     computed: `Each row for a window of ${window}`,
@@ -48,6 +43,8 @@ function conditionOf({ kind, computed, above, window, every, absent, cooldown, r
   const parts = [
     conditions[computed ? "computed" : kind],
     every && `every ${every}`,
+    rule.for && `lasting ${rule.for}`,
+    delay && `records may be ${delay} late`,
     topic?.length && `in the topic ${topic}`,
     by?.length && `by ${by}`,
     cooldown && `at most once in ${cooldown}`,
@@ -65,15 +62,19 @@ function Deliveries({ deliveries }) {
   );
 }
 
-/** The list has only the evaluator's warning. GET /v1/alerts/NAME also searches for values that a rule cannot read. */
-function Warning({ rule }) {
-  const [checked] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
+/** The list has only the evaluator's warning. GET /v1/alerts/NAME also searches for unreadable values and stopped groups. */
+function Warning({ rule, onRetire }) {
+  const [checked, , refresh] = usePolled(`v1/alerts/${rule.name}`, CHECK_MS);
   const warning = rule.warning ?? checked?.warning;
-  return warning ? html`<p class="notice"><bdi>${visible(warning)}</bdi></p>` : null;
+  return html`${warning && html`<p class="notice"><bdi>${visible(warning)}</bdi></p>`}
+    ${checked?.stopped && html`<${Seen} title="Already stopped" ...${checked.stopped} onRetire=${(group) => onRetire(group).then(refresh)} />`}`;
 }
 
+/** A rule with its groups and history. It is asked for often, so the server must not search the log for warnings. */
+const useDetails = (rule) => usePolled(`v1/alerts/${rule.name}`, undefined, { Prefer: "return=minimal" });
+
 function History({ rule }) {
-  const [answer, error] = usePolled(`v1/alerts/${rule.name}`);
+  const [answer, error] = useDetails(rule);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   if (!answer.history?.length)
     return html`<p>${answer.state === "unknown" ? "Unknown while no node evaluates it." : "No notification yet."}</p>`;
@@ -89,7 +90,7 @@ function History({ rule }) {
 
 /** The firing and the muted groups of a rule. `onMute` takes a group, and whether its mute is to end. */
 function Groups({ rule, onMute, onRetire }) {
-  const [answer, error] = usePolled(`v1/alerts/${rule.name}`);
+  const [answer, error] = useDetails(rule);
   if (!answer) return html`<p>${error ? visible(error.message) : "Loading …"}</p>`;
   const named = answer.groups.filter(({ group }) => Object.keys(group).length);
   return html`<p>${number(answer.firing)} firing${named.length < answer.firing && `, ${number(named.length)} listed`}</p>
@@ -175,7 +176,7 @@ function Rule({ rule, destinations, isEvaluated, onChange, onRemoved }) {
     </p>
     <dl>${facts.map(([what, text, isWrong]) => html`<div key=${what}><dt>${what}</dt><dd class=${isWrong ? "wrong" : ""}>${text}</dd></div>`)}</dl>
     ${isEvaluated && rule.error && html`<p class="notice"><bdi>${visible(rule.error)}</bdi></p>`}
-    <${Warning} key=${`${rule.window} ${rule.topic} ${rule.query}`} rule=${rule} />
+    <${Warning} key=${`${conditionOf(rule)} ${rule.query}`} rule=${rule} onRetire=${retire} />
     ${rule.missed && html`<p class="notice">Retention removed records before this rule saw them, last on ${moment(rule.missed)}.</p>`}
     <div class="actions">
       <button type="button" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>History</button>

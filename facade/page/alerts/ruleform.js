@@ -3,24 +3,37 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { html } from "./elements.js";
 import { moment, number, visible } from "./format.js";
 import { loadOutline, useOutline } from "./outline.js";
-import { change } from "./rules.js";
+import { change, Seen } from "./rules.js";
 
 const DAY_MS = 86400000;
 const PREVIEW_MS = 400; // after the last change of the form
 const OUTLINE_MS = 150; // after the last change of the query
 const SEVERITIES = ["critical", "error", "warning", "info"];
-const DEFAULTS = { kind: "any", above: "100", window: "5m", absent: "1h" };
+const DEFAULTS = { kind: "any", above: "100", window: "5m", absent: "1h", new: "30d" };
 // The inputs of each condition: those that are always shown, and those under "More options".
 const KINDS = {
   any: { text: "any message matches", main: ["cooldown", "by"], more: [] },
-  above: { text: "too many messages match", main: ["above", "window", "by", "cooldown"], more: ["every", "remind"] },
-  absent: { text: "no message matches", main: ["absent", "by", "cooldown"], more: ["remind"] },
-  computed: { text: "the table has a row", main: ["window", "every", "cooldown"], more: ["remind"] },
+  new: { text: "a new kind of message occurs", main: ["new", "by"], more: ["cooldown"] },
+  above: {
+    text: "too many messages match",
+    main: ["above", "window", "for", "by", "cooldown"],
+    more: ["every", "delay", "remind"],
+  },
+  absent: { text: "no message matches", main: ["absent", "by", "cooldown"], more: ["delay", "remind"] },
+  computed: { text: "the table has a row", main: ["window", "every", "for", "cooldown"], more: ["delay", "remind"] },
+};
+const SENDERS = {
+  watched: "Watched",
+  stopped: "Already stopped, and not watched until they return",
+  unwatched: "Not watched until their next match",
 };
 const INPUTS = {
   above: ["More than", { type: "number", min: 0, required: true }],
   window: ["In a window of", { placeholder: "5m", required: true }],
   absent: ["For", { placeholder: "26h", required: true }],
+  new: ["Not seen for", { placeholder: "30d", required: true }],
+  for: ["Lasting at least", { placeholder: "fire at once" }],
+  delay: ["Records may be late by", { placeholder: "learned from the log" }],
   by: ["Separately by", { placeholder: "optional, such as host" }],
   cooldown: ["At most once in", { placeholder: "no cooldown" }],
   every: ["Evaluate every", { placeholder: "once a window" }],
@@ -93,13 +106,13 @@ export function RuleForm({ initial, destinations, onSaved }) {
       <legend>Send to</legend>
       ${[...destinations, ...missing].map(({ name, kind }) => html`<label key=${name}><input type="checkbox" checked=${notify.includes(name)} onChange=${() => toggle(name)} /> ${name} (${kind})</label>`)}
     </fieldset>
-    ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : html`<${Preview} rule=${rule} />`}
+    ${mistake ? html`<p class="preview" role="status">No preview: ${visible(mistake.message)}</p>` : html`<${Preview} name=${initial.name ?? "preview"} rule=${rule} />`}
     ${error && html`<p class="wrong" role="alert">${error}</p>`}
     <button>${isNew ? "Create alert" : "Save changes"}</button>
   </form>`;
 }
 
-const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "above", "absent"]);
+const kindsOf = (isComputed) => (isComputed ? ["computed"] : ["any", "new", "above", "absent"]);
 const kindAmong = (kinds, { kind }) => (kinds.includes(kind) ? kind : kinds[0]);
 
 /** The text of each input. */
@@ -108,6 +121,7 @@ function valuesOf(rule) {
   const labels = Object.entries(rule.labels ?? {}).map((pair) => pair.join("="));
   return {
     ...Object.fromEntries(names.map((name) => [name, String(rule[name] ?? DEFAULTS[name] ?? "")])),
+    ...(rule.new && { kind: "new" }), // the server lists it as "any"
     labels: labels.join("\n"),
   };
 }
@@ -148,24 +162,46 @@ function caveatsOf({ warning = "", hint = "" }) {
   return visible(warning.includes(hint) ? warning : `${warning} ${hint}`.trim());
 }
 
-/** Says when a rule would have fired, or what is wrong with it. */
-function Preview({ rule }) {
+/** What an absence rule watches, and what it does not. */
+function Senders({ senders, hasGroups }) {
+  const lists = Object.entries(SENDERS).filter(([key]) => senders[key].count);
+  const [only] = senders.watched.groups;
+  return html`<div class="senders">
+    ${!lists.length && html`<p class="notice">Nothing has matched since ${moment(senders.from, false)}.</p>`}
+    ${
+      hasGroups
+        ? lists.map(([key, title]) => html`<${Seen} key=${key} title=${title} ...${senders[key]} />`)
+        : only &&
+          html`<p class=${only.overdue ? "notice" : ""}>${only.overdue && "Already stopped, so it will fire. "}Last seen ${moment(only.last_seen, false)}.</p>`
+    }
+    ${!senders.complete && html`<p class="notice">The search was cut short, so matches before ${moment(senders.from, false)} are left out.</p>`}
+  </div>`;
+}
+
+/** Says when a rule would have fired, or what is wrong with it. A stored rule with its `name` keeps its groups. */
+function Preview({ name, rule }) {
   const [text, setText] = useState("");
+  const [senders, setSenders] = useState(null);
   useEffect(() => {
     const abort = new AbortController();
     const timer = setTimeout(
       () =>
-        change("POST", "preview/preview", rule, abort.signal).then(
-          (preview) => setText(`${previewText(preview)} ${caveatsOf(preview)}`.trim()),
+        change("POST", `${name}/preview`, rule, abort.signal).then(
+          (preview) => {
+            setText(`${previewText(preview)} ${caveatsOf(preview)}`.trim());
+            setSenders(preview.senders);
+          },
           (error) => abort.signal.aborted || setText(`No preview: ${visible(error.message)}`),
         ),
       PREVIEW_MS,
     );
     setText("Trying it on the last day …");
+    setSenders(null);
     return () => {
       clearTimeout(timer);
       abort.abort();
     };
   }, [JSON.stringify(rule)]);
-  return html`<p class="preview" role="status">${text}</p>`;
+  return html`<p class="preview" role="status">${text}</p>
+    ${senders && html`<${Senders} senders=${senders} hasGroups=${Boolean(rule.by)} />`}`;
 }

@@ -171,20 +171,21 @@ function Live({ feed, onTurn }) {
   return html`<button type="button" class="live ${kind}" title=${title} aria-keyshortcuts="p" onClick=${onTurn}>${text}</button>`;
 }
 
-/** The button and the dialog that make an alert of the view. Each opening starts with an empty form. */
+/** The buttons and the dialog that make an alert of the view. Each opening starts with an empty form. */
 function AlertButton({ view }) {
   const dialog = useRef(null);
   const [form, setForm] = useState(null);
-  async function open() {
+  async function open(kind) {
     dialog.current.showModal();
     setForm(
       await import("./alertme.js").then(
-        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} />`,
+        ({ AlertMe }) => html`<${AlertMe} key=${{}} view=${view} kind=${kind} />`,
         () => html`<p class="wrong">The form cannot be loaded. Reload the page.</p>`,
       ),
     );
   }
-  return html`<button type="button" class="alert-me" onClick=${open}>Alert me</button>
+  return html`<button type="button" class="alert-me" onClick=${() => open("any")}>Alert me</button>
+    <button type="button" class="alert-new" title="Tell me once about each new kind of message in this search" onClick=${() => open("new")}>Alert on new</button>
     <${Dialog} dialog=${dialog} title="Alert me">${form}<//>`;
 }
 

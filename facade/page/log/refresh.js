@@ -46,13 +46,13 @@ export function useAnswer(counts, key, load) {
 }
 
 /** The last response to a repeated request, the error of the last request, and a function that repeats it now. */
-export function usePolled(url, pauseMs = REFRESH_MS) {
+export function usePolled(url, pauseMs = REFRESH_MS, headers = {}) {
   const [state, setState] = useState({});
   const [round, setRound] = useState(0);
   useEffect(() => {
     let [timer, isStopped] = [0, false];
     async function poll() {
-      const next = await jsonOf(url, { cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) }).then(
+      const next = await jsonOf(url, { headers, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) }).then(
         (answer) => ({ answer }),
         (error) => ({ error }),
       );

@@ -12,7 +12,7 @@ from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
 from common.protocol.search import Search, upgraded_search
 from common.protocol.tables import Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
-from common.query import dimensions, masking
+from common.query import dimensions, groups
 from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.parser import parse, parse_table
@@ -131,11 +131,7 @@ class Tables:
 
 
 def normalised(rule: Rule, group: Group) -> Group:
-    """The form in which groups of tables and of Match compare equal: readable patterns, and truncated values."""
-    return tuple(
-        value and (masking.spelled(value) if name == dimensions.PATTERN else value)[: dimensions.characters_of(name)]
-        for name, value in zip(rule.by, group, strict=False)
-    )
+    return groups.normalised(rule.by, group)
 
 
 def _plan(rule: Rule) -> Plan:

@@ -5,6 +5,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
+from common import ids
 from common.security.tokens import Scope, Token, digest_of
 from scripts import tokens
 from scripts.client import Client
@@ -166,6 +167,49 @@ def test_a_firing_rule_is_on_the_main_page_and_editing_keeps_its_other_options(p
     expect(rule.locator("code")).to_have_text(f"{query}.5")
     assert options == {name: value for name, value in client.alert("queue").items() if name in options}
     client.remove_alert("queue")
+
+
+def test_new_kinds_of_errors_are_offered_beside_alert_me(page, alerting):
+    cluster, client, _ = alerting
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster))
+    page.get_by_role("button", name="Alert on new").click()
+    page.get_by_label("Name", exact=True).fill("new-errors")
+    page.get_by_label("Separately by").fill("@service")
+    page.get_by_label("ops (webhook)").check()
+    page.get_by_role("button", name="Create alert").click()
+    page.get_by_role("link", name="Show it").click()
+    rule = page.get_by_role("region", name="new-errors")
+    rule.get_by_role("button", name="Edit").click()
+    rule.get_by_label("Not seen for").fill("7d")
+    rule.get_by_role("button", name="Save changes").click()
+
+    expect(rule).to_contain_text("Each kind of message not seen for 7d, by @service")
+    assert "level>=error" == client.alert("new-errors")["query"]
+    client.remove_alert("new-errors")
+
+
+def test_a_job_that_has_stopped_is_named_in_the_list_and_the_form_until_it_is_retired(page, alerting):
+    cluster, client, _ = alerting
+    stopped = {"msg": "exported", "job": HOST, "time": ids.text_of_ms(ids.now_ms() - 3 * 86_400_000)}
+    target, headers = url(cluster, "/v1/messages?msg_field=msg&time_field=time"), {"Authorization": f"Bearer {ADMIN}"}
+    assert page.request.post(target, data=[stopped], headers=headers).ok
+    client.send("exported", job="daily")
+    client.put_alert("jobs", "exported", notify="ops", absent="26h", delay="10m", by="job")
+    sign_in(page, cluster, ADMIN)
+    page.goto(url(cluster, "/alerts"))
+    rule = page.get_by_role("region", name="jobs")
+    expect(rule.locator(".notice")).to_contain_text("job=<img")
+    rule.get_by_role("button", name="Edit").click()
+    expect(rule.get_by_role("list", name="Watched", exact=True)).to_contain_text("job=daily last seen")
+    expect(rule.get_by_role("list", name="until they return")).to_contain_text("job=<img")
+    assert [] == violations(page)
+    rule.get_by_role("button", name="Save changes").click()
+    rule.get_by_role("button", name="Retire").click()
+
+    expect(rule.locator(".notice")).to_have_count(0)
+    assert "10m" == client.alert("jobs")["delay"]
+    client.remove_alert("jobs")
 
 
 def test_the_preview_and_the_list_warn_about_values_that_a_rule_skips(page, alerting):

@@ -7,7 +7,9 @@ import pytest
 from click.testing import CliRunner
 from structlog.testing import capture_logs
 
+from common import ids
 from common.protocol.alerts import Delivery
+from common.protocol.content import Message
 from scripts import cli
 from scripts.client import Client
 from tests.support.alert_api import DESTINATIONS, ScriptedEvaluator
@@ -22,6 +24,9 @@ def facade():
     """The URL of a facade, and its evaluator, which knows the rule `a`."""
     system = MemorySystem()
     system.store_message("disk full")
+    jobs = {"daily": 1, "dead": 72}  # with the hours since their last run
+    for job, hours in jobs.items():
+        system.store([Message(ids.first_id(ids.now_ms() - hours * 3_600_000), "finished", json.dumps({"job": job}))])
     evaluator = ScriptedEvaluator(system, "a")
     with serving_http(system.http(destinations=DESTINATIONS).app, scheduler=system.scheduler) as server:
         yield f"http://{server.address}", evaluator
@@ -102,6 +107,16 @@ def test_add_warns_of_a_query_that_looks_mistyped(run, query, hint):
     code, _, error = run("add", "a", query, "--notify", "ops")
 
     assert (0, bool(hint), True) == (code, error.startswith("hint: "), hint in error)
+
+
+@pytest.mark.usefixtures("client")
+def test_add_names_the_jobs_that_an_absence_watches_and_those_that_have_stopped(run):
+    printed = run("add", "a", "finished", "--absent", "26h", "--by", "job", "--notify", "ops")[1]
+
+    assert "watched: 1\n  job=daily  last seen" in printed
+    assert "until they return: 1\n  job=dead  last seen" in printed
+    assert "not watched: 1\n  job=dead  last seen" in run("show", "a")[1]
+    assert "already stopped" in run("add", "b", "job=dead", "--absent", "26h", "--notify", "ops")[1]
 
 
 def test_the_query_of_a_rule_may_begin_with_a_minus(run, client):

@@ -16,7 +16,7 @@ from common.protocol.notifications import Notification, Occasion
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from common.telemetry.metrics import Timing
-from facade.api.alerts import handlers, preview
+from facade.api.alerts import handlers, preview, senders
 from facade.auth.access import Access
 from facade.client import objects
 from scripts import tokens
@@ -428,6 +428,83 @@ def test_simultaneous_mutes_of_groups_all_count(api, monkeypatch):
         api("PUT", "/a", RULE | {"by": "host", "cooldown": "1m"})
 
     assert 3 == len(api("GET", "/a").json["muted_groups"])
+
+
+def beat(api, **hours_ago):
+    """Store a match for each host."""
+    times_ms = {host: ids.now_ms() - round(hours * HOUR_MS) for host, hours in hours_ago.items()}
+    api.system.store([Message(ids.first_id(at), "alive", json.dumps({"host": host})) for host, at in times_ms.items()])
+
+
+def hosts_in(listed):
+    return [sender["group"]["host"] for sender in listed["groups"]]
+
+
+ABSENCE = {"query": "alive", "notify": "ops", "absent": "26h", "by": "host"}
+
+
+def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(api, monkeypatch):
+    beat(api, well=1, slow=25, dead=72, last_week=190, forgotten=200)
+
+    def survey(**members):
+        return api("POST", "/a/preview", ABSENCE | members).json["senders"]
+
+    daily, weekly = survey(), survey(absent="7d")
+    assert daily["complete"]
+    assert (["slow", "well"], ["dead", "last_week"]) == (hosts_in(daily["watched"]), hosts_in(daily["stopped"]))
+    assert (["dead"], ["last_week", "forgotten"]) == (hosts_in(weekly["unwatched"]), hosts_in(weekly["stopped"]))
+    assert 0 == survey(topic="audit")["stopped"]["count"]
+
+    monkeypatch.setattr(senders, "LISTED_GROUPS", 1)
+    monkeypatch.setattr(senders, "MOST_ROWS", 2)
+    cut_short = survey()
+    assert not cut_short["complete"]
+    assert (2, ["slow"]) == (cut_short["watched"]["count"], hosts_in(cut_short["watched"]))
+
+
+def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(api, monkeypatch):
+    beat(api, well=1, returning=50, gone=60, dead=72)
+    assert "host=dead (last seen " in api("PUT", "/a", ABSENCE).json["warning"]
+    api.evaluator.rules = [RuleReport(name="a")]
+
+    beat(api, returning=0)
+    assert "hint" not in api("POST", "/a/retire", {"group": {"host": "gone"}}).json
+    later_ms = ids.now_ms() + 30 * 24 * HOUR_MS
+    monkeypatch.setattr(ids, "now_ms", lambda: later_ms)
+
+    shown = api("GET", "/a").json
+    assert ["dead"] == hosts_in(shown["stopped"])
+    assert "host=dead" in shown["warning"]
+    minimal = {"Authorization": "Bearer root", "Prefer": "return=minimal"}
+    assert "warning" not in api.http.simulate_get("/v1/alerts/a", headers=minimal).json
+
+
+def test_a_group_that_fires_stays_watched_when_its_rule_changes(api):
+    beat(api, dead=72)
+    api("PUT", "/a", ABSENCE)
+    api.evaluator.rules = [RuleReport(name="a", firing=1, groups=(FiringGroup(group=("dead",)),))]
+    changed = ABSENCE | {"query": "alive OR well"}
+
+    assert ["dead"] == hosts_in(api("POST", "/a/preview", changed).json["senders"]["watched"])
+    assert "warning" not in api("PUT", "/a", changed).json
+
+
+def test_a_longer_absence_looks_for_groups_again(api):
+    api("PUT", "/a", ABSENCE | {"absent": "5m"})
+    api("PUT", "/a", ABSENCE)
+
+    assert api.entries()["a"].revision
+
+
+@pytest.mark.parametrize(("hours_ago", "warning"), [(1, ""), (72, "Already overdue"), (999, "Nothing has matched")])
+def test_a_new_absence_without_groups_warns_if_its_job_has_stopped(api, hours_ago, warning):
+    beat(api, job=hours_ago)
+    api("PUT", "/a", ABSENCE | {"by": None})
+
+    shown = api("GET", "/a").json.get("warning", "")
+
+    assert shown.startswith(warning)
+    assert bool(shown) == bool(warning)
 
 
 def test_a_retirement_is_listed_for_a_week(api, monkeypatch):

@@ -1,0 +1,13 @@
+"""The one spelling of a group of an alert rule, whichever request has found it."""
+
+from collections.abc import Iterable
+
+from common.query import dimensions, masking
+
+
+def normalised(by: Iterable[str], values: Iterable[str | None]) -> tuple[str | None, ...]:
+    """The form in which groups of tables and of Match compare equal: readable patterns, and truncated values."""
+    return tuple(
+        value and (masking.spelled(value) if name == dimensions.PATTERN else value)[: dimensions.characters_of(name)]
+        for name, value in zip(by, values, strict=False)
+    )
