@@ -9,6 +9,10 @@ from msgspec.structs import replace
 from common.protocol.alert_rules import Group, RuleKind
 from common.topics import Topics
 
+# The names of the `values` of a new kind of message: its pattern for people, the exact one for `@pattern=`, and the
+# root cause in the stack trace of its example.
+PATTERN, TEMPLATE, CAUSE = "pattern", "template", "cause"
+FLOOD_KINDS = 5  # more new kinds at once are one summary, at every destination
 LINES = 5  # limit on the messages that a notification shows
 RESTORE_MARKER = "restored"  # a file in the data folder, from a restore until its notices are queued
 
@@ -55,6 +59,8 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
         values: the computed columns of its row, each with its name.
         text_sources: for each of these columns that quotes a message, the id of that message.
         is_over: it fires for a burst or a silence that has already ended.
+        new_kinds: the number of new kinds of messages that it reports. Its `kind` is then ANY, because it is an event
+            like a match, and because release 0.4.0 can read and send that.
         made_ms: when it was made, by the clock. It is only shown, and orders nothing.
     """
 
@@ -73,6 +79,12 @@ class Notification(Struct, frozen=True, kw_only=True, omit_defaults=True):
     values: Values = ()
     text_sources: TextSources = ()
     is_over: bool = False
+    new_kinds: int = 0
+
+    @property
+    def shown_kind(self) -> RuleKind:
+        """The condition of its rule, as receivers are told."""
+        return RuleKind.NEW if self.new_kinds else self.kind
 
     def without_texts(self, erased: Container[str]) -> "Notification":
         values, text_sources = drop_texts(self.values, self.text_sources, erased)

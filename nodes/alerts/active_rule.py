@@ -123,6 +123,7 @@ class ActiveRule:
         if result.error:
             self.retry_s = self.fail()
             return
+        self.condition.observed_ms = now_ms
         self.condition.observe(result.tallies)
         self.position, self.also = result.next, ()
         self.has_new_matches |= bool(result.tallies)

@@ -38,21 +38,36 @@ def names_trouble(text: str) -> bool:
     return bool(_TROUBLE.search(text))
 
 
-def merged(forms: Iterable[str], paced: Paced = iter) -> Iterator[tuple[str, list[str]]]:
-    """Templates, each with all of some different forms that fit it. Their order does not change the result."""
+def adds_trouble(form: str, template: str) -> bool:
+    """True if a form has a word such as "failed" where its template varies."""
+    return any(map(names_trouble, set(split(form)) - set(split(template))))
+
+
+def punctuation(form: str) -> str:
+    """A form without its words. Only forms with the same punctuation are merged."""
+    return "w".join(split(form)[::2])
+
+
+def merged(
+    forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES
+) -> Iterator[tuple[str, list[str]]]:
+    """Templates, each with all of some different forms that fit it. Their order does not change the result.
+
+    A place counts as variable if it has at least `fewest` different words.
+    """
     by_punctuation = defaultdict(list)
     for form in paced(forms):
-        by_punctuation["w".join(split(form)[::2])].append(form)
+        by_punctuation[punctuation(form)].append(form)
     for similar in paced(by_punctuation.values()):
         words = {form: split(form)[1::2] for form in paced(similar)}
         pending = [(similar, list(range(len(words[similar[0]]))))]
         while pending:
             group, places = pending.pop()
-            if len(group) < FEWEST_VALUES:
+            if len(group) < fewest:
                 yield from ((form, [form]) for form in group)
                 continue
             columns = ((place, {words[form][place] for form in group}) for place in paced(places))
-            varying = {place: (len(seen), _is_variable(seen)) for place, seen in columns if len(seen) > 1}
+            varying = {place: (len(seen), _is_variable(seen, fewest)) for place, seen in columns if len(seen) > 1}
             fixed = sum(word != VALUE for place, word in enumerate(words[group[0]]) if place not in varying)
             if all(is_variable for _, is_variable in varying.values()) and fixed >= FIXED_SHARE * (
                 fixed + len(varying)
@@ -68,8 +83,8 @@ def merged(forms: Iterable[str], paced: Paced = iter) -> Iterator[tuple[str, lis
             pending += [(part, list(varying)) for part in parts.values()]
 
 
-def _is_variable(words: set[str]) -> bool:
-    if len(words) < FEWEST_VALUES:
+def _is_variable(words: set[str], fewest: int) -> bool:
+    if len(words) < fewest:
         return False
     return len(words) > 1_000 or sum(map(names_trouble, words)) <= TROUBLE_SHARE * len(words)  # noqa: PLR2004
 
@@ -90,8 +105,7 @@ def new_among(
         is_trouble = level >= LEVELS.index(WARN) or names_trouble(template)
         # Words that occurred only once show that further ones are to be expected.
         is_open = len(old) >= OPEN_VALUES and (not is_trouble or any(seen.messages == 1 for seen in old))
-        fixed = set(split(template))
         for form in paced(form for form in members if form not in earlier):
             is_usual = recent[form].level <= level and recent[form].messages <= USUAL_GROWTH * most
-            if not (is_open and is_usual) or any(map(names_trouble, set(split(form)) - fixed)):
+            if not (is_open and is_usual) or adds_trouble(form, template):
                 yield form, [form]

@@ -24,7 +24,7 @@ from common.query.stages.base import RowStage, Stage, TableStage
 from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 from common.telemetry.metrics import Timing
-from facade.api.alerts import firings
+from facade.api.alerts import firings, new_kinds
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing, StepMatches
 from facade.api.alerts.schema import AlertFiring, AlertPreview
@@ -45,13 +45,14 @@ class _Replay(NamedTuple):
     from_ms: int
     groups: dict[Group, Iterator[Firing]]
     matches: int
+    warning: str = ""
 
 
 def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> AlertPreview:
     """Apply the rule's condition to the last day; raises ServiceError and TableLimitError."""
     step_ms, to_ms = rule.step_ms or _step_ms(rule), ids.now_ms() + 1
     from_ms = (to_ms - DAY_MS) // step_ms * step_ms
-    replay_rule = _replay_table if rule.plan else _replay_counts
+    replay_rule = _replay_table if rule.plan else _replay_kinds if rule.new_ms else _replay_counts
     tables = _Tables(client, rule, timing, must_end, limit_s=PREVIEW_S, most_rows=MOST_ROWS)
     replay = replay_rule(tables, rule, from_ms, to_ms)
     fired = [
@@ -70,10 +71,10 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
         )
         for group, firing in reversed(latest)
     ]
-    is_estimate = bool(fired) and (rule.kind is RuleKind.ANY or rule.cooldown_ms > 0)
+    is_estimate = bool(fired) and (rule.kind in (RuleKind.ANY, RuleKind.NEW) or rule.cooldown_ms > 0)
     since, until = ids.text_of_ms(replay.from_ms), ids.text_of_ms(to_ms)
-    is_approximate = is_estimate or replay.from_ms > from_ms
-    warning = " ".join(tables.caveats.sentences()) or UNSET
+    is_approximate = is_estimate or replay.from_ms > from_ms or bool(replay.warning)
+    warning = " ".join([*tables.caveats.sentences(), replay.warning]).strip() or UNSET
     return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning)
 
 
@@ -120,6 +121,11 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
             case _:
                 fired[group] = firings.of_matches(steps)
     return _Replay(from_ms, fired, matches)
+
+
+def _replay_kinds(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    fired, matches, warning = new_kinds.replay(tables, rule, from_ms, to_ms)
+    return _Replay(from_ms, {group: iter(of_group) for group, of_group in fired.items()}, matches, warning)
 
 
 def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:

@@ -181,6 +181,8 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
             raise RequestError(f"new reports each kind once, when it arrives; write it without {member}, {example}")
     if "@pattern" in names(body.by):
         raise RequestError(f"new already tells the kinds of messages apart; leave @pattern out of by, {example}")
+    if len(names(body.by)) >= dimensions.DIMENSIONS:  # the kind is the last dimension
+        raise RequestError(f"with new, by takes up to {dimensions.DIMENSIONS - 1} names, {example}")
 
 
 def _every_ms(given: str | float | None, window_ms: int) -> int:

@@ -4,6 +4,7 @@ from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.notifier import closing_notifications
 from nodes.alerts.conditions.state import ConditionState, GroupState, digest, sources
 from nodes.alerts.conditions.threshold import Threshold
@@ -13,6 +14,7 @@ __all__ = ["Condition", "ConditionState", "condition_id", "condition_of", "sourc
 
 _CLASSES: dict[RuleKind, type[Condition]] = {
     RuleKind.ANY: AnyMatch,
+    RuleKind.NEW: NewKinds,
     RuleKind.ABOVE: Threshold,
     RuleKind.ABSENT: Absence,
     RuleKind.COMPUTED: Windows,

@@ -22,6 +22,7 @@ class Condition(abc.ABC):
         state: all that is stored, except for `groups`.
         warning: why it does not cover all groups.
         caveats: of the last table that had messages.
+        observed_ms: the evaluator's time at the last call of `observe`.
         must_store: it has learnt something that a successor could not learn from the log.
     """
 
@@ -32,6 +33,7 @@ class Condition(abc.ABC):
         self.retirements: Mapping[Group, Retirement] = {}
         self.warning = ""
         self.caveats = Caveats()
+        self.observed_ms = start_ms
         self.must_store = False
 
     @abc.abstractmethod

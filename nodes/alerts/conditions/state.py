@@ -97,6 +97,21 @@ class StoredWindows(Struct, omit_defaults=True):
     stale: list[Span] = []
 
 
+class StoredKinds(Struct, omit_defaults=True):
+    """What a rule for new kinds of messages knows beyond the log. It has no texts.
+
+    Attributes:
+        last_ms: by the digest of a group and a form, the time of its latest message.
+        is_complete: `last_ms` has all forms that the rule knew at its position.
+        unnamed, unnamed_kinds: the matches of the new kinds that the next summary only counts, and their number.
+    """
+
+    last_ms: dict[str, int] = {}
+    is_complete: bool = False
+    unnamed: MatchRange | None = None
+    unnamed_kinds: int = 0
+
+
 class ConditionState(Struct, omit_defaults=True):
     """What the evaluator stores of a rule beside its position.
 
@@ -108,7 +123,8 @@ class ConditionState(Struct, omit_defaults=True):
         is_edited: the rule is new or changed, and the log has yet to tell which groups it covers.
         has_dropped: receivers have yet to be told which groups that change has dropped.
         retirements: the times of those that were applied, by version. None is later than the evaluator's clock.
-        closing: the news of groups that were dropped, until they are queued.
+        closing: the news of groups that were dropped, and the new kinds of messages, until they are queued.
+        kinds: only for a rule that reports new kinds.
     """
 
     kind: RuleKind = RuleKind.ANY
@@ -124,6 +140,7 @@ class ConditionState(Struct, omit_defaults=True):
     has_dropped: bool = False
     retirements: dict[str, int] = {}
     closing: list[Notification] = []
+    kinds: StoredKinds | None = None
 
     def __post_init__(self) -> None:
         for group in self.groups:  # release 0.3.0 has only `count`; for an absence, the matches that ended it
@@ -139,7 +156,9 @@ class ConditionState(Struct, omit_defaults=True):
     @property
     def has_reported_all(self) -> bool:
         """True if the matches that it has observed are all in notifications, and have no further effect."""
-        return self.kind is RuleKind.ANY and not self.closing and not any(group.has_news for group in self.groups)
+        if self.kind is not RuleKind.ANY or self.kinds:
+            return False
+        return not self.closing and not any(group.has_news for group in self.groups)
 
 
 def sources(holders: Iterable[GroupState | Notification]) -> Iterator[tuple[Group, str]]:

@@ -8,6 +8,7 @@ from common import ids
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
 from common.protocol.alert_rules import Group, Rule
+from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
 from common.protocol.search import Search, upgraded_search
@@ -17,6 +18,7 @@ from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.parser import parse, parse_table
 from common.query.plan import Plan
+from common.query.reducers.known_kinds import FormRow, forms_plan
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
@@ -48,6 +50,7 @@ class Tables:
         self._rest_s = rest_s
         self._running = asyncio.Semaphore(CONCURRENT_TABLES)
         self._resting = asyncio.Lock()
+        self._learning = asyncio.Lock()
         self._worked_s = 0.0  # since the last rest
         self._had_rows: set[str] = set()  # the rules whose last table had rows
 
@@ -77,6 +80,19 @@ class Tables:
         after, before = ids.previous(ids.first_id(span[0])), ids.first_id(span[1])
         request = Read(after=after, before=before, limit=LINES, search=search, topics=rule.topics)
         return tuple(message.id for message in (await self._client.ask(request, Page)).entries)
+
+    async def forms(self, rule: Rule, span: Span, limit: int) -> list[FormRow]:
+        """Up to `limit` forms of the matches in their groups."""
+        async with self._learning:  # a long history takes many tables, so it leaves room for those of other rules
+            answer = await self._table(rule, span, Plan((*forms_plan(rule.by).stages, Limit(limit))))
+        return [*map(FormRow.of, answer.rows())]
+
+    async def first_message(self, rule: Rule, message_ids: Sequence[str]) -> Message | None:
+        """The first of some messages that has not been removed."""
+        for message_id in message_ids:
+            if messages := await self._client.messages([message_id], rule.topics):
+                return messages[0]
+        return None
 
     async def has_message(self, rule: Rule, message_id: str) -> bool:
         return bool(await self._client.messages([message_id], rule.topics))

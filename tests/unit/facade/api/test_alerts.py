@@ -294,6 +294,17 @@ def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     assert {} == api.entries()
 
 
+def test_the_preview_lists_the_kinds_that_were_new_in_the_last_day(api):
+    texts = {80: "lost 1", 40: "slow 1", 5: "slow 2", 4: "lost 2", 3: "lost 3"}  # by their age in hours
+    api.system.store([Message(ids.first_id(ids.now_ms() - age * HOUR_MS), text) for age, text in texts.items()])
+
+    answer = api("POST", "/a/preview", {"query": "lost OR slow", "new": "2d"}).json
+
+    assert 3 == answer["matches"]
+    assert [{"pattern": "lost <*>"}] == [firing["values"] for firing in answer["firings"]]
+    assert "by takes up to 3" in api("POST", "/a/preview", {"query": "x", "new": "2d", "by": "a,b,c,d"}).text
+
+
 def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api):
     """Computed and extracted dimensions need no field, and a hint about the query comes first."""
     api.system.store([Message(ids.first_id(ids.now_ms() - MINUTE_MS), "took 5ms", '{"host":"a"}')])

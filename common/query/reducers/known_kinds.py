@@ -1,0 +1,182 @@
+"""Remembers when each form of message last occurred in each group, and tells which kinds are new. Pure.
+
+A kind is a template of `templates.merged`, as in the Patterns view. It is new if none of its forms has occurred within
+the duration before it. So "user eve left" is not new after "user <*> left" has occurred with other names.
+"""
+
+import heapq
+import itertools
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from common.query import dimensions, masking
+from common.query.expressions import Aggregate, Dimension, Value
+from common.query.plan import Plan
+from common.query.reducers import templates
+from common.query.schema import TIME, Cell
+from common.query.stages.math import Math
+from common.query.stages.stats import Stats
+
+MOST_FORMS = 20_000  # limit on the forms that are remembered
+KEPT_SHARE = 0.9  # of them stay when the limit is reached, the most recent ones
+COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are merged at once, which bounds the time
+TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
+THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
+RESEMBLING_FORMS = 2  # reports of nearly the same text after which a third one is no news
+
+_Group = tuple[str | None, ...]
+
+
+class GroupForm(NamedTuple):
+    """A form (`common.query.masking`) in one group."""
+
+    group: _Group
+    form: str
+
+    @property
+    def family(self) -> tuple[_Group, str]:
+        """Only the forms of one family can be of the same kind."""
+        return self.group, templates.punctuation(self.form)
+
+
+class Kind(NamedTuple):
+    """A template with some of its forms, the earliest first."""
+
+    template: str
+    forms: list[GroupForm]
+
+    @property
+    def group(self) -> _Group:
+        return self.forms[0].group
+
+
+class FormRow(NamedTuple):
+    """A row of `forms_plan`: the number of messages with a form in a group, and the bounds of their times."""
+
+    key: GroupForm
+    messages: int
+    first_ms: int
+    last_ms: int
+
+    @classmethod
+    def of(cls, cells: Sequence[Cell]) -> "FormRow":
+        *values, form, messages, first_ms, last_ms = cells
+        group = tuple(None if value is None else str(value) for value in values)
+        key = GroupForm(group, masking.parsed(str(form or "")))  # a table spells it as a query does
+        return cls(key, int(messages or 0), int(first_ms or 0), int(last_ms or 0))
+
+
+def forms_plan(by: Sequence[str]) -> Plan:
+    """The table of the forms in each group."""
+    named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate((*by, dimensions.PATTERN)))
+    columns = Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))
+    as_numbers = Math("first", Value("first")), Math("last", Value("last"))
+    return Plan((Stats(columns, named), *as_numbers))
+
+
+class KnownKinds:
+    """The forms that have occurred.
+
+    Attributes:
+        last_ms: the time of the latest message of each form.
+        lost_ms: the latest of these times that it has dropped for lack of room; 0 if there was room for all.
+    """
+
+    def __init__(self, duration_ms: int) -> None:
+        self.last_ms: dict[GroupForm, int] = {}
+        self.lost_ms = 0
+        self._duration_ms = duration_ms
+        self._families: dict[tuple[_Group, str], dict[GroupForm, None]] = {}  # in the order of their addition
+        self._added: dict[tuple[_Group, str], int] = {}  # to each family, since it was thinned
+
+    def has(self, key: GroupForm, time_ms: int) -> bool:
+        """True if a form has occurred within the duration before a time, or after that time."""
+        return key in self.last_ms and self.last_ms[key] > time_ms - self._duration_ms
+
+    def add(self, key: GroupForm, time_ms: int) -> None:
+        """Note an occurrence."""
+        if key in self.last_ms:
+            self.last_ms[key] = max(self.last_ms[key], time_ms)
+            return
+        family = key.family
+        self.last_ms[key] = time_ms
+        self._families.setdefault(family, {})[key] = None
+        self._added[family] = self._added.get(family, 0) + 1
+        if self._added[family] >= THINNING_FORMS:
+            self._added[family] = 0
+            self._thin([*itertools.islice(reversed(self._families[family]), COMPARED_FORMS)])
+        if len(self.last_ms) > MOST_FORMS:
+            excess = len(self.last_ms) - int(KEPT_SHARE * MOST_FORMS)
+            oldest = heapq.nsmallest(excess, self.last_ms, key=self.last_ms.__getitem__)
+            self.lost_ms = max(self.lost_ms, self.last_ms[oldest[-1]])
+            self._drop(oldest)
+
+    def expire(self, before_ms: int) -> None:
+        """Drop the forms that have not occurred since a time."""
+        self._drop([key for key, last_ms in self.last_ms.items() if last_ms < before_ms])
+
+    def new_kinds(self, first_ms: Mapping[GroupForm, int], reported: Iterable[GroupForm] = ()) -> list[Kind]:
+        """The new kinds among some forms, the earliest first.
+
+        Args:
+            first_ms: the time at which each form has occurred now.
+            reported: the forms of the kinds that people were told of a short while ago.
+        """
+        unseen, told = defaultdict(list), defaultdict(list)
+        for key, time_ms in first_ms.items():
+            if not self.has(key, time_ms):
+                unseen[key.family].append(key)
+        for key in reported:
+            told[key.family].append(key)
+        kinds = []
+        for family, keys in unseen.items():
+            known = heapq.nlargest(COMPARED_FORMS, self._families.get(family, ()), key=self.last_ms.__getitem__)
+            for template, members in _merged({*keys, *known}):
+                for kind in self._new_of(template, members, first_ms):
+                    lately = [key for key in told[family] if self.has(key, first_ms[kind.forms[0]])]
+                    if not _is_further_variant(kind, lately):
+                        kinds.append(kind)
+        return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
+
+    def _new_of(self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]) -> Iterator[Kind]:
+        """The template, if it is new. Otherwise, those of its unseen forms that name another trouble."""
+        unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
+        if not unseen:
+            return
+        unseen.sort(key=lambda key: (first_ms[key], key.form))
+        if any(self.has(key, first_ms[unseen[0]]) for key in members):
+            yield from (Kind(key.form, [key]) for key in unseen if templates.adds_trouble(key.form, template))
+        else:
+            yield Kind(template, unseen)
+
+    def _thin(self, keys: Iterable[GroupForm]) -> None:
+        for template, members in _merged(keys):
+            plain = [key for key in members if not templates.adds_trouble(key.form, template)]
+            plain.sort(key=self.last_ms.__getitem__, reverse=True)
+            self._drop(plain[TEMPLATE_FORMS:])
+
+    def _drop(self, keys: Iterable[GroupForm]) -> None:
+        for key in keys:
+            family = key.family
+            del self.last_ms[key], self._families[family][key]
+            if not self._families[family]:
+                del self._families[family], self._added[family]
+
+
+def _merged(keys: Iterable[GroupForm], fewest: int = templates.FEWEST_VALUES) -> Iterator[tuple[str, list[GroupForm]]]:
+    """`templates.merged` for the forms of one group."""
+    by_form = {key.form: key for key in keys}
+    for template, forms in templates.merged(by_form, fewest=fewest):
+        yield template, [by_form[form] for form in forms]
+
+
+def _is_further_variant(kind: Kind, reported: Sequence[GroupForm]) -> bool:
+    """True for the third name in a text that was just reported twice. Patterns are merged only from the fourth on."""
+    if len(kind.forms) > 1 or len(reported) < RESEMBLING_FORMS:
+        return False
+    (key,) = kind.forms
+    for template, members in _merged({key, *reported}, RESEMBLING_FORMS + 1):
+        if key in members:
+            return len(members) > 1 and not templates.adds_trouble(key.form, template)
+    return False

@@ -1,0 +1,29 @@
+"""What notifications say about new kinds of messages, and when they go as one summary. Pure."""
+
+from common.protocol.alert_rules import Rule
+from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN, Notification
+
+SUMMARY_NOTIFICATIONS = 1_000  # limit on those in one summary; further ones that wait are gathered
+
+
+def flood_of(rule: Rule) -> int:
+    """The most new kinds that go one by one. Those that a cooldown has held back are promised to come together."""
+    return 1 if rule.cooldown_ms else FLOOD_KINDS
+
+
+def event(notification: Notification) -> str:
+    """What has happened, for a title."""
+    kinds = notification.new_kinds
+    return "new kind of message" if kinds == 1 else f"{kinds:,} new kinds of messages"
+
+
+def text_of(notification: Notification, name: str) -> str:
+    """One of its values; "" if it has none, as after an erasure."""
+    return str(dict(notification.values).get(name) or "")
+
+
+def entry(notification: Notification) -> str:
+    """The kind in a summary: its pattern, and its cause unless the pattern ends with that; "" if it is not named."""
+    pattern, cause = text_of(notification, PATTERN), text_of(notification, CAUSE)
+    error_type = cause.partition(":")[0]
+    return pattern if error_type in pattern else f"{pattern} (cause: {cause})"

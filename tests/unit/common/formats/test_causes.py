@@ -1,0 +1,46 @@
+"""The root causes of stack traces."""
+
+import json
+
+import pytest
+
+from common.formats.causes import cause_of
+
+PYTHON = """Request failed
+Traceback (most recent call last):
+  File "db.py", line 3, in connect
+    sock.connect(address)
+ConnectionRefusedError: [Errno 111] refused
+
+The above exception was the direct cause of the following exception:
+
+Traceback (most recent call last):
+  File "app.py", line 9, in get
+RuntimeError: no database"""
+JAVA = """Charge failed
+java.lang.IllegalStateException: no
+\tat a.B.c(B.java:1)
+Caused by: a.DaoException: query
+\tat a.B.d(B.java:2)
+Caused by: java.io.IOException: Broken pipe
+\tat a.B.e(B.java:3)
+\tSuppressed: a.CloseException
+\tCaused by: a.Other"""
+
+
+@pytest.mark.parametrize(
+    ("text", "fields", "expected"),
+    [
+        (PYTHON, {}, "ConnectionRefusedError: [Errno 111] refused"),
+        (JAVA, {}, "java.io.IOException: Broken pipe"),
+        (json.dumps({"log": JAVA}), {}, "java.io.IOException: Broken pipe"),
+        ("failed", {"stack_trace": JAVA}, "java.io.IOException: Broken pipe"),
+        ("failed\nTypeError: x is undefined\n    at f (a.js:1:2)", {}, "TypeError: x is undefined"),
+        ("Error: a\n    at f (a.js:1:2) {\n  [cause]: Error: b\n      at g (b.js:1:2)\n}", {}, "Error: b"),
+        ("A.Error: a ---> B.Error: b ---> C.Error: c\n   at D.E()", {}, "C.Error: c"),
+        ("panic: nil map\n\ngoroutine 1 [running]:\nmain.f()", {}, "panic: nil map"),
+        ("two\nlines", {"stack": 3}, ""),
+    ],
+)
+def test_the_cause_is_the_error_from_which_the_others_followed(text, fields, expected):
+    assert expected == cause_of(text, fields)

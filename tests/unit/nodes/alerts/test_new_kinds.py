@@ -1,0 +1,192 @@
+"""Rules that report each new kind of message once."""
+
+import itertools
+import json
+from asyncio import sleep
+
+import pytest
+
+from common.protocol.content import Message
+from nodes.alerts.conditions import new_kinds
+from tests.support.alert_world import HOSTS, AlertWorld, new_id, now_ms
+from tests.support.virtual_time import in_virtual_time
+
+HOUR_MS, DAY_MS = 3_600_000, 86_400_000
+NAMES = ["ann", "bob", "cyd", "dan", "eve", "gus", "hal"]
+WORDS = ["".join(letters) for letters in itertools.product("ghkmnprstvw", repeat=4)]
+TRACE = "Charge failed\njava.lang.IllegalStateException: no\n\tat a.B.c(B.java:1)\nCaused by: java.io.IOException: Pipe"
+
+
+def told(world):
+    """The patterns that have arrived, also repeated ones."""
+    return [dict(content.notification.values).get("pattern") for content in world.receivers.received["ops"]]
+
+
+def post_all(world, texts, age_ms=0):
+    world.logs["c"].append([Message(new_id(now_ms() - age_ms), text) for text in texts])
+
+
+def unrelated(count):
+    """Texts of as many kinds."""
+    return [f"boom {word} {word}s" for word in WORDS[:count]]
+
+
+async def restart(world):
+    for host in HOSTS:
+        world.kill(host)
+    for host in HOSTS:
+        world.start(host)
+    await sleep(10)
+
+
+@in_virtual_time
+async def test_a_kind_is_reported_once_for_each_group_unless_it_occurred_within_the_duration():
+    async with AlertWorld() as world:
+        world.post("boom in job 1", time_ms=now_ms() - 2 * DAY_MS, service="shop")
+        world.post("boom long ago", time_ms=now_ms() - 4 * DAY_MS, service="shop")
+        world.define("r", "boom OR charge", new="3d", by="@service")
+        for _ in range(2):
+            for text in ("boom in job 22", "boom long ago", TRACE):
+                world.post(text, count=3, service="shop")
+            world.post("boom in job 3", service="mail")
+            await sleep(6)
+
+        reported = [content.notification for content in world.receivers.received["ops"]]
+        by_pattern = {dict(notification.values)["pattern"][:13]: notification for notification in reported}
+        assert len(reported) == 3
+        assert ("mail",) == by_pattern["boom in job <"].group
+        assert 3 == by_pattern["boom long ago"].count
+        assert "java.io.IOException: Pipe" == dict(by_pattern["Charge failed"].values)["cause"]
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_kind_is_new_again_after_it_was_away_whatever_its_clock_says():
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="8s")
+        for pause_s in (6, 6, 10, 5):
+            world.post("boom", time_ms=now_ms() + DAY_MS)
+            await sleep(pause_s)
+
+        assert ["boom", "boom"] == told(world)
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "expected"),
+    [(0.1, ["boom for user <*> today"]), (4, ["boom for user ann today", "boom for user bob today"])],
+)
+@pytest.mark.slow
+@in_virtual_time
+async def test_names_are_one_kind_but_another_trouble_is_not(pause_s, expected):
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1h")
+        await sleep(2)
+        for name in NAMES[:5]:
+            world.post(f"boom for user {name} today")
+            await sleep(pause_s)
+        await sleep(4)
+        post_all(world, [f"boom for user {name} today" for name in [*WORDS[:60], "deadlock"]])
+        await sleep(5)
+
+        assert [*expected, "boom for user deadlock today"] == told(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_reported():
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="7d")
+        await sleep(3)
+        world.post_from("web", "boom this morning", age_ms=5 * HOUR_MS)
+        await sleep(1)
+        world.post_from("web", "boom last week", age_ms=6 * DAY_MS)
+        await sleep(62)
+        world.post_from("web", "boom last week")
+        world.post_from("web", "boom, late", age_ms=5 * HOUR_MS)
+        await sleep(5)
+
+        assert ["boom, late"] == told(world)
+
+
+@pytest.mark.parametrize("digests", [0, 100])
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
+    monkeypatch.setattr(new_kinds, "STORED_DIGESTS", digests)
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1d", cooldown="30s")
+        world.post("boom: told")
+        await sleep(5)
+        world.post("boom, waiting")
+        await sleep(1)
+        world.define("r", "boom", new="1d", cooldown="31s")  # makes it store the waiting kind
+        await sleep(2)
+        world.post("boom: told")
+        world.post_from("web", "boom (late)", age_ms=HOUR_MS)
+        await restart(world)
+        assert ["boom: told"] == told(world)
+        await sleep(25)
+
+        assert ["boom (late)", "boom, waiting", "boom: told"] == sorted(told(world))
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_kind_stays_known_when_retention_has_removed_it():
+    async with AlertWorld() as world:
+        world.post("boom", time_ms=now_ms() - 2 * DAY_MS)
+        world.define("r", "boom", new="3d")
+        await sleep(4)
+        await world.expire(now_ms() - DAY_MS)
+        await restart(world)
+        post_all(world, ["boom", "boom again"])
+        await sleep(6)
+
+        assert ["boom again"] == told(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_query():
+    async with AlertWorld() as world:
+        world.post("crash", time_ms=now_ms() - HOUR_MS)
+        world.define("r", "boom", new="1d")
+        await sleep(3)
+        world.post("boom")
+        await sleep(0.1)
+        world.define("r", "boom OR crash", new="1d")
+        post_all(world, ["boom", "crash", "crash again"])
+        await sleep(9)
+
+        assert ["boom", "crash again"] == told(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_no_erased_text_is_sent_or_stays_stored():
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1d", by="customer", cooldown="20s")
+        first = world.post("boom for mallory", customer="acme")
+        await sleep(5)
+        waiting = world.post("boom, says trudy", customer="acme")
+        await sleep(1)
+        world.define("r", "boom", new="1d", by="customer", cooldown="21s")
+        await sleep(2)
+        world.erase(first, waiting)
+        await sleep(22)
+
+        stored = json.dumps([message.msg for message in world.logs["c"].between(internal=True)])
+        assert ["boom for mallory"] == told(world)
+        assert not any(word in stored + repr(world.report("r")) for word in ("mallory", "trudy", "acme"))
+
+
+@in_virtual_time
+async def test_release_0_4_0_can_read_all_that_is_stored():
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1d")
+        world.post("boom")
+        await sleep(6)
+
+        stored = "".join(message.msg for message in world.logs["c"].between(internal=True)).replace("\\", "")
+        assert '"new_kinds":1' in stored
+        assert '"kind":"new"' not in stored
