@@ -40,7 +40,7 @@ class GroupForm(NamedTuple):
         return self.group, templates.punctuation(self.form)
 
 
-class Kind(NamedTuple):
+class MessageKind(NamedTuple):
     """A template with some of its forms, the earliest first."""
 
     template: str
@@ -116,7 +116,7 @@ class KnownKinds:
         """Drop the forms that have not occurred since a time."""
         self._drop([key for key, last_ms in self.last_ms.items() if last_ms < before_ms])
 
-    def new_kinds(self, first_ms: Mapping[GroupForm, int], reported: Iterable[GroupForm] = ()) -> list[Kind]:
+    def new_kinds(self, first_ms: Mapping[GroupForm, int], reported: Iterable[GroupForm] = ()) -> list[MessageKind]:
         """The new kinds among some forms, the earliest first.
 
         Args:
@@ -139,16 +139,18 @@ class KnownKinds:
                         kinds.append(kind)
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
 
-    def _new_of(self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]) -> Iterator[Kind]:
+    def _new_of(
+        self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]
+    ) -> Iterator[MessageKind]:
         """The template, if it is new. Otherwise, those of its unseen forms that name another trouble."""
         unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
         if not unseen:
             return
         unseen.sort(key=lambda key: (first_ms[key], key.form))
         if any(self.has(key, first_ms[unseen[0]]) for key in members):
-            yield from (Kind(key.form, [key]) for key in unseen if templates.adds_trouble(key.form, template))
+            yield from (MessageKind(key.form, [key]) for key in unseen if templates.adds_trouble(key.form, template))
         else:
-            yield Kind(template, unseen)
+            yield MessageKind(template, unseen)
 
     def _thin(self, keys: Iterable[GroupForm]) -> None:
         for template, members in _merged(keys):
@@ -171,7 +173,7 @@ def _merged(keys: Iterable[GroupForm], fewest: int = templates.FEWEST_VALUES) ->
         yield template, [by_form[form] for form in forms]
 
 
-def _is_further_variant(kind: Kind, reported: Sequence[GroupForm]) -> bool:
+def _is_further_variant(kind: MessageKind, reported: Sequence[GroupForm]) -> bool:
     """True for the third name in a text that was just reported twice. Patterns are merged only from the fourth on."""
     if len(kind.forms) > 1 or len(reported) < RESEMBLING_FORMS:
         return False

@@ -10,7 +10,7 @@ from common import ids
 from common.protocol.alert_rules import Group, Rule
 from common.protocol.notifications import FLOOD_KINDS, PATTERN
 from common.query import masking
-from common.query.reducers.known_kinds import FormRow, Kind, KnownKinds, forms_plan
+from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
 from facade.api.alerts.firings import Firing
 
@@ -60,7 +60,7 @@ def replay(tables: BoundedTables, rule: Rule, from_ms: int, to_ms: int) -> NewKi
     return NewKindsReplay(firings, sum(row.messages for row in rows if row.first_ms >= from_ms), " ".join(warnings))
 
 
-def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[Kind], time_ms: int) -> None:
+def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind], time_ms: int) -> None:
     if len(kinds) > FLOOD_KINDS:
         firings[()].append(Firing(time_ms, time_ms, {"new_kinds": len(kinds)}))
         return

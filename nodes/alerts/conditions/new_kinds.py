@@ -26,7 +26,7 @@ from common.protocol.alerts import MatchTally, Watch
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, LINES, PATTERN, TEMPLATE, Notification, Occasion
 from common.query import dimensions, masking
-from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, FormRow, GroupForm, Kind, KnownKinds
+from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, FormRow, GroupForm, KnownKinds, MessageKind
 from common.query.text import fields_of
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.notifier import ID_CHARACTERS
@@ -188,7 +188,7 @@ class NewKinds(Condition):
         elif row.first_ms < late.from_ms or row.messages > late.messages:
             self._known.add(row.key, row.first_ms)
 
-    def _judge(self) -> list[Kind]:
+    def _judge(self) -> list[MessageKind]:
         """The new kinds among the candidates. All other candidates become known."""
         now_ms, candidates = self._now_ms, self._candidates()
         self._changed_ms = 0
@@ -209,7 +209,7 @@ class NewKinds(Condition):
                 del candidates[key]
             for key in kind.forms[TEMPLATE_FORMS:]:
                 first.latest = _joined(first.latest, _matches(self.groups.pop(_values(key))))
-            kinds.append(Kind(kind.template, kind.forms[:TEMPLATE_FORMS]))
+            kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
             room -= len(kinds[-1].forms)
         for key in candidates:
             self._make_known(key)
@@ -225,7 +225,7 @@ class NewKinds(Condition):
         if candidate := self.groups.pop(_values(key), None):
             self._known.add(key, min(_matches(candidate).to_ms - 1, self._now_ms))
 
-    def _count_unnamed(self, kind: Kind) -> None:
+    def _count_unnamed(self, kind: MessageKind) -> None:
         """Count a kind for the next summary, and make it known."""
         if matches := self._matches_of(kind):
             self._unnamed = _joined(self._unnamed, matches)
@@ -233,7 +233,7 @@ class NewKinds(Condition):
         for key in kind.forms:
             self._make_known(key)
 
-    def _matches_of(self, kind: Kind) -> MatchRange | None:
+    def _matches_of(self, kind: MessageKind) -> MatchRange | None:
         """None if all its candidates were erased meanwhile."""
         matches = None
         for key in kind.forms:
@@ -245,7 +245,7 @@ class NewKinds(Condition):
         group = self.groups.get(values)
         return group.fired_ms + self.rule.cooldown_ms if group and group.fired_ms and not self._is_last else 0
 
-    def _report_ms(self, kinds: Sequence[Kind]) -> float:
+    def _report_ms(self, kinds: Sequence[MessageKind]) -> float:
         """When some new kinds are to be reported, unless further ones come."""
         if not kinds:
             return 0 if self._unnamed else math.inf
@@ -258,7 +258,7 @@ class NewKinds(Condition):
         active_ms = max([*came_ms, *self._backfilled_ms.values()])
         return min(active_ms + quiet_ms, min(came_ms) + longest_ms)
 
-    async def _report(self, tables: Tables, kinds: Sequence[Kind]) -> None:
+    async def _report(self, tables: Tables, kinds: Sequence[MessageKind]) -> None:
         """Make the notifications of some kinds, all in one round, so that a destination can send them as one."""
         examples: list[Message | None] = []
         for kind in kinds[:NAMED_KINDS]:
@@ -283,7 +283,7 @@ class NewKinds(Condition):
             self.state.closing.append(self._notification(self._unnamed, self._unnamed_kinds))
         self._unnamed, self._unnamed_kinds = None, 0
 
-    def _named(self, kind: Kind, matches: MatchRange, example: Message) -> Notification:
+    def _named(self, kind: MessageKind, matches: MatchRange, example: Message) -> Notification:
         fields = fields_of(example.fields)
         words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(fields)}"
         texts = {PATTERN: masking.shown(kind.template, words), TEMPLATE: masking.spelled(kind.template)}
