@@ -169,7 +169,8 @@ class Ledger:
     def _listed(self, removed: Container[str], now_ms: int) -> Iterator[StoredDelivery]:
         """The deliveries that reports show: pending ones, recent failures, and the history."""
         for deliveries in map(self.of_rule, self._by_rule):
-            finished = dict.fromkeys(delivery.notification.id for delivery in deliveries if delivery.state != "pending")
+            shown = (delivery for delivery in deliveries if delivery.state != "pending" and not delivery.is_sign_off)
+            finished = dict.fromkeys(delivery.notification.id for delivery in shown)
             recent = {*[*finished][-HISTORY:]}
             for delivery in deliveries:
                 is_history = delivery.notification.id in recent and delivery.origin not in removed
