@@ -11,7 +11,6 @@ from zmq.utils.monitor import recv_monitor_message
 
 from common import hostport
 from common.errors import UnreachableError
-from common.protocol import messages
 from common.rpc import sockets
 from common.rpc.resolver import REFRESH_S, SYSTEM_RESOLVER, Resolver
 from common.rpc.sockets import CONNECT_MS, DOWN, UP, readable
@@ -67,8 +66,7 @@ class ClientSocket:
             with contextlib.ExitStack() as undo:
                 self.socket = dialer.context.socket(kind)
                 undo.callback(self.socket.close, linger=0)
-                sockets.limited(self.socket, messages.REPLY_BYTES, queued=dialer.in_flight)
-                sockets.prepare_client(self.socket, reconnect_ms)
+                sockets.prepare_client(self.socket, reconnect_ms, dialer.in_flight)
                 if kind == zmq.REQ:  # after a timeout it may send again, and libzmq discards the late reply
                     self.socket.setsockopt(zmq.REQ_RELAXED, 1)
                     self.socket.setsockopt(zmq.REQ_CORRELATE, 1)

@@ -14,12 +14,12 @@ import zmq
 from zmq.utils.monitor import recv_monitor_message
 
 from common.errors import FatalError, InvalidMessageError, ThreefoldError
-from common.protocol import codec, messages
+from common.protocol import codec
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Code, Deregister, Failure, Register, failure
 from common.protocol.replication import Admit, Bootstrap, Fence, Heartbeat, Join, Renew, Replicate
 from common.rpc import sockets
-from common.rpc.sockets import HANDSHAKE_FAILED, PEER_IN_FLIGHT, endpoint, limited, readable
+from common.rpc.sockets import HANDSHAKE_FAILED, PEER_IN_FLIGHT, endpoint, readable
 from common.security.keyring import Keyring
 from common.telemetry import logs, request_context, tracing
 from common.telemetry.request_context import RequestContext
@@ -35,7 +35,6 @@ RECEIVE_FRAMES = 64  # requests received in a row, before other tasks of the eve
 RECEIVE_S = 0.005  # time limit for these requests: 64 of the largest take 0.3 s to decode
 LAST_REPLIES_S = 0.1  # pause before a server closes: libzmq drops replies that arrive together with a disconnect
 LINGER_MS = 500  # time to send the replies that are queued in the socket when a server closes
-REAP_MS = 5_000  # between heartbeats to a client; they only free dead connections, failover relies on those of clients
 GATHER_REFUSED_S = 1.0  # from a refused connection to its log line, which also counts those that follow
 REFUSED_LOG_S = 10.0  # interval between two log lines about refused connections
 
@@ -131,9 +130,9 @@ class Server:
 
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._admission = sockets.admission(self._context, keyring) if keyring else None
-        self._socket = limited(self._context.socket(zmq.ROUTER), messages.REQUEST_BYTES, queued=peer_in_flight)
+        self._socket = self._context.socket(zmq.ROUTER)
+        sockets.prepare_server(self._socket, peer_in_flight)
         self._socket.setsockopt(zmq.LINGER, LINGER_MS)
-        self._socket.setsockopt(zmq.HEARTBEAT_IVL, REAP_MS)
         if keyring:
             sockets.encrypt_server(self._socket, keyring)
         self._monitor = self._socket.get_monitor_socket(zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED)

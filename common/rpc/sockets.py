@@ -10,6 +10,7 @@ import zmq
 from zmq.auth.thread import ThreadAuthenticator
 
 from common.errors import UnreachableError
+from common.protocol.messages import REPLY_BYTES, REQUEST_BYTES
 from common.security.keyring import Keyring
 
 log = structlog.get_logger()
@@ -20,6 +21,9 @@ _monitor_numbers = itertools.count()
 HANDSHAKE_MS = 1_000  # a peer that does not finish the handshake is disconnected after once or twice this time
 HEARTBEAT_MS = 1_000  # detects a lost host on an idle connection ...
 HEARTBEAT_TIMEOUT_MS = 3_000  # ... after three missed heartbeats
+KEEPALIVE_S = 5  # a server's system probes a silent connection at this interval ...
+KEEPALIVE_PROBES = 2  # ... and closes it when so many probes are unanswered
+LOST_CLIENT_MS = 1_000 * KEEPALIVE_S * (1 + KEEPALIVE_PROBES)  # the same time, for a reply that is not acknowledged
 PEER_IN_FLIGHT = 64  # unanswered requests of one connection
 # Timeout of one attempt to connect. The system's own timeout after a lost packet is seconds long, which would delay the
 # recovery from a network split.
@@ -41,8 +45,19 @@ def new_context() -> "zmq.Context[zmq.Socket[bytes]]":
     return context
 
 
-def prepare_client(socket: "zmq.Socket[bytes]", reconnect_ms: tuple[int, int]) -> None:
-    """Set the options of a client socket; `reconnect_ms`: shortest and longest pause between attempts to connect."""
+def prepare_client(socket: "zmq.Socket[bytes]", reconnect_ms: tuple[int, int], in_flight: int) -> None:
+    """Set the options of a client socket.
+
+    Args:
+        socket: a REQ or DEALER socket that is not connected yet.
+        reconnect_ms: the shortest and the longest pause between attempts to connect.
+        in_flight: limit on its unanswered requests.
+    """
+    _set_limits(socket, REPLY_BYTES, in_flight)
+    # With heartbeats, libzmq may abort the process while this queue is full, so all replies must fit; see DESIGN.md.
+    socket.setsockopt(zmq.RCVHWM, _high_water_mark(in_flight))
+    socket.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
+    socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
     socket.setsockopt(zmq.LINGER, 0)
     socket.setsockopt(zmq.IMMEDIATE, 1)  # never queue requests while there is no connection
     socket.setsockopt(zmq.CONNECT_TIMEOUT, CONNECT_MS)
@@ -50,20 +65,31 @@ def prepare_client(socket: "zmq.Socket[bytes]", reconnect_ms: tuple[int, int]) -
     socket.setsockopt(zmq.RECONNECT_IVL_MAX, reconnect_ms[1])
 
 
-def limited(socket: "zmq.Socket[bytes]", frame_bytes: int, *, queued: int = PEER_IN_FLIGHT) -> "zmq.Socket[bytes]":
-    """Set the limits of any socket, and return it: bytes of a received frame, and `queued` messages for one peer."""
+def prepare_server(socket: "zmq.Socket[bytes]", peer_in_flight: int) -> None:
+    """Set the options of a server socket; `peer_in_flight` is the limit on the requests of one connection."""
+    _set_limits(socket, REQUEST_BYTES, peer_in_flight)
+    socket.setsockopt(zmq.RCVHWM, peer_in_flight)
+    # Any client can fill that queue, so a server must not send heartbeats. TCP frees the connections of lost hosts.
+    socket.setsockopt(zmq.TCP_KEEPALIVE_IDLE, KEEPALIVE_S)
+    socket.setsockopt(zmq.TCP_KEEPALIVE_INTVL, KEEPALIVE_S)
+    socket.setsockopt(zmq.TCP_KEEPALIVE_CNT, KEEPALIVE_PROBES)
+    socket.setsockopt(zmq.TCP_MAXRT, LOST_CLIENT_MS)  # TCP sends no probes while a reply is unacknowledged
+
+
+def _set_limits(socket: "zmq.Socket[bytes]", frame_bytes: int, in_flight: int) -> None:
+    """Set the limits of any socket: the bytes of a received frame, and the messages that wait to be sent to a peer."""
     socket.setsockopt(zmq.MAXMSGSIZE, frame_bytes)  # libzmq disconnects a peer that announces a larger frame
-    # Replies beyond SNDHWM are dropped. It is twice the limit, because libzmq's count lags by up to half of it.
-    socket.setsockopt(zmq.SNDHWM, 2 * queued + 1)
-    socket.setsockopt(zmq.RCVHWM, queued)
+    socket.setsockopt(zmq.SNDHWM, _high_water_mark(in_flight))  # further replies are dropped
     socket.setsockopt(zmq.HANDSHAKE_IVL, HANDSHAKE_MS)
     # Without a ZAP domain, libzmq takes any other protocol for ZMTP 1.0, which has neither handshake nor heartbeats,
     # and keeps the connection forever. With one, it accepts ZMTP 3 only, even if there is no authenticator.
     socket.setsockopt_string(zmq.ZAP_DOMAIN, _DOMAIN)
-    socket.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
-    socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, HEARTBEAT_TIMEOUT_MS)
     socket.setsockopt(zmq.TCP_KEEPALIVE, 1)
-    return socket
+
+
+def _high_water_mark(messages: int) -> int:
+    """The size of a queue that always has room for so many messages: libzmq's count lags by up to half of the size."""
+    return 2 * messages + 1
 
 
 def endpoint(socket: "zmq.Socket[bytes]", address: str) -> str:
