@@ -196,7 +196,7 @@ def cluster(runtime, tmp_path_factory):
 
 @pytest.fixture
 def embedded_cluster(tmp_path_factory):
-    """A shared cluster on the embedded engine; tests may end parts of it, and expect messages of others in it."""
+    """A shared cluster on the embedded engine; all its parts are ready. Tests may end some, and share its log."""
     running = shared.get("embedded", tmp_path_factory)
     restore(running)  # not after a test, because the cluster may end then
     return running

@@ -36,3 +36,4 @@ def test_replies_that_nobody_reads_are_dropped(embedded_cluster, transport):
     """A peer requests thousands of pages and reads none: a few are queued, and the others are dropped."""
     fill(embedded_cluster, [f"{number} {'x' * 200}" for number in range(2 * PAGE_MESSAGES)])
     assert growth_mb(Node(embedded_cluster, transport), hostile.unread_pages) < UNREAD_MB
+    embedded_cluster.kill([1])  # it would work on these requests for seconds, during the next test

@@ -11,7 +11,7 @@ from common.errors import FatalError
 from common.hostport import local_url, split
 from scripts.launcher.cluster import Cluster
 from scripts.launcher.ports import write_config
-from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes
+from tests.support.clusters import quiet, up_until_killed, wait_for_all_nodes, wait_for_states
 from tests.support.commands import run, run_as_operator
 from tests.support.processes import run_on_cluster
 from tests.support.servers import scrape
@@ -25,11 +25,6 @@ def bound(address):
         return socket.create_server(split(address))
     except OSError:
         return None
-
-
-def wait_for_states(cluster, states):
-    """Wait until the parts are in these states; on a busy machine one may miss a ping, or be joining."""
-    eventually(lambda: states == [status.state for status in cluster.status()])
 
 
 def test_the_launcher_refuses_what_is_impossible(embedded_cluster):

@@ -88,9 +88,32 @@ def another_facade(cluster, folder, *, host="127.0.0.1", more="", **environ):
 
 
 def restore(cluster):
-    """Start the parts of a cluster that do not run."""
-    if any(status.pid is None for status in cluster.status()):
-        cluster.up(quiet)
+    """Start the parts of a cluster that do not run, and wait until all parts are ready."""
+    cluster.up(quiet)
+    wait_for_states(cluster, ["ready"] * len(cluster.specs))
+
+
+def wait_for_states(cluster, states):
+    """Wait until the parts are in these states; on a busy machine one may miss a ping, or be joining.
+
+    The error names each part in another state, with the last line of its log and its exit status.
+    """
+    statuses = []
+
+    def probe():
+        statuses[:] = cluster.status()
+        return states == [status.state for status in statuses]
+
+    def explain():
+        unexpected = [status for status, state in zip(statuses, states, strict=True) if status.state != state]
+        return "; ".join(_described(cluster, status) for status in unexpected)
+
+    eventually(probe, explain=explain)
+
+
+def _described(cluster, status):
+    state = "down" if status.pid is None else status.state or "running, but not ready or not answering"
+    return f"{status.spec.name} is {state}: {cluster.last_line(status.spec.name)}"
 
 
 def wait_for_all_nodes(cluster):

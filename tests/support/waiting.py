@@ -8,7 +8,7 @@ from contextlib import suppress
 PAUSE_S = (0.02, 0.3)  # the shortest and the longest pause between two probes
 
 
-def eventually(probe, *, timeout_s=60.0, pause=None):
+def eventually(probe, *, timeout_s=60.0, pause=None, explain=None):
     """Call `probe` until it returns something true, and return that.
 
     Args:
@@ -16,8 +16,10 @@ def eventually(probe, *, timeout_s=60.0, pause=None):
         timeout_s: seconds after which AssertionError is raised.
         pause: called between two probes, for example to turn an event loop; by default it sleeps for a tenth of the
             time so far, within PAUSE_S, so that a long wait takes little CPU time from what it waits for.
+        explain: returns what was seen instead, for the error; by default the error has the last result of `probe`.
     """
     began_s = time.monotonic()
+    found = None
     while (waited_s := time.monotonic() - began_s) < timeout_s:
         if found := probe():
             return found
@@ -25,7 +27,8 @@ def eventually(probe, *, timeout_s=60.0, pause=None):
             pause()
         else:
             threading.Event().wait(min(max(waited_s / 10, PAUSE_S[0]), PAUSE_S[1]))
-    raise AssertionError(f"the condition did not hold within {timeout_s} s")
+    seen = explain() if explain else f"the last result was {found!r}"
+    raise AssertionError(f"the condition did not hold within {timeout_s} s: {seen}")
 
 
 async def becomes(expected, probe, *, timeout_s=60.0):
