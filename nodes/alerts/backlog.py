@@ -15,6 +15,7 @@ from nodes.alerts.deliveries import StoredDelivery, Subject
 
 GATHER_MATCHES = 10  # with so many waiting deliveries of a rule, new matches join the unsent ones of their group
 GATHER_CHANGES = 20  # with so many of one group, a change of its state joins the last unsent one of the same occasion
+GATHER_KINDS = 1_000  # with so many of a rule, further new kinds of messages are only counted
 GATHER_GROUPS = 50_000  # with so many of a rule, the matches of further groups are counted without their values
 RANKED_SHARE = 0.05  # of the due deliveries are sent one by one before all are ranked again
 
@@ -48,9 +49,14 @@ class QueuedDelivery(Struct, eq=False):
         return max(self.turn_s, self.held_s)
 
     @property
+    def is_new_kind(self) -> bool:
+        """True if it reports new kinds of messages. Those of one group do not wait for each other."""
+        return bool(self.delivery.notification.new_kinds)
+
+    @property
     def summary_key(self) -> tuple[object, ...]:
         """Only deliveries with the same key share a summary."""
-        return self.max_batch, self.delivery.by, self.delivery.delivered_to
+        return self.max_batch, self.delivery.by, self.delivery.delivered_to, self.is_new_kind
 
 
 class RuleBacklog:
@@ -103,7 +109,7 @@ class RuleBacklog:
         for queued in self.subjects.values():
             is_first = True
             for waiting in queued:
-                if is_first or waiting.may_overtake:
+                if is_first or waiting.may_overtake or waiting.is_new_kind:
                     yield waiting
                 is_first &= waiting.is_refused
 
@@ -117,7 +123,9 @@ class RuleBacklog:
         Ranking a flood again before each single request would take quadratic time. Of a short queue, nothing is kept.
         """
         following = ranked[1 : int(RANKED_SHARE * len(ranked))]
-        self._ranked = deque(itertools.takewhile(lambda waiting: not waiting.is_refused, following))
+        self._ranked = deque(
+            itertools.takewhile(lambda waiting: not (waiting.is_refused or waiting.is_new_kind), following)
+        )
 
     def next_ranked(self) -> list[QueuedDelivery]:
         """Take the next remembered delivery that is still the first of its group; an empty list if there is none."""
@@ -138,6 +146,8 @@ class RuleBacklog:
         if not delivery.is_state and len(self.waiting) >= GATHER_GROUPS and delivery.subject not in self.subjects:
             delivery.notification = notification = replace(notification, group=(), sources=())
         if not (queued := self.subjects.get(delivery.subject)):
+            return []
+        if new.is_new_kind and len(self.waiting) < GATHER_KINDS:
             return []
         if needless := _needless(queued[-1], delivery, is_muted=is_muted):
             return needless
@@ -168,7 +178,9 @@ def merged(old: Notification, new: Notification) -> Notification:
     """The newer notification, with the matches and the range of both."""
     return replace(
         new,
+        values=() if new.new_kinds else new.values,
         count=old.count + new.count,
+        new_kinds=old.new_kinds + new.new_kinds,
         ids=(*old.ids, *new.ids)[:LINES],
         from_ms=min(old.from_ms, new.from_ms),
         to_ms=max(old.to_ms, new.to_ms),

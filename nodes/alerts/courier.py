@@ -43,9 +43,12 @@ class Courier:
     def revision(self, destination: str) -> object:
         return self._destinations.revision(destination)
 
+    def find_rule(self, delivery: StoredDelivery) -> Rule | None:
+        return delivery.earlier or self._store.last_rule(delivery.notification.rule, delivery.origin)
+
     def rule(self, delivery: StoredDelivery) -> Rule:
         """The rule with which a delivery is sent; raises DeliveryError."""
-        rule = delivery.earlier or self._store.last_rule(delivery.notification.rule, delivery.origin)
+        rule = self.find_rule(delivery)
         if not rule:
             raise DeliveryError("its rule has not reached this host yet")
         return rule

@@ -16,6 +16,7 @@ from common.protocol.messages import REASON_CHARACTERS
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject
+from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.pagers import LIFETIME_MS
 from nodes.alerts.erased_groups import RuleGroup
 from nodes.alerts.ledger import Ledger
@@ -190,9 +191,12 @@ class DeliveryQueue:
         """The messages for the next request: the first one, and in a flood those that can go with it."""
         first = due[0]
         batch = [first]
-        if len(due) > self._limits.flood:
+        flood, most = self._limits.flood, self._limits.batch
+        if first.is_new_kind:
+            flood, most = new_kinds.flood_of(self._courier.find_rule(first.delivery)), len(due)
+        if len(due) > flood:
             alike = [waiting for waiting in due if waiting.summary_key == first.summary_key]
-            batch = alike[: min(first.max_batch, self._limits.batch)]
+            batch = alike[: min(first.max_batch, most)]
         if not self._limits.is_pager:
             return [*map(Dispatch.of, batch)]
         reopened = self._ledger.reopened(self._destination, [waiting.delivery for waiting in batch])

@@ -85,6 +85,8 @@ class Destinations:
 
     def fitting(self, name: str, contents: Contents) -> int:
         """How many of the first contents fit into one request; at least 1. Their lines are not needed."""
+        if contents[0].notification.new_kinds:  # one summary names as many as fit, and counts the others
+            return len(contents)
         return self._service(name).fitting(contents[: self.limits(name).batch])
 
     async def send(self, name: str, *contents: NotificationContent) -> str:

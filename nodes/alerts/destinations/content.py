@@ -91,6 +91,7 @@ def combined(contents: Contents) -> NotificationContent:
         id=digest([each.id for each in notifications]),
         group=leading.notification.group if len({each.group for each in notifications}) == 1 else (),
         values=(),
+        new_kinds=sum(each.new_kinds for each in notifications),
         count=sum(each.count for each in notifications),
         ids=tuple(line.id for line in lines),
         from_ms=min((each.from_ms for each in notifications if each.to_ms), default=0),

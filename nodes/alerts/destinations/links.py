@@ -8,12 +8,13 @@ from urllib.parse import quote, urlencode
 from common import ids
 from common.errors import QueryError
 from common.protocol.alert_rules import MOST_RULES, RuleKind
-from common.protocol.notifications import Occasion
+from common.protocol.notifications import TEMPLATE, Occasion
 from common.query import dimensions, sources
 from common.query.outline import outline
 from common.query.parser import is_pipeline, parse, parse_table
 from common.query.plan import StagedQuery
 from common.topics import shown_name
+from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 
 LINK_CHARACTERS = 2_000  # fits into a block of Slack, a header, and any browser
@@ -29,12 +30,19 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     # The range of an absence is empty. Without it, the page shows the last match.
     if notification.to_ms and (notification.kind != RuleKind.ABSENT or notification.occasion == Occasion.RESOLVED):
         times = {"from": ids.text_of_ms(notification.from_ms), "to": ids.text_of_ms(notification.to_ms)}
+    if notification.new_kinds:  # whoever opens it later also wants the messages that have followed
+        times.pop("to", None)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
     first = {"id": notification.ids[0] if notification.ids else ""}
     search, searchable = _search_of(rule.query, rule.kind, rule.by)
     group = {searchable[name]: value for name, value in content.group.items() if name in searchable}
-    narrowed = group_query(search, group)
-    for parameters in ({"q": _typed(narrowed), **view}, {"q": _typed(search), **view}, first | view, first | times):
+    if template := notification.new_kinds and new_kinds.text_of(notification, TEMPLATE):
+        group[dimensions.PATTERN] = template
+    if notification.new_kinds > 1:
+        view |= {"view": "patterns", "new": "1"}
+    narrowed = {"q": _typed(group_query(search, group)), **view}
+    wider = {"q": _typed(search), **view, **(first if template else {})}
+    for parameters in (narrowed, wider, first | view, first | times):
         query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
         if len(link := f"{page_url}?{query}".removesuffix("?")) <= LINK_CHARACTERS:
             break

@@ -3,12 +3,10 @@
 from common.protocol.alert_rules import Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN, Notification
 
-SUMMARY_NOTIFICATIONS = 1_000  # limit on those in one summary; further ones that wait are gathered
 
-
-def flood_of(rule: Rule) -> int:
-    """The most new kinds that go one by one. Those that a cooldown has held back are promised to come together."""
-    return 1 if rule.cooldown_ms else FLOOD_KINDS
+def flood_of(rule: Rule | None) -> int:
+    """The most new kinds that go one by one. Those that a cooldown has held back must come together."""
+    return 1 if rule and rule.cooldown_ms else FLOOD_KINDS
 
 
 def event(notification: Notification) -> str:
@@ -23,7 +21,7 @@ def text_of(notification: Notification, name: str) -> str:
 
 
 def entry(notification: Notification) -> str:
-    """The kind in a summary: its pattern, and its cause unless the pattern ends with that; "" if it is not named."""
+    """A kind in a summary: its pattern, and its cause unless the pattern has that; "" if it is only counted."""
     pattern, cause = text_of(notification, PATTERN), text_of(notification, CAUSE)
     error_type = cause.partition(":")[0]
     return pattern if error_type in pattern else f"{pattern} (cause: {cause})"

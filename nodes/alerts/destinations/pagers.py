@@ -21,7 +21,10 @@ PAGERDUTY = Layout(90_000)  # an event may have 512 KB
 
 def alertmanager(envelope: Envelope) -> Post:
     """A batch of alerts."""
-    alerts = [alert for content in envelope.contents for alert in _alerts(content, envelope)]
+    contents = envelope.contents
+    is_summary = bool(contents[0].notification.new_kinds)  # a flood of new kinds is one alert
+    batches = [contents] if is_summary else [[content] for content in contents]
+    alerts = [alert for batch in batches for alert in _alerts(batch, envelope)]
     parts = urlsplit(envelope.url)
     path = parts.path.rstrip("/").removesuffix(ALERTS_PATH) + ALERTS_PATH
     return Post(parts._replace(path=path).geturl(), msgspec.json.encode(alerts))
@@ -63,14 +66,15 @@ def pagerduty_fitting(contents: Contents) -> int:
     return PAGERDUTY.fitting(matches) if matches else 1
 
 
-def _alerts(content: NotificationContent, envelope: Envelope) -> Iterator[dict[str, object]]:
+def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object]]:
     """The alerts for a notification. Labels are their identity: the same for a group, and new for each event."""
+    content = combined(contents)
     notification, rule, now_ms = content.notification, content.rule, envelope.now_ms
     # A firing alert starts now. With an earlier start, Alertmanager would page without waiting for the other groups.
     starts_ms, ends_ms = (now_ms - SKEW_MS,) * 2 if content.has_ended else (now_ms, now_ms + LIFETIME_MS)
     annotations = {
-        "summary": headline([content]),
-        "description": without_mentions(Layout().body([content])),
+        "summary": headline(contents),
+        "description": without_mentions(Layout().body(contents)),
         "count": str(notification.count),
         "id": notification.id,
     }
@@ -94,7 +98,7 @@ def _labels(content: NotificationContent, label_set: LabelSet | None = None) -> 
     """The labels of the rule and the group. The rule's prevail, so that no log line can change the routing."""
     notification, rule = content.notification, label_set or content.rule
     labels = dict(rule.labels)
-    labels |= {"alertname": notification.rule, "threefold_kind": str(notification.kind)}
+    labels |= {"alertname": notification.rule, "threefold_kind": str(notification.shown_kind)}
     if rule.severity:
         labels["severity"] = rule.severity
     if notification.group:  # different groups may look the same after truncation

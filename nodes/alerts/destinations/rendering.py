@@ -16,10 +16,11 @@ from common import ids
 from common.formats.colours import without_colours
 from common.protocol.alert_rules import RuleKind
 from common.protocol.content import Message
-from common.protocol.notifications import LINES, Notification, Occasion
+from common.protocol.notifications import CAUSE, LINES, PATTERN, Notification, Occasion
 from common.protocol.spellings import as_sent
 from common.query import sources
 from common.topics import shown_name
+from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
 
 # In bytes of UTF-8
@@ -64,6 +65,8 @@ class Layout(NamedTuple):
         A phone shows only the start, so what went wrong comes first. The lines get the room that the rest leaves.
         """
         whole = combined(contents)
+        if whole.notification.new_kinds:
+            return self._new_kinds(contents)
         values = plain(_pairs(whole.notification.values), FACT_BYTES, self.escapes)
         entries = "\n".join(self._entries(contents)) if len(contents) > 1 else ""
         facts = self._facts(whole)
@@ -75,6 +78,27 @@ class Layout(NamedTuple):
         """How many of the first contents one summary can name."""
         room = self.limit - SAMPLES_BYTES - len(self._facts(contents[0]).encode())
         return count_within(room, (len(entry.encode()) + 1 for entry in self._entries(contents)))
+
+    def _new_kinds(self, contents: Contents) -> str:
+        """The example, the cause and the pattern of one kind, or a line for each kind of a summary that fits."""
+        whole = combined(contents)
+        facts = self._facts(whole)
+        room = self.limit - len(f"\n\n{facts}".encode())
+        named = [content for content in contents if new_kinds.entry(content.notification)]
+        if len(contents) == 1 or not named:
+            texts = ((name, new_kinds.text_of(whole.notification, name)) for name in (CAUSE, PATTERN))
+            lines = [f"{name.capitalize()}: {plain(text, FACT_BYTES, self.escapes)}" for name, text in texts if text]
+            lines[:0] = self._samples(whole, room - sum(len(f"{line}\n".encode()) for line in lines))
+        else:
+            lines = [self._kind_entry(content) for content in named]
+            lines = lines[: count_within(room - NAME_BYTES, (len(f"{line}\n".encode()) for line in lines))]
+            if others := whole.notification.new_kinds - len(lines):
+                lines.append(f"and {others:,} more")
+        return "\n\n".join(filter(None, ("\n".join(lines), facts)))
+
+    def _kind_entry(self, content: NotificationContent) -> str:
+        text = plain(new_kinds.entry(content.notification), FACT_BYTES, self.escapes)
+        return f"{text} [{' '.join(self._group(content))}]" if content.group else text
 
     def _entries(self, contents: Contents) -> Iterator[str]:
         """A line for each notification of a summary, after a heading if its state differs from the previous one."""
@@ -197,6 +221,8 @@ def _error(content: NotificationContent) -> str:
     ):
         return ""
     line = without_colours(content.lines[0].msg).lstrip().partition("\n")[0]
+    if line.startswith("Traceback"):
+        line = new_kinds.text_of(notification, CAUSE) or line
     return plain(_LEADING_TIME.sub("", line).strip(), ERROR_BYTES)
 
 
@@ -238,6 +264,8 @@ def _measure(content: NotificationContent) -> str:
     notification = content.notification
     if notification.occasion in (Occasion.TEST, Occasion.UNWATCHED):
         return ""
+    if notification.new_kinds:
+        return new_kinds.event(notification)
     if notification.values or not notification.count:
         return _pairs(notification.values)
     return f"{notification.count:,} match{'' if notification.count == 1 else 'es'}"

@@ -4,7 +4,7 @@ import msgspec
 
 from common import ids
 from common.protocol.content import Message
-from common.protocol.notifications import LINES
+from common.protocol.notifications import LINES, TEMPLATE
 from common.protocol.spellings import as_sent
 from common.topics import shown_name
 from nodes.alerts.destinations import rendering
@@ -13,6 +13,7 @@ from nodes.alerts.destinations.links import search_link
 
 LINE_BYTES = 4_000  # of the text of a line in JSON, and of its fields
 SUMMARY_BYTES = 50_000  # of the list of notifications; the whole body stays below 128 KiB
+KINDS_BYTES = 80_000  # the same for a summary of new kinds, which has only one line
 
 
 def post(envelope: Envelope) -> Post:
@@ -21,7 +22,7 @@ def post(envelope: Envelope) -> Post:
     body = {
         **_entry(whole),
         "rule": whole.notification.rule,
-        "kind": whole.notification.kind,
+        "kind": whole.notification.shown_kind,
         "title": rendering.title(envelope.contents),
         "query": whole.rule.query,
         "severity": whole.rule.severity,
@@ -32,6 +33,10 @@ def post(envelope: Envelope) -> Post:
     }
     if len(envelope.contents) > 1:
         body["notifications"] = [*map(_entry, envelope.contents)]
+    if whole.notification.new_kinds:
+        body["new_kinds"] = whole.notification.new_kinds
+    if whole.notification.new_kinds > 1:
+        body |= {"notifications": _kind_entries(envelope.contents), "lines": [*map(_line, whole.lines[:1])]}
     return Post(envelope.url, msgspec.json.encode(body))
 
 
@@ -53,6 +58,16 @@ def _entry(content: NotificationContent) -> dict[str, object]:
         "ids": notification.ids,
         "values": dict(notification.values),
     }
+
+
+def _kind_entries(contents: Contents) -> list[dict[str, object]]:
+    """The kinds that a summary has room to name."""
+    entries = [
+        _entry(content) | {"values": {name: text for name, text in content.notification.values if name != TEMPLATE}}
+        for content in contents
+        if content.notification.values
+    ]
+    return entries[: rendering.count_within(KINDS_BYTES, (len(msgspec.json.encode(entry)) for entry in entries))]
 
 
 def _line(line: Message) -> dict[str, object]:

@@ -16,6 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from common import config
+from common.protocol.alert_rules import RuleKind
 from common.protocol.notifications import Occasion
 from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
@@ -97,6 +98,37 @@ def delivered(receiver, kind, content):
 def is_printable(text):
     """True if a text has no control or invisible character, except line feeds."""
     return not {unicodedata.category(character) for character in text.replace("\n", "")} & {"Cc", "Cf", "Zl", "Zp"}
+
+
+def new_kind(text, pattern, cause="a.Error: why"):
+    content = content_of(text, group=("shop",), by=("@service",), new_ms=1_000)
+    values = ("pattern", pattern), ("template", pattern.lower().replace("*", "#")), ("cause", cause)
+    return content._replace(notification=replace(content.notification, kind=RuleKind.ANY, values=values, new_kinds=1))
+
+
+def test_a_new_kind_comes_with_its_example_its_cause_and_a_link_to_its_messages(receiver):
+    content = new_kind("Took 5 ms", "Took <*> ms")
+    hook, ntfy = (delivered(receiver, kind, content) for kind in ("webhook", "ntfy"))
+    link = dict(parse_qsl(urlsplit(hook.json["link"]).query))
+
+    assert ("new", "a.Error: why") == (hook.json["kind"], hook.json["values"]["cause"])
+    assert 'level>=error @service=shop @pattern="took <#> ms"' == link["q"]
+    assert "to" not in link
+    assert ntfy.body.decode().startswith("Took 5 ms [host=web-1]\nCause: a.Error: why\nPattern: Took <*> ms\n")
+    assert "payments: Took 5 ms (new kind of message, @service=shop)" == headline([content])
+
+
+@pytest.mark.parametrize(("kind", "limit"), [("webhook", 131_072), ("alertmanager", 8_000), ("ntfy", 4_096)])
+def test_a_flood_of_new_kinds_is_one_message_within_the_limit_of_its_service(receiver, kind, limit):
+    contents = [new_kind("boom", f"kind {number} {'é' * 300}") for number in range(200)]
+    destinations = destinations_of({"kind": kind, "url": receiver.url})
+    send(destinations, *contents)
+    (request,) = receiver.requests
+
+    assert 200 == destinations.fitting("ops", contents)
+    assert len(request.body) < limit
+    assert b"kind 3 " in request.body
+    assert (b"and 19" if kind == "ntfy" else b"200 new kinds") in request.body
 
 
 def test_the_webhook_gets_the_documented_json(receiver):

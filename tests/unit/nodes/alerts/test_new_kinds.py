@@ -190,3 +190,34 @@ async def test_release_0_4_0_can_read_all_that_is_stored():
         stored = "".join(message.msg for message in world.logs["c"].between(internal=True)).replace("\\", "")
         assert '"new_kinds":1' in stored
         assert '"kind":"new"' not in stored
+
+
+@in_virtual_time
+async def test_a_flood_is_one_summary_that_counts_every_kind_also_at_a_webhook(monkeypatch):
+    monkeypatch.setattr(new_kinds, "NAMED_KINDS", 8)
+    monkeypatch.setattr(new_kinds, "CANDIDATES", 12)
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1d")
+        for count in (7, 14, 21):
+            post_all(world, unrelated(count))
+            await sleep(3)
+        await sleep(12)
+
+        assert 1 == len(world.receivers.attempts["ops"])
+        assert 21 == sum(content.notification.new_kinds for content in world.receivers.received["ops"])
+        assert 8 == len(set(told(world)) - {None})
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_the_kinds_of_a_mute_are_all_reported_after_it():
+    async with AlertWorld() as world:
+        world.define("r", "boom", new="1d")
+        world.mute("r", 14)
+        for text in unrelated(3):
+            world.post(text)
+            await sleep(4)
+        assert not told(world)
+        await sleep(4)
+
+        assert unrelated(3) == told(world)
