@@ -1,6 +1,8 @@
 """`threefold alerts`: makes, lists, mutes, tests and removes alert rules."""
 
+import contextlib
 import sys
+import time
 import tomllib
 from datetime import datetime, timedelta
 from pathlib import Path
@@ -23,6 +25,7 @@ MEMBERS = [  # of a rule in a file
     *("every", "remind", "severity", "labels", "runbook", "delay", "for", "new"),
 ]
 PREVIEW_LINES = 10
+CHECK_S = 3.0  # after this time, `list` checks no further rule for stopped groups
 _CONDITIONS = {
     "any": "on any match",
     "above": "above {above:,} in {window}",
@@ -94,7 +97,7 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
         _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
         if "senders" in preview:
             click.echo("\n".join(_sender_lines(preview["senders"], has_groups=bool(alert["by"]))))
-    notify("warning", preview.get("warning", "") if preview else "")
+    notify("warning", (preview or alert).get("warning", ""))
     notify("hint", preview.get("hint", "") if preview else "")
 
 
@@ -104,8 +107,10 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
 @click.pass_obj
 def list_rules(terminal: Terminal) -> None:
     """List the rules with their states."""
-    listed = terminal.client().alerts()
+    client = terminal.client()
+    listed = client.alerts()
     if terminal.form == "table":
+        _add_stopped(client, listed)
         output.rows(_COLUMNS, [[_one_line(cell) for cell in _cells(alert)] for alert in listed])
     else:
         output.listing({"alerts": listed}, "alerts", terminal.form)
@@ -224,6 +229,26 @@ def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None
             output.listing({"changes": changes, "dry_run": dry_run}, "changes", terminal.form)
     if others and not prune:
         notify("note", f"not in {file}, and kept without --prune: {', '.join(others)}")
+
+
+def _add_stopped(client: Client, listed: list[dict[str, Any]]) -> None:
+    """Warn of the jobs that had stopped before their rule began. The server searches for them one rule at a time."""
+    deadline_s, unchecked = time.monotonic() + CHECK_S, 0
+    for alert in listed:
+        if alert["kind"] != "absent":
+            continue
+        details = None
+        if time.monotonic() < deadline_s:
+            with contextlib.suppress(Error):
+                details = client.alert(alert["name"])
+        if details is None:
+            unchecked += 1
+        elif "stopped" in details:
+            alert["warning"] = f"stopped groups: {details['stopped']['count']:,}"
+        else:
+            alert["warning"] = details.get("warning")
+    if unchecked:
+        notify("note", f"rules not checked for stopped groups: {unchecked:,}; use threefold alerts show NAME")
 
 
 def _rules_in(file: Path) -> dict[str, dict[str, Any]]:

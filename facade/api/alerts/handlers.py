@@ -162,9 +162,9 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     """Stop watching one group until it has a new match."""
     body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
     entry, rule, stored = _find(services, request, name)
-    if rule.kind is RuleKind.ANY:
+    if rule.kind in (RuleKind.ANY, RuleKind.NEW):
         raise RequestError(
-            "a rule for any match watches no groups between matches; mute the group, or change the query"
+            "a rule for any match or new kinds watches no groups between matches; mute the group, or change the query"
         )
     group = validation.group(body.group, rule)
     retirement = entries.retirement(entry, group, stored.retirements.of(entry).get(group), ids.now_ms())

@@ -135,12 +135,14 @@ class Senders:
             if group not in watch.firing and not watch.is_retired(group, last_ms)
         }
         after = self._search(until_ms, self._end_ms, candidates)
+        if not after.is_complete and after.from_ms > self._due_ms:  # the candidates may all be well
+            return Stopped(warning=_cut_short(after))
         last_ms = {group: before.last_ms[group] for group in candidates - after.last_ms.keys()}
         sentences = [self._names(last_ms)] if last_ms else []
         if not after.is_complete:
             sentences.append(f"Only the log since {ids.text_of_ms(after.from_ms)} was searched for a return.")
         if not before.is_complete:
-            sentences.append(f"The search for stopped groups was cut short at {ids.text_of_ms(before.from_ms)}.")
+            sentences.append(_cut_short(before))
         return Stopped(last_ms, " ".join(sentences))
 
     def _names(self, last_ms: Mapping[Group, int]) -> str:
@@ -188,6 +190,10 @@ class Senders:
                     group = normalised(self._rule.by, values)
                     last_ms[group] = max(int(seen_ms), last_ms.get(group, 0))
         return _LastMatches(last_ms, from_ms, is_complete=True)
+
+
+def _cut_short(search: _LastMatches) -> str:
+    return f"The search for stopped groups was cut short at {ids.text_of_ms(search.from_ms)}."
 
 
 def _text(group: Mapping[str, str | None]) -> str:

@@ -33,7 +33,7 @@ const INPUTS = {
   absent: ["For", { placeholder: "26h", required: true }],
   new: ["Not seen for", { placeholder: "30d", required: true }],
   for: ["Lasting at least", { placeholder: "fire at once" }],
-  delay: ["Records may be late by", { placeholder: "learned from the log" }],
+  delay: ["Allow a delay of", { placeholder: "learned from the log" }],
   by: ["Separately by", { placeholder: "optional, such as host" }],
   cooldown: ["At most once in", { placeholder: "no cooldown" }],
   every: ["Evaluate every", { placeholder: "once a window" }],

@@ -21,7 +21,7 @@ export function Pairs({ pairs }) {
 /** Groups of an absence rule, with when each was last seen. With `onRetire`, each has a button for that. */
 export function Seen({ title, count, groups, onRetire }) {
   return html`<p>${title}: ${number(count)}</p>
-  <ol class="events" aria-label=${title}>
+  <ol class="events" tabindex="0" aria-label=${title}>
     ${groups.slice(0, SEEN).map(
       ({ group, last_seen, overdue }) => html`<li key=${JSON.stringify(group)}>
       <${Pairs} pairs=${group} /> last seen ${moment(last_seen, false)}${overdue && ", overdue"}${" "}

@@ -116,6 +116,7 @@ def test_add_names_the_jobs_that_an_absence_watches_and_those_that_have_stopped(
     assert "watched: 1\n  job=daily  last seen" in printed
     assert "until they return: 1\n  job=dead  last seen" in printed
     assert "not watched: 1\n  job=dead  last seen" in run("show", "a")[1]
+    assert "stopped groups: 1" in run("list")[1]
     assert "already stopped" in run("add", "b", "job=dead", "--absent", "26h", "--notify", "ops")[1]
 
 

@@ -490,6 +490,14 @@ def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(ap
     assert "warning" not in api.http.simulate_get("/v1/alerts/a", headers=minimal).json
 
 
+def test_a_search_that_is_cut_short_calls_no_healthy_group_stopped(api, monkeypatch):
+    beat(api, a=72)
+    beat(api, a=2, b=2.1, c=2.2)
+    monkeypatch.setattr(senders, "MOST_ROWS", 2)
+
+    assert api("PUT", "/a", ABSENCE).json["warning"].startswith("The search for stopped groups was cut short")
+
+
 def test_a_group_that_fires_stays_watched_when_its_rule_changes(api):
     beat(api, dead=72)
     api("PUT", "/a", ABSENCE)
