@@ -100,6 +100,7 @@ _PARAMETERS = {  # what follows the `=`
 }
 _HEADERS = {
     "Idempotency-Key": "used",
+    "Prefer": "return=minimal",
     "X-Scope-OrgID": "payroll",
     "X-Loki-Response-Encoding-Flags": "categorize-labels",
 }
@@ -197,6 +198,7 @@ def comparable(status, headers, body):
     known = {message.id for message in (*OWN, *OTHERS)}
     text = re.sub(r"p1\.[\w-]+", lambda position: f"position of {len(position[0])}", text)
     text = re.sub(r'"from":"[^"]*","to":"[^"]*"(?=,"approximate")', "the last day", text)
+    text = re.sub(r'"from":"[^"]*"(?=,"complete")|Nothing has matched since [\w:.-]+', "the last week", text)
     text = re.sub(r"removed it at [\w:.-]+", "removed it", text)
     text = re.sub(r'"(changed|request_id|traceparent)": ?"[^"]*"|"took":\d+,(?="items")', "", text)
     return re.sub(f'({UUID})(","time":"[^"]*)?', lambda found: found[0] if found[1] in known else "new id", text)

@@ -37,7 +37,7 @@ from facade.api.alerts.schema import (
     MuteRequest,
     RetireRequest,
 )
-from facade.api.alerts.senders import Senders, Watch
+from facade.api.alerts.senders import Senders, WatchFacts
 from facade.api.alerts.warnings import recent_warning
 from facade.api.read import hints, omissions, table, table_hints
 from facade.api.services import Services
@@ -224,7 +224,7 @@ def _senders(
     *,
     report: AlertReport | None,
 ) -> Senders:
-    watch = Watch.of(entry, views.state_of(report, rule.name), stored.retirements.of(entry))
+    watch = WatchFacts.of(entry, views.state_of(report, rule.name), stored.retirements.of(entry))
     return Senders(services.client, rule, watch, request.context.timing, request.context.must_end)
 
 

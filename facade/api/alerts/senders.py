@@ -39,7 +39,7 @@ LISTED_GROUPS = 100
 NAMED_GROUPS = 3  # in a warning
 
 
-class Watch(NamedTuple):
+class WatchFacts(NamedTuple):
     """What is known of a rule besides the log.
 
     Attributes:
@@ -52,7 +52,7 @@ class Watch(NamedTuple):
     retirements: Mapping[Group, Retirement]
 
     @classmethod
-    def of(cls, entry: RuleEntry, state: RuleReport | None, retirements: Mapping[Group, Retirement]) -> "Watch":
+    def of(cls, entry: RuleEntry, state: RuleReport | None, retirements: Mapping[Group, Retirement]) -> "WatchFacts":
         """The watch of a stored rule. `state` is the evaluator's report with its groups."""
         start_ms = ids.time_ms(entry.revision or entry.origin)
         if state and state.firing > len(state.groups):
@@ -82,7 +82,9 @@ class _LastMatches(NamedTuple):
 class Senders:
     """Searches the log for the groups of one absence rule. A search that fails or takes too long says so."""
 
-    def __init__(self, client: Client, rule: Rule, watch: Watch, timing: Timing, must_end: Callable[[], bool]) -> None:
+    def __init__(
+        self, client: Client, rule: Rule, watch: WatchFacts, timing: Timing, must_end: Callable[[], bool]
+    ) -> None:
         self._client, self._rule, self._watch, self._timing, self._must_end = client, rule, watch, timing, must_end
         self._now_ms = ids.now_ms()
         self._allowed_ms = rule.absent_ms + rule.delay_ms
