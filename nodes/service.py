@@ -64,6 +64,7 @@ from nodes.replication.transfer import CHUNK_S, TAKE_S, SnapshotSource
 from nodes.retention import GB, MEASURE_S, RetentionJob
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.values import DiskUsage
+from nodes.uptime import Uptime
 
 if TYPE_CHECKING:
     from nodes.hazelcast.map import MessageMap
@@ -91,6 +92,7 @@ class LoggingNode:
 
     Attributes:
         reads: the number of messages in pages that were read, by the source of their texts.
+        uptime: its owner runs it.
     """
 
     def __init__(
@@ -117,6 +119,7 @@ class LoggingNode:
         self._now_ms = now_ms
         self._leaving = False
         self._changed: tuple[State, int] = (State.JOINING, now_ms())
+        self.uptime = Uptime(lambda: self.state() is State.READY)
         self._served = self._failed = self._serving = 0
         self._map: MessageMap | None = None
         self._archiver: Archiver | None = None
@@ -251,7 +254,8 @@ class LoggingNode:
         if request.session and self.state() is State.READY:
             await self._barrier.read(request, lambda: asyncio.sleep(0))
         members = len(self._map.members()) if self._map else 0
-        return Status(service="logging-service", state=self.state(), members=members)
+        uptime_s = round(self.uptime.seconds(), 3)
+        return Status(service="logging-service", state=self.state(), members=members, uptime_s=uptime_s)
 
     async def _look_up(self, request: Lookup) -> LookupResult:
         if request.name in (TOPIC_SETTINGS, HOST_SETTINGS):

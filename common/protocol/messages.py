@@ -678,11 +678,18 @@ class State(enum.StrEnum):
 
 
 class Status(WireReply, frozen=True, kw_only=True):
-    """The kind of server at an address, its state, and the number of Hazelcast members that it sees."""
+    """The kind of server at an address, its state, and the number of Hazelcast members that it sees.
+
+    Attributes:
+        uptime_s: for how long a logging node has been ready without a break.
+    """
+
+    ADDED = ("uptime_s",)
 
     service: Name
     state: State
     members: int = 0
+    uptime_s: float | None = None
 
 
 class Code(enum.StrEnum):

@@ -141,14 +141,20 @@ class ActiveRule:
             self.is_current, self.read_s = True, asked_s
             self.retry_s = asked_s + min(self.rule.absent_ms / 20_000, ABSENCE_PAUSE_S)
 
-    def advance(self, epoch_ms: int) -> None:
-        """Tell the condition up to when it has all matches. `epoch_ms` is the clock at the event loop's time 0."""
+    def advance(self, epoch_ms: int, serving_s: float) -> None:
+        """Tell the condition up to when it has all matches.
+
+        Args:
+            epoch_ms: the clock at the event loop's time 0.
+            serving_s: since when the log has been able to receive messages.
+        """
         condition = self.condition
+        serving_ms = round(max(epoch_ms + 1_000 * serving_s, 0))
         if self.has_ended:
             changed_ms = min(ids.time_ms(self.later[0].revision), epoch_ms + round(1_000 * loop_time()))
-            condition.advance(changed_ms, is_last=True)
+            condition.advance(changed_ms, serving_ms, is_last=True)
         elif self.is_current:
-            condition.advance(epoch_ms + round(1_000 * self.read_s), is_last=False)
+            condition.advance(epoch_ms + round(1_000 * self.read_s), serving_ms, is_last=False)
         self.must_store, condition.must_store = self.must_store or condition.must_store, False
 
     def retire(self, retirements: Mapping[Group, Retirement], now_ms: int) -> None:

@@ -17,6 +17,7 @@ import structlog
 
 from common import process
 from common.batches import batched
+from common.client.discovery import Discovery
 from common.client.log import LogClient, loop_time
 from common.errors import CostlyQueryError, TableLimitError, UnavailableError
 from common.pacing import Pacer
@@ -44,6 +45,7 @@ from nodes.alerts.courier import DEFECT
 from nodes.alerts.destinations import Destinations
 from nodes.alerts.erased_groups import erased_values
 from nodes.alerts.outbox import Outbox
+from nodes.alerts.reception import Reception
 from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
@@ -68,13 +70,19 @@ class RuleEvaluator:
     """
 
     def __init__(
-        self, client: LogClient, destinations: Destinations, now_ms: Callable[[], int], predecessor_epoch_ms: int | None
+        self,
+        client: LogClient,
+        discovery: Discovery,
+        destinations: Destinations,
+        now_ms: Callable[[], int],
+        predecessor_epoch_ms: int | None,
     ) -> None:
         self._client = client
         self._now_ms = now_ms
         self._store = AlertStore(client, now_ms)
         self.outbox = Outbox(self._store, client, destinations, now_ms)
         self._arrivals = Arrivals(client)
+        self._reception = Reception(discovery)
         self._tables = Tables(client, self._table_rest_s)
         self._rules: dict[str, ActiveRule] = {}
         self._is_topic_read = False
@@ -99,6 +107,7 @@ class RuleEvaluator:
                 self._convert_predecessor_times()
             self._version = self._store.next_version()
             await self._match()
+            await self._reception.update()
             self._advance()
             await self._query()
             await self._forget_erased()
@@ -116,6 +125,7 @@ class RuleEvaluator:
         for active in self._rules.values():
             active.stop_query()
             active.store_s = -math.inf
+            active.must_store |= active.rule.kind is not RuleKind.ANY  # its time tells when an outage began
         if saves:
             self._save()
         await self.outbox.close(saves=saves)
@@ -241,7 +251,7 @@ class RuleEvaluator:
     def _advance(self) -> None:
         self._follow_clock()
         for active in self._rules.values():
-            active.advance(self._epoch_ms)
+            active.advance(self._epoch_ms, self._reception.since_s)
             active.retire(self._store.retirements.of(active.entry), self._now_ms())
 
     async def _query(self) -> None:

@@ -147,7 +147,9 @@ class AlertService:
         """Evaluate until cancelled. After a defect or a reset of the session, start again from the topic."""
         previous: Outbox | None = None
         while True:
-            evaluator = RuleEvaluator(self._client, self._destinations, self._clock.now_ms, predecessor_epoch_ms)
+            evaluator = RuleEvaluator(
+                self._client, self._discovery, self._destinations, self._clock.now_ms, predecessor_epoch_ms
+            )
             predecessor_epoch_ms = None  # after a restart, this node is its own predecessor
             resets = self._session.resets
             if previous:

@@ -193,6 +193,7 @@ async def _serve(
             anti_entropy.run(),
             retention.run(),
             agreement.run(),
+            node.uptime.run(),
             LiveConfig(settings, options.config_file, os.environ).follow(identity.use_settings),
             upkeep.scrub(journal, replicator),
             upkeep.measure_keys(journal),

@@ -6,6 +6,7 @@ import math
 
 from msgspec.structs import replace
 
+from common.client.log import loop_time
 from common.protocol.alerts import FindErased, Forget, FoundErased, Match, Matched, Watched
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import (
@@ -52,8 +53,10 @@ class ModelLog:
         records: a list for each origin. The world replicates by extending them, and the journal follows.
         step, took_ms, truncated: the records that a Match reads of each origin, and what it reports.
         error: why every Match and table fails.
+        started_s: the end of its last outage. It counts as running while only its host's messages node is dead.
     """
 
+    started_s = -1e6
     step, took_ms, truncated, error = 100_000, 1.0, False, ""
 
     def __init__(self, world, host, origin):
@@ -108,7 +111,7 @@ class ModelLog:
         if any(self.vector.get(origin, 0) < upto for origin, upto in getattr(request, "session", ())):
             return Failure(code=Code.BEHIND, reason="behind")
         if isinstance(request, Ping):
-            return Status(service="logging-service", state=State.READY)
+            return Status(service="logging-service", state=State.READY, uptime_s=loop_time() - self.started_s)
         if isinstance(request, Append | Forget) and self.world.is_full:
             return Failure(code=Code.STARTING, reason="the disk is full")
         if isinstance(request, FindErased):

@@ -188,6 +188,18 @@ class AlertWorld:
         await asyncio.wait([task])
         self.kill(host)
 
+    def power_off(self):
+        """Begin an outage of everything. The caller posts nothing until `power_on`."""
+        for host in [*self.services]:
+            self.kill(host)
+
+    def power_on(self):
+        for host in HOSTS:
+            self.logs[host].started_s = asyncio.get_running_loop().time()
+        for host in HOSTS:
+            if host not in self.services:
+                self.start(host)
+
     def split(self, *hosts):
         """Separate these hosts from the others; none to heal the network."""
         self.apart = set(hosts)

@@ -42,6 +42,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             is_edited=bool(state.condition),
             has_dropped=bool(state.condition),
             retirements=state.retirements,
+            release=state.release,
         )
     return _CLASSES[rule.kind](entry, rule, state, start_ms)
 
@@ -54,5 +55,6 @@ def _carried_over(group: GroupState, *, same_topics: bool) -> GroupState:
         sources=group.sources if same_topics else (),
         dated_ms=group.dated_ms,
         lag_ms=group.lag_ms,
+        told_as=group.told_as,
         unfinished=group.unfinished if same_topics else [],
     )

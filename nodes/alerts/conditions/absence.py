@@ -1,31 +1,46 @@
 """The condition that fires for each group whose matches have stopped.
 
-A table query tells when each group last had a match, and the new matches keep that result up to date. A successor asks
-again, so a state needs only the groups that the last minutes of the log do not account for: those that have been silent
-for longer, and those whose sender has a wrong clock.
+Each group has the time at which its silence began, `since_ms`, and goes through these states:
 
-A match counts when it arrives. That is between two calls of `advance`, which are far apart if nobody has evaluated the
-rule. Within these bounds it is the match's own time plus the lag of its sender, so a backlog shows its gaps.
+| state | event | next state |
+| --- | --- | --- |
+| unknown | a sign of life | watched |
+| watched | a sign of life | watched, from its arrival on |
+| watched | an outage of ours | watched, and the outage does not count |
+| watched | the rule's time has passed | firing, which is news |
+| firing | a sign of life | watched, which resolves it |
+
+`signs_of_life.py` tells these from the matches of an import. A sign of life counts when it arrives. That is between two
+calls of `advance`, which are far apart if nobody has evaluated the rule. Within these bounds it is the match's own time
+plus the lag of its sender, so a backlog shows its gaps.
+
+A table query tells when each group last had a match. A successor asks again, so a state needs only the groups that the
+last minutes of the log do not account for: those that have been silent for longer, and those with a wrong clock.
 """
 
+import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
-from common import ids
-from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry
+from common import episodes, ids
+from common.errors import CostlyQueryError, TableLimitError, UnavailableError
+from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry, first_absence_ms, watched_since_ms
 from common.protocol.alerts import MatchTally, Watch
-from nodes.alerts.conditions.base import Condition
+from common.query.groups import normalised
+from nodes.alerts.conditions.base import Condition, retry_time_ms
+from nodes.alerts.conditions.signs_of_life import Reading, live_runs
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
-from nodes.alerts.conditions.tables import Tables, normalised
+from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 
 RECENT_MS = 300_000  # a successor finds the groups of this much of the log with one table
-LOOKBACK_MS = 172_800_000  # a new or changed rule also looks back by its `absent_ms`, up to this limit
 STORED_GROUPS = 100  # this many groups are always stored, so that small rules need no table after a takeover
 TOLERANCE_MS = 5_000  # a sender's lag may vary by this much, or by a tenth of the rule's time if that is less
+ALIVE_MS = 60_000  # a state is stored this often, or ten times in the rule's time, to tell when an outage began
+STRANGERS = 10_000  # limit on the groups that have only been sighted
 
 
 @dataclass(slots=True)
@@ -37,27 +52,25 @@ class _Arrivals:
     ids: tuple[str, ...] = ()
 
     def add(self, tally: MatchTally, gap_ms: int) -> None:
-        self.messages, self.ids = self.messages + tally.messages, tally.ids
-        ordered, self.runs = sorted([*self.runs, (tally.first_ms, tally.last_ms)]), []
-        for first_ms, last_ms in ordered:
-            if self.runs and first_ms - self.runs[-1][1] <= gap_ms:
-                self.runs[-1] = self.runs[-1][0], max(self.runs[-1][1], last_ms)
-            else:
-                self.runs.append((first_ms, last_ms))
+        self.messages += tally.messages
+        self.ids = tally.ids
+        self.runs = episodes.episodes([*self.runs, (tally.first_ms, tally.last_ms)], gap_ms)
 
 
 class Absence(Condition):
-    """Watches each group that has had a match. Until any has one, the group () stands for the whole rule."""
+    """Watches each group that has shown a sign of life. Until any has, the group () stands for the whole rule."""
 
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         self._arrivals: dict[Group, _Arrivals] = {}  # since the last `advance`
+        self._strangers: dict[Group, GroupState] = {}  # not watched, but they have a sighting; the oldest first
         self._has_advanced = False
         self._step_ms = 0  # of the clock since the last `advance`; a query before that needs the earlier times
-        self.state.is_edited |= bool(rule.by) and not (state.checked_ms or state.groups)  # a new rule asks the log too
-        if not (state.checked_ms or self.state.is_edited):
-            self.state.checked_ms = max((group.since_ms for group in state.groups), default=start_ms)
-            if rule.by and not state.is_waiting:  # release 0.3.0 has kept the groups beyond its limit as ()
+        self._stored_ms = self.state.checked_ms
+        self.state.is_edited |= not (state.checked_ms or state.groups)  # a new rule asks the log too
+        if not (state.checked_ms or self.state.is_edited):  # from release 0.3.0
+            self.state.checked_ms = max(group.since_ms for group in state.groups)
+            if rule.by and not state.is_waiting:  # it has kept the groups beyond its limit as ()
                 self.groups.pop((), None)
             self._wait_for_groups()
 
@@ -69,67 +82,68 @@ class Absence(Condition):
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         for tally in tallies:
-            group = normalised(self.rule, tally.group)
+            group = normalised(self.rule.by, tally.group)
             for matched in {group, ()} if self.state.is_waiting else (group,):
                 if matched in self.groups or matched in self._arrivals or self._has_room(len(self._arrivals)):
-                    self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self.rule.absent_ms)
+                    self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self._allowed_ms)
 
-    def advance(self, read_ms: int, *, is_last: bool) -> None:
+    def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
         if self.needs_query:
             return
-        step_ms, self._step_ms = self._step_ms, 0
-        if not is_last:
-            step_ms = min(step_ms, read_ms - self.state.checked_ms)  # the state may be from a clock that was ahead
-        if step_ms:
-            self._move_times(step_ms)
+        self._follow_clock(read_ms, is_last=is_last)
         read_ms = max(read_ms, self.state.checked_ms)
-        for values, arrivals in self._arrivals.items():
-            if values in self.groups or self._has_room(len(self.groups)):
-                self._arrive(self._group(values), arrivals, read_ms)
-        self.state.is_waiting &= not self._arrivals
-        self._arrivals, self.state.checked_ms, self._has_advanced = {}, read_ms, True
-        due_ms = read_ms - self.rule.absent_ms
-        for group in self.groups.values():
-            if group.since_ms <= due_ms and not group.is_firing and self.remembers(group):
+        reading = Reading(self.state.checked_ms, read_ms, self._allowed_ms, self._tolerance_ms)
+        if serving_ms > self.state.checked_ms:
+            self._skip_outage(min(serving_ms, read_ms))
+        arrived, self._arrivals = self._arrivals, {}
+        for values, arrivals in arrived.items():
+            self._arrive(values, arrivals, reading)
+        if self.state.is_waiting and len(self.groups) > 1:  # the groups take over from ()
+            self.state.is_waiting = self._group(()).is_firing = False
+        self.state.checked_ms, self._has_advanced = read_ms, True
+
+        watched = [group for group in self.groups.values() if not group.is_firing and self.remembers(group)]
+        for group in watched:
+            if _silent_since_ms(group) + self._allowed_ms <= read_ms:
                 self._fire(group, read_ms)
+        self.must_store |= bool(watched) and read_ms - self._stored_ms >= max(ALIVE_MS, self.rule.absent_ms // 10)
 
     def shift_clock(self, step_ms: int) -> None:
         self._step_ms += step_ms
 
     @property
     def needs_query(self) -> bool:
-        return self.state.is_partial or self.state.is_edited
+        return self.state.is_partial or self.state.is_edited or self._has_old_spellings
 
     async def query(self, tables: Tables) -> None:
-        checked_ms, is_edited = self.state.checked_ms, self.state.is_edited
-        from_ms = checked_ms - RECENT_MS
-        if is_edited:
-            from_ms -= min(self.rule.absent_ms, LOOKBACK_MS)
-        if is_edited and self.groups:
-            await self._drop_uncovered(tables)
-        rows = await tables.counts(self.rule, (from_ms - self._tolerance_ms, checked_ms + self._tolerance_ms + 1))
-        retired_ms = self._retired_ms()
-        for values, row in rows.items():
-            if values not in self.groups and row.last_ms > retired_ms.get(values, 0):
-                self._take_row(self._group(values), row)
-        if is_edited:
+        await self._follow_spellings(tables)
+        checked_ms = self.state.checked_ms
+        if self.state.is_edited:
+            if self.groups:
+                await self._drop_uncovered(tables)
+            from_ms = watched_since_ms(self.rule, checked_ms) if self.rule.by else checked_ms - RECENT_MS
+            await self._watch_groups_since(tables, from_ms)
+            if not self.groups:
+                await self._watch_whole_rule(tables)
             self._wait_for_groups()
+            self.must_store = True
+        elif self.state.is_partial:  # the groups that were left out did not fire
+            await self._watch_groups_since(tables, checked_ms - min(RECENT_MS, self._allowed_ms))
         self.state.is_partial = self.state.is_edited = False
-        self.must_store |= is_edited
 
     @property
     def is_settled(self) -> bool:
         return self._has_advanced and not self._arrivals
 
     def firing_since_ms(self, group: GroupState) -> int:
-        return min(group.since_ms + self.rule.absent_ms, self.state.checked_ms)
+        return min(group.since_ms + self._allowed_ms, self.state.checked_ms)
 
     def remembers(self, group: GroupState) -> bool:
         return len(group.group) == len(self.rule.by) or self.state.is_waiting
 
     def retire(self, retirement: Retirement) -> None:
         group = self.groups.get(retirement.group)
-        if group and (group.is_firing or group.since_ms <= retirement.at_ms + self._tolerance_ms):
+        if group and (group.is_firing or _last_arrival_ms(group) <= retirement.at_ms + self._tolerance_ms):
             super().retire(retirement)
 
     @property
@@ -137,6 +151,7 @@ class Absence(Condition):
         return not self._arrivals
 
     def stored(self) -> ConditionState:
+        self._stored_ms = self.state.checked_ms
         groups = [
             group
             for index, group in enumerate(self.groups.values())
@@ -145,63 +160,129 @@ class Absence(Condition):
         return replace(self.state, groups=groups, is_partial=self.state.is_partial or len(groups) < len(self.groups))
 
     @property
+    def _allowed_ms(self) -> int:
+        return self.rule.absent_ms + self.rule.delay_ms
+
+    @property
     def _tolerance_ms(self) -> int:
         return min(self.rule.absent_ms // 10, TOLERANCE_MS)
 
-    @property
-    def _made_ms(self) -> int:
-        """When the rule was created, unless that clock was ahead."""
-        return self.entry.made_ms if self.entry.made_ms <= self.state.checked_ms else 0
-
     def _is_in_recent_log(self, group: GroupState) -> bool:
-        is_plain = not (group.is_firing or group.has_news or group.fired_ms or group.lag_ms)
-        return is_plain and group.dated_ms >= self.state.checked_ms - RECENT_MS
+        """True if a successor learns all about a group from its last match."""
+        if group.is_firing or group.has_news or group.fired_ms or group.lag_ms or group.sighting or group.told_as:
+            return False
+        return group.dated_ms >= max(self.state.checked_ms - RECENT_MS, group.since_ms - self._tolerance_ms)
 
     def _has_room(self, groups: int) -> bool:
         if groups >= GROUPS:
             self.warning = TOO_MANY_GROUPS
         return groups < GROUPS
 
-    def _move_times(self, step_ms: int) -> None:
-        self.state.checked_ms += step_ms
-        self.must_store = True
-        for group in self.groups.values():
-            group.since_ms += step_ms
-            group.lag_ms += step_ms
-
     def _wait_for_groups(self) -> None:
         if not self.groups:
             self._group(()).since_ms = self.state.checked_ms
         self.state.is_waiting = [*self.groups] == [()]
 
-    def _arrive(self, group: GroupState, arrivals: _Arrivals, read_ms: int) -> None:
-        """Take in the matches that have arrived since `checked_ms`, and find the gaps before and between them."""
-        checked_ms, newest_ms, tolerance_ms = self.state.checked_ms, arrivals.runs[-1][1], self._tolerance_ms
-        plausible = range(checked_ms - tolerance_ms, read_ms + tolerance_ms + 1)  # times of arrival
-        earlier_lag_ms = group.lag_ms
-        if newest_ms + group.lag_ms not in plausible:
+    # Time
+
+    def _follow_clock(self, read_ms: int, *, is_last: bool) -> None:
+        """When the clock was set, no time has passed for the senders, so all times move with it."""
+        step_ms, self._step_ms = self._step_ms, 0
+        if not is_last:
+            step_ms = min(step_ms, read_ms - self.state.checked_ms)  # the state may be from a clock that was ahead
+        if not step_ms:
+            return
+        self.state.checked_ms += step_ms
+        self.must_store = True
+        self._strangers.clear()
+        for group in self.groups.values():
+            group.since_ms += step_ms
+            group.lag_ms += step_ms
+            group.sighting = None
+
+    def _skip_outage(self, serving_ms: int) -> None:
+        """Nothing could arrive from `checked_ms` to `serving_ms`. After that, shippers need time to retry."""
+        outage_ms = serving_ms - self.state.checked_ms
+        earliest_ms = serving_ms + min(retry_time_ms(outage_ms) - self._allowed_ms, 0)
+        for group in self.groups.values():
+            if not group.is_firing:
+                group.since_ms = max(group.since_ms + outage_ms, earliest_ms)
+        self.state.checked_ms = serving_ms
+        self.must_store = True
+
+    # Matches
+
+    def _arrive(self, values: Group, arrivals: _Arrivals, reading: Reading) -> None:
+        """Take in the new matches of a group."""
+        group = self.groups.get(values) or self._strangers.pop(values, None) or GroupState(values)
+        runs = live_runs(group, arrivals.runs, reading)
+        if values not in self.groups:
+            if not runs:
+                self._keep_stranger(group)
+                return
+            if not self._has_room(len(self.groups)):
+                return
+            self.groups[values] = group
+        if runs:
+            self._revive(group, _Arrivals(runs, arrivals.messages, arrivals.ids), reading)
+
+    def _keep_stranger(self, group: GroupState) -> None:
+        self._strangers[group.group] = group
+        if len(self._strangers) > STRANGERS:
+            del self._strangers[next(iter(self._strangers))]
+
+    def _revive(self, group: GroupState, arrivals: _Arrivals, reading: Reading) -> None:
+        """Take in signs of life, and find the gaps before and between them."""
+        newest_ms, earlier_lag_ms = arrivals.runs[-1][1], group.lag_ms
+        if not reading.is_on_time(newest_ms + group.lag_ms):
             self.must_store |= not (group.lag_ms and self._has_advanced)  # or each restart would put off the absence
-            group.lag_ms = 0 if newest_ms in plausible else read_ms - newest_ms
+            group.lag_ms = 0 if reading.is_on_time(newest_ms) else reading.to_ms - newest_ms
         for run in arrivals.runs:
-            lag_ms = earlier_lag_ms if run[1] + earlier_lag_ms in plausible else group.lag_ms
-            first_ms, last_ms = (min(max(dated_ms + lag_ms, checked_ms), read_ms) for dated_ms in run)
-            if group.since_ms and not group.is_firing and first_ms - group.since_ms > self.rule.absent_ms:
+            lag_ms = earlier_lag_ms if reading.is_on_time(run[1] + earlier_lag_ms) else group.lag_ms
+            first_ms, last_ms = (min(max(own_ms + lag_ms, self.state.checked_ms), reading.to_ms) for own_ms in run)
+            is_after_gap = bool(group.since_ms) and first_ms - _silent_since_ms(group) > self._allowed_ms
+            if is_after_gap and not group.is_firing:
                 self._fire(group, first_ms)
             if group.is_firing:
                 group.ending = MatchRange(arrivals.messages, arrivals.ids, arrivals.runs[0][0], newest_ms + 1)
-            group.is_firing, group.since_ms, group.dated_ms = False, last_ms, run[1]
+            group.is_firing = False
+            group.since_ms = last_ms
+            group.dated_ms = run[1]
+            group.sighting = None
         group.add_sources(arrivals.ids)
 
     def _fire(self, group: GroupState, to_ms: int) -> None:
         group.is_firing, group.ending = True, None
-        group.gather_event(MatchRange(0, (), group.since_ms, to_ms), group.dated_ms or group.since_ms)
+        group.gather_event(MatchRange(0, (), _last_arrival_ms(group), to_ms), group.dated_ms or group.since_ms)
+
+    # Queries
+
+    async def _watch_groups_since(self, tables: Tables, from_ms: int) -> None:
+        span = from_ms - self._tolerance_ms, self.state.checked_ms + self._tolerance_ms + 1
+        rows = await tables.counts(self.rule, span)
+        retired_ms = self._retired_ms()
+        for values, row in rows.items():
+            if values not in self.groups and row.last_ms > retired_ms.get(values, 0):
+                self._take_row(self._group(values), row)
+
+    async def _watch_whole_rule(self, tables: Tables) -> None:
+        """No group has a recent match. If there is an older one, the rule is overdue already."""
+        whole, checked_ms = replace(self.rule, by=()), self.state.checked_ms
+        # Without this table, the rule counts from its start. That is better than waiting for an archive.
+        with contextlib.suppress(UnavailableError, CostlyQueryError, TableLimitError):
+            rows = await tables.counts(whole, (watched_since_ms(whole, checked_ms), checked_ms))
+            if rows and not self.retirements:
+                self._take_row(self._group(()), rows[()])
 
     def _take_row(self, group: GroupState, row: Row) -> None:
+        checked_ms = self.state.checked_ms
         if row.last_ms > group.dated_ms:
             group.dated_ms = row.last_ms
-            arrived_ms = max(row.last_ms + group.lag_ms, self._made_ms)
-            group.since_ms = max(group.since_ms, min(arrived_ms, self.state.checked_ms))
-            group.is_firing &= self.state.checked_ms - group.since_ms >= self.rule.absent_ms
+            arrived_ms = row.last_ms + group.lag_ms
+            if self.entry.made_ms <= checked_ms:  # a sender with a wrong clock gets time to show that it is alive
+                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, self.entry.made_ms) - self.rule.absent_ms)
+            group.since_ms = max(group.since_ms, min(arrived_ms, checked_ms))
+            group.is_firing &= checked_ms - group.since_ms >= self._allowed_ms
         group.add_sources(row.ids)
 
     async def _drop_uncovered(self, tables: Tables) -> None:
@@ -217,3 +298,15 @@ class Absence(Condition):
                 group.is_firing &= not rows
             elif not group.sources or await tables.has_message(self.rule, group.sources[-1]):
                 self.groups.pop(group.group, None)
+
+
+def _silent_since_ms(group: GroupState) -> int:
+    """A lone sighting may be the first heartbeat after a clock was set back. It counts until the next one decides."""
+    if group.sighting and group.sighting.is_lone:
+        return max(group.since_ms, group.sighting.to_ms)
+    return group.since_ms
+
+
+def _last_arrival_ms(group: GroupState) -> int:
+    """`since_ms` is later than that after an outage, and in a new rule."""
+    return min(group.since_ms, group.dated_ms + group.lag_ms) if group.dated_ms else group.since_ms

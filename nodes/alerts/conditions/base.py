@@ -5,11 +5,20 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
+from common import VERSION
 from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry
 from common.protocol.alerts import MatchTally, Watch
 from common.query.caveats import Caveats
+from nodes.alerts.conditions.spellings import has_derived_groups, respell
 from nodes.alerts.conditions.state import ConditionState, GroupState
 from nodes.alerts.conditions.tables import Tables
+
+RETRY_MS = 60_000  # limit on the time that shippers get to retry after an outage
+
+
+def retry_time_ms(outage_ms: int) -> int:
+    """How long shippers may take to send what they have buffered. Their pauses grow with the outage."""
+    return min(outage_ms, RETRY_MS)
 
 
 class Condition(abc.ABC):
@@ -30,6 +39,8 @@ class Condition(abc.ABC):
         self.entry, self.rule = entry, rule
         self.groups = {group.group: group for group in state.groups}
         self.state = replace(state, groups=[], checked_ms=state.checked_ms or start_ms)
+        if not (self.groups and has_derived_groups(rule)):
+            self.state.release = VERSION
         self.retirements: Mapping[Group, Retirement] = {}
         self.warning = ""
         self.caveats = Caveats()
@@ -44,8 +55,14 @@ class Condition(abc.ABC):
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         """Take in new matches. Each match must be given once."""
 
-    def advance(self, read_ms: int, *, is_last: bool) -> None:  # noqa: B027
-        """All matches that arrived before `read_ms` were observed. If it `is_last`, the rule was changed then."""
+    def advance(self, read_ms: int, serving_ms: int, /, *, is_last: bool) -> None:  # noqa: B027
+        """All matches that arrived before `read_ms` were observed. If it `is_last`, the rule was changed then.
+
+        The log has been able to receive matches since `serving_ms`. If that is after the last call, it had an outage.
+        """
+
+    def recheck(self) -> None:  # noqa: B027
+        """Some matches were erased, so a group may have no more reason to fire."""
 
     def shift_clock(self, step_ms: int) -> None:  # noqa: B027
         """The evaluator's clock was set forward or back."""
@@ -98,6 +115,15 @@ class Condition(abc.ABC):
 
     def whole_state(self) -> ConditionState:
         return replace(self.state, groups=[*self.groups.values()])
+
+    @property
+    def _has_old_spellings(self) -> bool:
+        return self.state.release != VERSION
+
+    async def _follow_spellings(self, tables: Tables) -> None:
+        if self._has_old_spellings:
+            await respell(self.groups, self.rule, tables, self.state.checked_ms)
+            self.state.release, self.must_store = VERSION, True
 
     def _group(self, values: Group) -> GroupState:
         if values not in self.groups:

@@ -96,7 +96,7 @@ class NewKinds(Condition):
                 candidate.add_sources(tally.ids)
                 self._changed_ms = self._changed_ms or self._now_ms
 
-    def advance(self, read_ms: int, *, is_last: bool) -> None:
+    def advance(self, read_ms: int, _serving_ms: int, *, is_last: bool) -> None:
         self._set_time(read_ms)
         self.state.checked_ms = read_ms
         self._is_last = is_last

@@ -42,11 +42,13 @@ class RuleNotifier:
         self._told: dict[Group, Notification] = {}
         self.unwatched: list[GroupKey] = []
         watched = self._rule.by, self._rule.kind, self._rule.topics
-        for (by, group), last in told.items():
+        respelled = {group.told_as: group.group for group in condition.groups.values() if group.told_as}
+        for (by, told_as), last in told.items():
+            group = respelled.get(told_as, told_as)
             if (by, last.kind, last.topics) == watched and (not is_settled or condition.covers(group)):
                 self._told[group] = last
             elif is_settled:
-                self.unwatched.append((by, group))
+                self.unwatched.append((by, told_as))
 
     def due(self) -> Iterator[Notification]:
         """Take the notifications whose time has come out of the condition, and drop the groups that it is done with."""
@@ -67,7 +69,8 @@ class RuleNotifier:
         rule, now_ms, last = self._rule, self._now_ms, self._told.get(group.group)
         if abs(now_ms - group.fired_ms) >= rule.cooldown_ms:
             group.fired_ms = 0
-        if group.has_news and not group.fired_ms:
+        is_ending = bool(group.unfinished) and not group.is_firing  # its start and its end then go out together
+        if group.has_news and not (group.fired_ms or is_ending):
             news = _news(self._state, rule, group, now_ms)
             group.has_news, group.count, group.ids = False, 0, ()
             group.fired_ms = now_ms if rule.cooldown_ms else 0
@@ -94,7 +97,7 @@ class RuleNotifier:
             if not self._knows_all_firing and (not group.ending or self._is_known(end.id)):
                 return  # a predecessor has got further, and `last` may be about a later burst
             yield self._unique(end)
-        group.ending = None
+        group.ending, group.told_as = None, ()
 
     def _made(self, group: GroupState, occasion: Occasion, matches: MatchRange) -> Notification:
         return _notification(self._state, self._rule, group, occasion, matches, now_ms=self._now_ms)
@@ -121,10 +124,14 @@ def forget(condition: Condition, erased: set[Group], now_ms: int) -> None:
 
 
 def forget_texts(condition: Condition, erased: set[str]) -> None:
-    """Drop the computed texts that quote these messages."""
+    """Drop the computed texts that quote these messages, and evaluate the windows that may have lost matches."""
     condition.state.closing = [closing.without_texts(erased) for closing in condition.state.closing]
     for group in condition.groups.values():
         group.values, group.text_sources = drop_texts(group.values, group.text_sources, erased)
+        if group.is_firing and group.latest and not erased.isdisjoint(group.latest.ids):
+            group.latest = group.latest._replace(ids=tuple(kept for kept in group.latest.ids if kept not in erased))
+    if erased:
+        condition.recheck()
 
 
 def _merged_news(state: ConditionState, rule: Rule, groups: Iterable[GroupState], now_ms: int) -> list[Notification]:
@@ -148,14 +155,15 @@ def _notification(
 ) -> Notification:
     """Its id does not depend on the clock, so a successor that makes it again gives it the same one."""
     event = digest(*matches) if state.kind is RuleKind.ANY else group.event
+    values = group.told_as or group.group
     return Notification(
-        id=digest(state.condition, group.group, occasion, event, characters=ID_CHARACTERS),
+        id=digest(state.condition, values, occasion, event, characters=ID_CHARACTERS),
         rule=rule.name,
         kind=state.kind,
         occasion=occasion,
         made_ms=now_ms,
         topics=state.topics,
-        group=group.group,
+        group=values,
         count=matches.messages,
         ids=matches.ids,
         from_ms=matches.from_ms,

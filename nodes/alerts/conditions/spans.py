@@ -2,18 +2,14 @@
 
 from collections.abc import Iterable
 
+from common.episodes import episodes
+
 Span = tuple[int, int]  # from and to, in milliseconds since 1970, the end exclusive
 
 
 def joined(spans: Iterable[Span]) -> list[Span]:
     """The union of any ranges."""
-    union: list[Span] = []
-    for from_ms, to_ms in sorted(spans):
-        if union and from_ms <= union[-1][1]:
-            union[-1] = (union[-1][0], max(union[-1][1], to_ms))
-        else:
-            union.append((from_ms, to_ms))
-    return union
+    return episodes(spans, 0)
 
 
 def without(spans: Iterable[Span], removed: Span) -> list[Span]:
@@ -27,3 +23,7 @@ def without(spans: Iterable[Span], removed: Span) -> list[Span]:
 
 def contains(spans: Iterable[Span], time_ms: int) -> bool:
     return any(from_ms <= time_ms < to_ms for from_ms, to_ms in spans)
+
+
+def overlaps(spans: Iterable[Span], other: Span) -> bool:
+    return any(from_ms < other[1] and other[0] < to_ms for from_ms, to_ms in spans)

@@ -26,22 +26,42 @@ class MatchRange(NamedTuple):
     to_ms: int
 
 
+class Sighting(NamedTuple):
+    """Matches whose own time is far in the past, so that they may come from an import; see `signs_of_life.py`.
+
+    Attributes:
+        dated_ms: the own time of the newest one.
+        from_ms, to_ms: they have arrived between these times.
+        is_lone: they are the first such matches since a sign of life, and look like one heartbeat.
+    """
+
+    dated_ms: int
+    from_ms: int
+    to_ms: int
+    is_lone: bool
+
+
 class GroupState(Struct, array_like=True):
     """A group that has something to report, is in a cooldown, fires, or is watched.
 
+    It is stored as an array, so a new field goes last, and no field is removed.
+
     Attributes:
         has_news: it has matches, a burst or a silence that must be reported, also if that has ended.
-        count, ids, from_ms, to_ms, event: these news, and a digest that identifies them.
+        count, ids, from_ms, to_ms: the matches that no notification covers yet.
+        event: a digest of the unreported burst or silence, from which its notification gets its id.
         fired_ms: when its cooldown began.
         is_firing: its condition holds, whatever receivers were told.
-        since_ms: the end of its last window that fired, or the arrival of its last match.
+        since_ms: the end of the last window of its burst, or the time from which its silence counts.
         sources: the ids of its latest known matches, which tell whether its values were erased.
         latest, values: the matches and the computed columns of its last window that fired.
         ending: the matches that its resolution reports.
         dated_ms, lag_ms: the own time of its last match, and by how much its matches arrive after their own times.
-        bursts, unfinished: the steps whose windows have fired, and those of them that no `ending` has counted.
-        held_until_ms: windows that end before this time do not end its burst, which was found late.
+        bursts: the steps whose windows have fired.
+        unfinished: the announced steps that no `ending` has counted.
+        held_until_ms: only release 0.4.0 uses it.
         text_sources: the messages that `values` quote.
+        told_as: the values under which it began to fire, if an upgrade has changed them since.
     """
 
     group: Group
@@ -64,6 +84,8 @@ class GroupState(Struct, array_like=True):
     unfinished: list[Span] = []
     held_until_ms: int = 0
     text_sources: TextSources = ()
+    sighting: Sighting | None = None
+    told_as: Group = ()
 
     @property
     def news(self) -> MatchRange:
@@ -92,9 +114,11 @@ class StoredWindows(Struct, omit_defaults=True):
 
     Attributes:
         stale: the steps whose windows have new matches.
+        read_ms: all matches that arrived before this time were observed.
     """
 
     stale: list[Span] = []
+    read_ms: int = 0
 
 
 class StoredKinds(Struct, omit_defaults=True):
@@ -125,6 +149,7 @@ class ConditionState(Struct, omit_defaults=True):
         retirements: the times of those that were applied, by version. None is later than the evaluator's clock.
         closing: the news of groups that were dropped, and the new kinds of messages, until they are queued.
         kinds: only for a rule that reports new kinds.
+        release: the version whose spelling the values of the groups have; see `spellings.py`.
     """
 
     kind: RuleKind = RuleKind.ANY
@@ -141,6 +166,7 @@ class ConditionState(Struct, omit_defaults=True):
     retirements: dict[str, int] = {}
     closing: list[Notification] = []
     kinds: StoredKinds | None = None
+    release: str = ""
 
     def __post_init__(self) -> None:
         for group in self.groups:  # release 0.3.0 has only `count`; for an absence, the matches that ended it
@@ -162,12 +188,18 @@ class ConditionState(Struct, omit_defaults=True):
 
 
 def sources(holders: Iterable[GroupState | Notification]) -> Iterator[tuple[Group, str]]:
-    """The groups, each with the id of a message that has its values. The sources of computed texts come with ()."""
+    """The groups, each with the id of a message that has its values.
+
+    The messages that computed texts quote come with (), and so does a match of each window that fires.
+    """
     for holder in holders:
         for source in holder.sources if holder.group else ():
             yield holder.group, source
         for _, source in holder.text_sources:
             yield (), source
+        if isinstance(holder, GroupState) and holder.is_firing and holder.latest:
+            for source in holder.latest.ids[-1:]:
+                yield (), source
 
 
 def digest(*parts: object, characters: int = 12) -> str:

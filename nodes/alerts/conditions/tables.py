@@ -4,24 +4,29 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from common import ids
 from common.client.log import LogClient, loop_time
 from common.client.table_pages import TablePages
-from common.protocol.alert_rules import Group, Rule
+from common.protocol.alert_rules import Group, Rule, RuleKind
 from common.protocol.content import Message
 from common.protocol.messages import Page, Read
 from common.protocol.notifications import LINES
-from common.protocol.search import Search, upgraded_search
+from common.protocol.search import NAME_CHARACTERS, Search, upgraded_search
 from common.protocol.tables import Answer, Tabulate, Tabulated, decoded_plan, encoded_plan
-from common.query import dimensions, groups
+from common.query import dimensions
 from common.query.caveats import Caveats
 from common.query.expressions import Aggregate, Dimension, Value
+from common.query.groups import normalised
 from common.query.parser import parse, parse_table
 from common.query.plan import Plan
 from common.query.reducers.known_kinds import FormRow, forms_plan
+from common.query.schema import ID, TIME
 from common.query.stages.base import Stage
 from common.query.stages.limit import Limit
 from common.query.stages.stats import Stats
+from common.query.tree import Builtin
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS
 from nodes.alerts.conditions.tracing import Row, TracedPlan
@@ -56,20 +61,30 @@ class Tables:
 
     async def counts(self, rule: Rule, span: Span, above: int = 0) -> dict[Group, Row]:
         """The GROUPS largest groups that have more than `above` matches."""
-        by = tuple(Dimension(str(index), Value(name)) for index, name in enumerate(rule.by))
         _, *selection = parse_table(f"| stats count() as n | where n>{above} | sort n desc").plan.stages
-        rows, *_ = await self._rows(rule, span, [Stats((Aggregate("n", "count"),), by), *selection])
-        return {normalised(rule, group): row._replace(values=()) for group, row in reversed(rows.items())}
+        rows, *_ = await self._rows(rule, span, [_count_by(rule.by), *selection])
+        return {normalised(rule.by, group): row._replace(values=()) for group, row in reversed(rows.items())}
 
     async def computed(self, rule: Rule, span: Span) -> WindowTable:
         """The first GROUPS rows of a rule's own table."""
         return await self._rows(rule, span, _plan(rule).stages)
 
     async def sizes(self, rule: Rule, span: Span) -> dict[Group, Row]:
-        """The groups of a rule's own table, before the stages that select those that fire."""
-        stages = _plan(rule).stages
-        last = max(index for index, stage in enumerate(stages) if isinstance(stage, Stats))
-        return (await self._rows(rule, span, stages[: last + 1])).rows
+        """The groups of a rule, whether they fire or not."""
+        if rule.kind is not RuleKind.COMPUTED:
+            return await self.counts(rule, span)
+        return (await self._rows(rule, span, _grouping(rule))).rows
+
+    async def group_of(self, rule: Rule, message_id: str) -> Group | None:
+        """The group to which a message belongs; None if it is gone, or is no match."""
+        is_computed = rule.kind is RuleKind.COMPUTED
+        traced = TracedPlan(_grouping(rule) if is_computed else [_count_by(rule.by)], 1)
+        time_ms = ids.time_ms(message_id)
+        request = _request(rule, (time_ms, time_ms + 1), traced.plan)
+        answer = await self._ask(replace(request, after=ids.previous(message_id), before=ids.following(message_id)))
+        for group in traced.groups(answer):
+            return group if is_computed else normalised(rule.by, group)
+        return None
 
     async def lines(self, rule: Rule, group: Group, span: Span) -> tuple[str, ...]:
         """The ids of the first matches of a group; none if no search selects exactly that group."""
@@ -114,14 +129,9 @@ class Tables:
         return WindowTable(rows, answer.messages, answer.caveats.without_internal())
 
     async def _table(self, rule: Rule, span: Span, plan: Plan) -> Answer:
-        request = Tabulate(
-            after=ids.previous(ids.first_id(max(span[0], 0))),
-            before=ids.first_id(span[1]),
-            search=upgraded_search(rule.search),
-            topics=rule.topics,
-            plan=encoded_plan(plan),
-            now_ms=span[1] if plan.reads_clock else 0,  # so that a window means the same whenever it is evaluated
-        )
+        return await self._ask(_request(rule, span, plan))
+
+    async def _ask(self, request: Tabulate) -> Answer:
         async with self._running:
             await self._rest()
             began_s = loop_time()
@@ -146,8 +156,39 @@ class Tables:
         return table.answer
 
 
-def normalised(rule: Rule, group: Group) -> Group:
-    return groups.normalised(rule.by, group)
+def tallied_dimensions(rule: Rule) -> tuple[str, ...]:
+    """The dimensions by which Match can tell the groups of a rule apart; () if a table computes them."""
+    if rule.kind is not RuleKind.COMPUTED:
+        return rule.by
+    stats, *later = _grouping(rule)
+    if later or not isinstance(stats, Stats):
+        return ()
+    sources = [dimension.value.source for dimension in stats.by if not dimension.value.function]
+    names = tuple(name for name in sources if not isinstance(name, Builtin) and name not in (TIME, ID))
+    is_tallied = len(names) == len(stats.by) <= dimensions.DIMENSIONS
+    return names if is_tallied and all(len(name) <= NAME_CHARACTERS for name in names) else ()
+
+
+def _request(rule: Rule, span: Span, plan: Plan) -> Tabulate:
+    return Tabulate(
+        after=ids.previous(ids.first_id(max(span[0], 0))),
+        before=ids.first_id(span[1]),
+        search=upgraded_search(rule.search),
+        topics=rule.topics,
+        plan=encoded_plan(plan),
+        now_ms=span[1] if plan.reads_clock else 0,  # so that a window means the same whenever it is evaluated
+    )
+
+
+def _count_by(by: Sequence[str]) -> Stats:
+    return Stats((Aggregate("n", "count"),), tuple(Dimension(str(index), Value(name)) for index, name in enumerate(by)))
+
+
+def _grouping(rule: Rule) -> Sequence[Stage]:
+    """The stages of a computed rule up to the one that makes its groups."""
+    stages = _plan(rule).stages
+    last = max(index for index, stage in enumerate(stages) if isinstance(stage, Stats))
+    return stages[: last + 1]
 
 
 def _plan(rule: Rule) -> Plan:

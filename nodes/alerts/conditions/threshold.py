@@ -3,16 +3,15 @@
 from collections import Counter
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from common import ids
 from common.protocol.alert_rules import Group, Rule, RuleEntry
-from common.protocol.alerts import MatchTally, Watch
+from common.protocol.alerts import MatchTally
 from common.protocol.notifications import LINES
+from common.query.groups import normalised
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span
-from nodes.alerts.conditions.state import ConditionState, GroupState
-from nodes.alerts.conditions.tables import Tables, normalised
+from nodes.alerts.conditions.state import ConditionState
+from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 from nodes.alerts.conditions.windows import Windows
 
@@ -27,6 +26,8 @@ class Threshold(Windows):
     threshold. That query lists the groups with more than half of the threshold; each other one is taken to have half.
     """
 
+    needs_full_windows = False
+
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
         self._above = rule.above or 0
@@ -35,17 +36,18 @@ class Threshold(Windows):
         self._added = Counter[Group]()  # matches since that query; with `by`, those of () may belong to any group
         self._samples: dict[Group, tuple[str, ...]] = {}  # ids of recent matches, as lines for a notification
 
-    def watch(self, position: str) -> Watch:
-        return replace(super().watch(position), by=self.rule.by)
-
     def observe(self, tallies: Sequence[MatchTally]) -> None:
         super().observe(tallies)
         if len(self._samples) > TALLIED_GROUPS:
             self._samples.clear()
         for tally in tallies:
-            group = normalised(self.rule, tally.group)
+            group = normalised(self.rule.by, tally.group)
             self._added[group if len(self._added) < TALLIED_GROUPS else ()] += tally.messages
             self._samples[group] = (*self._samples.get(group, ()), *tally.ids)[-LINES:]
+
+    def recheck(self) -> None:
+        super().recheck()
+        self._counted_step_ms = 0
 
     @property
     def may_fire(self) -> bool:
@@ -54,9 +56,11 @@ class Threshold(Windows):
     @property
     def _may_be_over(self) -> bool:
         """True if a group that does not fire in the open window may be over the threshold there."""
+        if self.rule.for_ms:  # an episode lasts until the end of a window, and no sooner
+            return False
         open_ms, half = self.state.checked_ms, self._above // 2
         if self._counted_step_ms != open_ms:
-            return spans.contains([*self._stale, *self._touched], open_ms)
+            return spans.contains(self._stale.all, open_ms)
         shared = self._added[()] if self.rule.by else 0
         for group in [*self._added, *self._counts] if shared else self._added:
             count = self._counts.get(group, half)
@@ -82,18 +86,12 @@ class Threshold(Windows):
         if self._may_be_over:
             steps = self._open_steps
             self._counted_step_ms, self._counts, self._added = 0, {}, Counter()
-            self._fire(steps, await self._rows_or_warning(tables, steps))
+            self._take_rows(steps, await self._rows_or_warning(tables, steps))
+            self._end_bursts()
             self._counted_step_ms = steps[0]
-
-    def _continues(self, group: GroupState, steps: Span) -> bool:
-        """Each window is reported by itself, unless the windows slide."""
-        return bool(self.rule.every_ms) and super()._continues(group, steps)
 
     async def _sizes(self, tables: Tables, span: Span) -> dict[Group, Row]:
         return await tables.counts(self.rule, span, self._above)
-
-    def _deciding_steps(self, closed: Span) -> list[Span]:
-        return [closed, (closed[1], closed[1] + self.rule.step_ms)]
 
     @property
     def _open_steps(self) -> Span:

@@ -103,6 +103,12 @@ class TracedPlan:
             rows[group] = Row(int(named[_MESSAGES] or 0), newest, tuple(values.items()), tuple(quoted))
         return rows
 
+    def groups(self, answer: Answer) -> list[Group]:
+        """Only the groups in the answer to `plan`."""
+        columns = list(self.plan.schema().shown)
+        places = [columns.index(name) for name in self._schema.dimension_names()]
+        return [_group_of(_shortened(cells[place]) for place in places) for cells in answer.rows()]
+
     def _ids(self, listing: _QuotedValues, answer: Answer) -> _IdsByGroup:
         """Only the groups of the last `stats` are those of the rule. The ids of an earlier one count for all."""
         ids_by_group = defaultdict[Group, list[str]](list)

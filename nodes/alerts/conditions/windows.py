@@ -1,9 +1,13 @@
 """The conditions on windows of time: a table query gives the groups that fire in each window.
 
-Time is cut into steps. A step is named by its start, and has one window, which ends with it. A new match makes
-the steps whose windows contain it *stale*, however late it comes. Only stale steps are queried; the others are empty.
+Time is cut into steps. A step is named by its start, and has one window, which ends with it. A new match makes the
+steps whose windows contain it *stale*, however late it comes. Only stale steps are queried; the others are empty.
 
-Consecutive windows in which a group fires are a *burst*. When it has ended, one more query counts its matches.
+This file decides when a window is queried, and when a burst is over. What the rows of a window mean for a group is the
+state machine in `bursts.py`.
+
+Missing data is not good news. A burst is over only when the next window has had time to receive its records. That is
+the rule's `delay`, or what `lateness.py` has learnt about the group, or the time to retry after an outage of ours.
 """
 
 import contextlib
@@ -12,38 +16,50 @@ from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
-from common import ids
+from common import episodes, ids
 from common.errors import CostlyQueryError, TableLimitError
 from common.protocol.alert_rules import LATE_MS, Group, Rule, RuleEntry
 from common.protocol.alerts import MatchTally, Watch
-from nodes.alerts.conditions import spans
-from nodes.alerts.conditions.base import Condition
+from common.query.groups import normalised
+from nodes.alerts.conditions import bursts, spans
+from nodes.alerts.conditions.base import Condition, retry_time_ms
+from nodes.alerts.conditions.bursts import Event, FiringWindow, Phase, phase_of
+from nodes.alerts.conditions.lateness import Lateness
 from nodes.alerts.conditions.spans import Span
+from nodes.alerts.conditions.stale_steps import FILLING_MS, StaleSteps
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange, StoredWindows
-from nodes.alerts.conditions.tables import Tables
+from nodes.alerts.conditions.tables import Tables, tallied_dimensions
 from nodes.alerts.conditions.tracing import Row
 
 SETTLE_MS = 2_000  # a window waits this long, or a tenth of a step, for the records that are on their way
 QUERIED_STEPS = 30  # limit on the new steps of one `query`, and on its late ones, so that neither kind starves
-HELD_STEPS = 3  # a sliding burst that is found late waits this long for more, because its sender may lag behind
 EMPTY_SPAN = (1, 2)  # a millisecond in 1970, to query a window without messages
-REMEMBERED_BURSTS = 200  # of a group; a late record in an older one reports it again
 
 
 class Windows(Condition):
-    """A group fires while the rule's table has a row for it in the last window that has ended, at `checked_ms`."""
+    """A rule with a table query. The windows that end at `checked_ms` or earlier have been evaluated."""
+
+    # A computed value may go either way, so a window is evaluated only when it is full. A count can only grow.
+    needs_full_windows = True
 
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
         super().__init__(entry, rule, state, start_ms)
-        self._stale = state.windows.stale
-        self._touched: list[Span] = []  # stale too; kept apart, because a query under way may lack their matches
-        self._late_cursor_ms = 0  # the pass over the late steps goes on here
-        self._read_ms = 0
+        self._stale = StaleSteps(state.windows.stale, rule.step_ms, rule.reach_ms)
+        self._tallied_by = tallied_dimensions(rule)
+        self._lateness = Lateness(rule.reach_ms, self._settle_ms)
+        self._arrivals: list[tuple[Group, Span]] = []  # the own times of the matches since the last `advance`
+        self._read_ms = state.windows.read_ms or state.checked_ms or start_ms  # all earlier arrivals were observed
+        self._has_advanced = False
+        self._resumed_ms = 0  # until then, shippers may still hold what they could not send during an outage
         self._newest_ms = 0  # of the observed matches
         self._end_ms = ids.HIGHEST_MS  # later records belong to the next entry of the rule
         self._empty_rows: dict[Group, Row] | None = None
+        self._has_waiting_bursts = bool(state.groups)  # some fire only because their records may be late
         self._has_ended_bursts = bool(state.groups)
         self._has_caught_up = False  # the last query has evaluated every window that had ended
+        for group in state.groups:
+            if group.dated_ms:
+                self._lateness.restore(self._sender_of(group.group), group.dated_ms, group.lag_ms)
         if not state.checked_ms:
             self._begin(start_ms)
             for group in state.groups:
@@ -51,47 +67,76 @@ class Windows(Condition):
                     group.bursts = group.unfinished = [(group.since_ms - rule.step_ms, group.since_ms)]
 
     def watch(self, position: str) -> Watch:
-        return Watch(position=position, search=self.rule.search, topics=self.rule.topics, step_ms=self.rule.step_ms)
+        rule = self.rule
+        return Watch(
+            position=position, search=rule.search, topics=rule.topics, by=self._tallied_by, step_ms=rule.step_ms
+        )
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
+        oldest_ms = self._oldest_ms
         steps = {self._step_at(tally.first_ms) for tally in tallies}
-        touched = spans.joined([*self._touched, *((step_ms, step_ms + self.rule.reach_ms) for step_ms in steps)])
-        self._touched = spans.without(touched, (0, self._oldest_ms))
-        self._newest_ms = max([self._newest_ms, *(tally.last_ms for tally in tallies)])
+        self._stale.add(((step_ms, step_ms + self.rule.reach_ms) for step_ms in steps), oldest_ms)
+        for tally in tallies:
+            self._newest_ms = max(self._newest_ms, tally.last_ms)
+            if tally.last_ms + self.rule.reach_ms > oldest_ms:
+                self._arrivals.append((self._sender_of(tally.group), (tally.first_ms, tally.last_ms)))
+        if len(self._arrivals) > GROUPS:  # a long backlog gets no `advance` before its end
+            self._learn_lateness(self._read_ms)
 
-    def advance(self, read_ms: int, *, is_last: bool) -> None:
-        self._read_ms = read_ms
+    def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
+        if read_ms < self._read_ms - ids.AHEAD_MS and not is_last:  # the state is from a clock that was ahead
+            self.shift_clock(read_ms - self._read_ms)
+        if serving_ms > self._read_ms:
+            self._resumed_ms = serving_ms + retry_time_ms(serving_ms - self._read_ms)
+        self._learn_lateness(read_ms)
+        self._read_ms, self._has_advanced = read_ms, True
         if is_last:
             self._read_ms = max(read_ms, self.state.checked_ms)
             self._end_ms = max(self._read_ms, self._newest_ms) + 1
+            self._stale.stop_waiting()
+        if self._has_waiting_bursts and self._is_up_to_date:
+            self._end_bursts()
+
+    def shift_clock(self, step_ms: int) -> None:
+        self._read_ms += step_ms
+        self._resumed_ms = 0
+        self._lateness.shift(step_ms)
+
+    def recheck(self) -> None:
+        step_ms, checked_ms = self.rule.step_ms, self.state.checked_ms
+        latest = [(group.since_ms - step_ms, group.since_ms) for group in self._firing() if group.since_ms]
+        self._stale.add([*latest, (checked_ms - step_ms, checked_ms)])
 
     @property
     def needs_query(self) -> bool:
-        has_work = self.may_fire or self._has_ended_bursts or self._has_late_steps
-        return bool(self._read_ms) and has_work
+        if not self._has_advanced:
+            return False
+        return (
+            self.may_fire or self._has_ended_bursts or bool(self._stale.late(self.state.checked_ms, self._settled_ms))
+        )
 
     async def query(self, tables: Tables) -> None:
+        await self._follow_spellings(tables)
         if self._read_ms < self.state.checked_ms:  # a clock was ahead
             self._begin(self._read_ms)
+        if self.state.is_edited:
+            await self._drop_uncovered(tables)
+        if self._empty_rows is None:
+            self._empty_rows = await self._rows_of_empty_window(tables)
         for _ in range(QUERIED_STEPS):
-            if self.state.checked_ms < self._closed_ms or self.state.is_edited:
-                await self._check_next(tables)
+            if self.state.checked_ms < self._closed_ms:
+                await self._check_next(tables, self._empty_rows)
         self._has_caught_up = self.state.checked_ms >= self._closed_ms
         if self._has_caught_up:
             await self._check_open(tables)
-        late = spans.without(self._stale_steps(), (self.state.checked_ms, ids.HIGHEST_MS))
-        # A pass ends before the next begins. Otherwise a sender that keeps old steps stale would starve the newer ones.
-        late = spans.without(late, (0, self._late_cursor_ms)) or late
-        steps = [step_ms for span in late for step_ms in range(*span, self.rule.step_ms)]
-        for step_ms in steps[:QUERIED_STEPS]:
+        late_steps, following_ms = self._stale.next_late(self.state.checked_ms, self._settled_ms, QUERIED_STEPS)
+        for step_ms in late_steps:
             await self._check(tables, step_ms)
-        self._late_cursor_ms = min(steps[QUERIED_STEPS:], default=0)
-        await self._finish_bursts(tables, steps[QUERIED_STEPS : QUERIED_STEPS + 1])
+        await self._finish_bursts(tables, following_ms)
 
     @property
     def lag_ms(self) -> int:
-        is_behind = self.state.checked_ms < self._closed_ms
-        return self._read_ms - self.state.checked_ms - self.rule.step_ms if is_behind else 0
+        return max(self._closed_ms - self.state.checked_ms, 0)
 
     @property
     def is_settled(self) -> bool:
@@ -107,15 +152,19 @@ class Windows(Condition):
         return group in self.groups or (len(group) == len(self.rule.by) and not is_dropped)
 
     def firing_since_ms(self, group: GroupState) -> int:
-        return group.bursts[-1][0] if group.bursts else group.from_ms
+        return episodes.episodes(group.bursts, self.rule.for_ms)[-1][0] if group.bursts else group.from_ms
 
     def remembers(self, group: GroupState) -> bool:
-        is_recent = group.since_ms > self._oldest_ms and len(self.groups) < GROUPS
-        return group.is_firing or bool(group.unfinished) or is_recent
+        """A recent burst is remembered, so that a late record does not report it again."""
+        is_recent = bool(group.bursts) and group.bursts[-1][1] > self._oldest_ms and len(self.groups) < GROUPS
+        return phase_of(group) is not Phase.QUIET or is_recent
 
-    def stored(self) -> ConditionState:
-        windows = StoredWindows(spans.joined([*self._stale, *self._touched]))
-        return replace(super().stored(), windows=windows)
+    def whole_state(self) -> ConditionState:
+        for group in self._firing():
+            group.dated_ms, group.lag_ms = self._lateness.stored(self._sender_of(group.group), self._read_ms)
+        return replace(super().whole_state(), windows=StoredWindows(self._stale.all, self._read_ms))
+
+    # What a threshold does differently
 
     async def _rows(self, tables: Tables, window: Span) -> dict[Group, Row]:
         table = await tables.computed(self.rule, window)
@@ -124,32 +173,43 @@ class Windows(Condition):
         return table.rows
 
     async def _check_open(self, tables: Tables) -> None:
-        """Evaluate the window that has not ended. Only a threshold can: computed values may still go either way."""
-
-    def _continues(self, group: GroupState, steps: Span) -> bool:
-        """True if these steps only extend a burst that is reported and has not ended."""
-        return any(from_ms <= steps[1] and steps[0] <= to_ms for from_ms, to_ms in group.unfinished)
+        """Evaluate the window that has not ended."""
 
     async def _sizes(self, tables: Tables, span: Span) -> dict[Group, Row]:
         return await tables.sizes(self.rule, span)
 
+    # Times
+
     @property
     def _is_up_to_date(self) -> bool:
-        return self._closed_ms <= self.state.checked_ms <= self._read_ms and not self.state.is_edited
+        if not self._has_advanced or self.state.is_edited or self._has_old_spellings:
+            return False
+        return self._closed_ms <= self.state.checked_ms <= self._read_ms
+
+    @property
+    def _settle_ms(self) -> int:
+        return min(SETTLE_MS, self.rule.step_ms // 10)
+
+    @property
+    def _settled_ms(self) -> int:
+        return self._read_ms - self._settle_ms
 
     @property
     def _closed_ms(self) -> int:
         """The end of the last window that can be evaluated."""
-        return self._step_at(self._read_ms - min(SETTLE_MS, self.rule.step_ms // 10))
+        if not self.needs_full_windows:
+            return self._step_at(self._settled_ms)
+        if self._read_ms < self._resumed_ms:
+            return self.state.checked_ms
+        wait_ms = self.rule.delay_ms
+        if self._empty_rows:  # such a rule would fire for as long as its shipper is late
+            wait_ms = max(wait_ms, self._lateness.shipper_wait_ms((), self._read_ms))
+        return self._step_at(self._settled_ms - wait_ms)
 
     @property
     def _oldest_ms(self) -> int:
         """The first step that a late match makes stale."""
         return self._step_at(self.state.checked_ms - LATE_MS - 1)
-
-    @property
-    def _has_late_steps(self) -> bool:
-        return any(from_ms < self.state.checked_ms for from_ms, _ in self._stale[:1] + self._touched[:1])
 
     def _step_at(self, time_ms: int) -> int:
         return time_ms - time_ms % self.rule.step_ms
@@ -157,41 +217,63 @@ class Windows(Condition):
     def _windows_of(self, steps: Span) -> Span:
         return steps[0] + self.rule.step_ms - self.rule.window_ms, min(steps[1], self._end_ms)
 
-    def _stale_steps(self) -> list[Span]:
-        self._stale, self._touched = spans.joined([*self._stale, *self._touched]), []
-        return self._stale
-
     def _begin(self, time_ms: int) -> None:
         """Go on from a time about which nothing is known. The window before it tells which groups still fire."""
-        step_ms, open_ms = self.rule.step_ms, self._step_at(time_ms)
+        step_ms = self.rule.step_ms
+        open_ms = self._step_at(time_ms - self.rule.delay_ms if self.needs_full_windows else time_ms)
         self.state.checked_ms = open_ms - step_ms if self.groups or self.state.is_edited else open_ms
-        unknown = self.state.checked_ms, self._step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms
-        self._stale = spans.joined([*self._stale, unknown])
+        self._stale.add([(self.state.checked_ms, self._step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms)])
         for group in self.groups.values():
-            group.bursts = spans.without(group.bursts, (open_ms + step_ms, ids.HIGHEST_MS))
-            group.held_until_ms = 0
+            if group.since_ms > open_ms + step_ms and not self.state.is_edited:
+                bursts.remove_window(group, (open_ms + step_ms, ids.HIGHEST_MS))
 
-    async def _check_next(self, tables: Tables) -> None:
+    def _sender_of(self, group: Group) -> Group:
+        """The group under which Match tallies the matches of one of the rule's groups."""
+        return normalised(self._tallied_by, group)
+
+    def _learn_lateness(self, now_ms: int) -> None:
+        """Take in the matches that have arrived between the last `advance` and now."""
+        arrivals, self._arrivals = self._arrivals, []
+        self._lateness.add(arrivals, (self._read_ms, now_ms))
+        if self._lateness.is_crowded(len(self.groups)):
+            self._lateness.keep_only({*map(self._sender_of, self.groups)})
+        if self.needs_full_windows:
+            # A match may have arrived as late as `now_ms`, but after a long absence of ours its window is full.
+            is_recent = now_ms - self._read_ms < FILLING_MS
+            self._stale.note_filling([last_ms for _, (_, last_ms) in arrivals if is_recent], now_ms)
+
+    def _is_over(self, group: Group, end_ms: int) -> bool:
+        """True if the windows that could continue a burst which ends at `end_ms` are full and evaluated."""
+        deciding = end_ms, self._step_at(end_ms + self.rule.for_ms) + self.rule.step_ms
+        if deciding[1] > self.state.checked_ms or self._read_ms < self._resumed_ms:
+            return False
+        wait_ms = max(self.rule.delay_ms, self._lateness.wait_ms(self._sender_of(group), self._read_ms))
+        if not wait_ms:
+            return True
+        return deciding[1] + wait_ms <= self._settled_ms and not spans.overlaps(self._stale.all, deciding)
+
+    # Evaluation
+
+    async def _check_next(self, tables: Tables, empty_rows: Mapping[Group, Row]) -> None:
         """Evaluate the step after `checked_ms`, and with it all that follow while their windows are empty."""
-        step_ms, stale = self.state.checked_ms, self._stale_steps()
-        if self.state.is_edited:
-            await self._drop_uncovered(tables)
-        elif spans.contains(stale, step_ms):
+        step_ms, stale = self.state.checked_ms, self._stale.all
+        if spans.contains(stale, step_ms):
             await self._check(tables, step_ms)
         else:
-            steps = step_ms, min([self._closed_ms, *(from_ms for from_ms, _ in stale if from_ms > step_ms)])
-            if self._empty_rows is None:  # such as the row of `stats count() as n | where n<5`
-                self._empty_rows = await self._rows(tables, EMPTY_SPAN)
-            self._fire(steps, self._empty_rows)
-            self._close(steps, self._empty_rows)
+            end_ms = min([self._closed_ms, *(from_ms for from_ms, _ in stale if from_ms > step_ms)])
+            self._take_rows((step_ms, end_ms), empty_rows)
+            self.state.checked_ms = end_ms
+            self._end_bursts()
 
     async def _check(self, tables: Tables, step_ms: int) -> None:
-        """Evaluate a stale step. If its table is refused or incomplete, the groups that fire go on firing."""
+        """Evaluate a stale step whose window has ended."""
         steps = step_ms, step_ms + self.rule.step_ms
+        self._stale.begin_query()
         rows = await self._rows_or_warning(tables, steps)
-        self._stale = spans.without(self._stale, steps)
-        self._fire(steps, rows)
-        self._close(steps, self.groups if self.warning else rows)
+        self._stale.remove(steps)
+        self._take_rows(steps, rows)
+        self.state.checked_ms = max(self.state.checked_ms, steps[1])
+        self._end_bursts()
 
     async def _rows_or_warning(self, tables: Tables, steps: Span) -> dict[Group, Row]:
         try:
@@ -202,68 +284,84 @@ class Windows(Condition):
         self.warning = TOO_MANY_GROUPS if len(rows) >= GROUPS else ""
         return rows
 
-    async def _drop_uncovered(self, tables: Tables) -> None:
-        """After a change of the rule, keep the groups that fire by the new rule too, and do not report them again."""
-        closed = self.state.checked_ms, self.state.checked_ms + self.rule.step_ms
-        for steps in self._deciding_steps(closed) if self.groups else ():
-            for values in await self._rows_or_warning(tables, steps):
-                if (group := self.groups.get(values)) and group.is_firing:
-                    earlier = spans.without(group.unfinished, (steps[0], ids.HIGHEST_MS))
-                    group.bursts = group.unfinished = spans.joined([*earlier, steps])
-        self.groups = {values: group for values, group in self.groups.items() if group.bursts}
-        self._stale = spans.without(self._stale, closed)
-        self.state.checked_ms, self.state.is_edited, self.must_store = closed[1], False, True
+    async def _rows_of_empty_window(self, tables: Tables) -> dict[Group, Row]:
+        """Such as the row of `stats count() as n | where n<5`. A group without messages has no row."""
+        if self.rule.by or not self.rule.plan:
+            return {}
+        with contextlib.suppress(TableLimitError, CostlyQueryError):  # the next window with matches shows the error
+            return await self._rows(tables, EMPTY_SPAN)
+        return {}
 
-    def _deciding_steps(self, closed: Span) -> list[Span]:
-        """The steps that decide which groups fire, given the last one that has ended."""
-        return [closed]
-
-    def _fire(self, steps: Span, rows: Mapping[Group, Row]) -> None:
-        retired_ms, is_latest = self._retired_ms(), steps[1] >= self.state.checked_ms
+    def _take_rows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
+        """Tell the groups whether they fire in the windows of these steps."""
+        retired_ms = self._retired_ms()
         for values, row in rows.items():
             if row.last_ms <= retired_ms.get(values, -1):
                 continue
-            group = self._group(values)
-            matches = MatchRange(row.messages, row.ids, *self._windows_of(steps))
-            is_known = spans.contains(group.bursts, steps[0])
-            if is_known and not is_latest:
-                continue
-            if not (is_known or self._continues(group, steps)):
-                group.gather_event(matches, matches.from_ms)
-            if steps[1] >= group.since_ms or not group.is_firing:
-                group.latest, group.values, group.text_sources = matches, row.values, row.text_sources
-            if self.rule.every_ms and not is_latest and steps[1] > group.since_ms:
-                group.is_firing, group.held_until_ms = True, self.state.checked_ms + HELD_STEPS * self.rule.step_ms
-            group.bursts = spans.joined([*group.bursts, steps])[-REMEMBERED_BURSTS:]
-            group.unfinished = spans.joined([*group.unfinished, steps])
-            group.since_ms, group.ending = group.bursts[-1][1], None
-            group.is_firing |= is_latest
-            group.add_sources(row.ids)
-            self._has_ended_bursts |= not group.is_firing
+            event = Event.FIRED if self._is_over(values, steps[1]) else Event.FIRES
+            window = FiringWindow(steps, self._windows_of(steps), row)
+            bursts.add_window(self._group(values), self.rule, window, event)
+            self._has_ended_bursts |= event is Event.FIRED
+        self._has_waiting_bursts |= bool(rows)
+        if not self.warning:  # else the table may lack a group that fires
+            for values, group in self.groups.items():
+                if group.bursts and group.bursts[-1][1] == steps[1] and values not in rows:
+                    bursts.remove_window(group, steps)
 
-    def _close(self, steps: Span, firing: Mapping[Group, object]) -> None:
-        """If these are the latest steps that have ended, the other groups no longer fire."""
-        if steps[1] < self.state.checked_ms:
+    def _end_bursts(self) -> None:
+        """End the bursts whose time is up. While tables are refused or incomplete, they all go on."""
+        if self.warning:
             return
-        self.state.checked_ms = steps[1]
-        for group in self.groups.values():
-            may_end = group.is_firing and group.group not in firing and group.held_until_ms <= steps[1]
-            if may_end and not spans.contains(group.bursts, steps[1]):
-                group.is_firing, self._has_ended_bursts = False, True
+        self._has_waiting_bursts = False
+        for group in self._firing():
+            if self._is_over(group.group, group.since_ms):
+                bursts.end_burst(group)
+                self._has_ended_bursts = True
+            elif group.since_ms < self.state.checked_ms:
+                self._has_waiting_bursts = True
 
-    async def _finish_bursts(self, tables: Tables, next_steps: Sequence[int]) -> None:
+    def _firing(self) -> list[GroupState]:
+        return [group for group in self.groups.values() if group.is_firing]
+
+    async def _finish_bursts(self, tables: Tables, next_late_ms: int | None) -> None:
         """Count the matches of the bursts that have ended, except those that the next late step may extend."""
-        ended = [group for group in self.groups.values() if group.unfinished and not group.is_firing]
-        ended = [group for group in ended if not any(to_ms in next_steps for _, to_ms in group.unfinished)]
-        by_span, sizes = defaultdict[Span, list[Group]](list), Counter[Group]()
+        self._has_ended_bursts = False  # first, because more may end while the tables run
+        ended = [group for group in self.groups.values() if phase_of(group) is Phase.ENDING]
+        ended = [group for group in ended if all(to_ms != next_late_ms for _, to_ms in group.unfinished)]
+        try:
+            sizes = await self._burst_sizes(tables, ended)
+        except BaseException:
+            self._has_ended_bursts = True
+            raise
+        for group in ended:
+            whole = self._windows_of((group.unfinished[0][0], group.unfinished[-1][1]))
+            bursts.finish_burst(group, MatchRange(sizes[group.group], (), *whole))
+
+    async def _burst_sizes(self, tables: Tables, ended: Sequence[GroupState]) -> Counter[Group]:
+        by_span = defaultdict[Span, list[Group]](list)
         for group in ended:
             for span in spans.joined(map(self._windows_of, group.unfinished)):
                 by_span[span].append(group.group)
+        sizes = Counter[Group]()
         for span, groups in by_span.items():
             with contextlib.suppress(TableLimitError, CostlyQueryError):  # the end is then reported without a size
                 rows = await self._sizes(tables, span)
                 sizes.update({values: rows[values].messages for values in groups if values in rows})
-        for group in ended:
-            whole = self._windows_of((group.unfinished[0][0], group.unfinished[-1][1]))
-            group.ending, group.unfinished = MatchRange(sizes[group.group], (), *whole), []
-        self._has_ended_bursts = False
+        return sizes
+
+    async def _drop_uncovered(self, tables: Tables) -> None:
+        """After a change of the rule, keep the groups that fire by the new rule too, and do not report them again."""
+        step_ms = self.rule.step_ms
+        closed = self.state.checked_ms, self.state.checked_ms + step_ms
+        last_ms = closed[0] if self.needs_full_windows else closed[1]
+        # A group whose records are late, or that flaps, fires because of an earlier window.
+        deciding = {min(self._step_at(group.since_ms - 1), last_ms) for group in self._firing()}
+        for start_ms in sorted({*deciding, closed[0], last_ms}) if self.groups else ():
+            steps = start_ms, start_ms + step_ms
+            for values in await self._rows_or_warning(tables, steps):
+                if (group := self.groups.get(values)) and group.is_firing:
+                    bursts.keep_firing(group, steps)
+        self.groups = {values: group for values, group in self.groups.items() if group.bursts}
+        self._stale.begin_query()
+        self._stale.remove(closed)
+        self.state.checked_ms, self.state.is_edited, self.must_store = closed[1], False, True

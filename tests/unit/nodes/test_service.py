@@ -115,7 +115,7 @@ async def test_a_node_goes_through_its_states_in_order():
     with serving_registry() as registry:
         (address,) = free_addresses(1)
         async with running(address, [address], [registry]) as one:
-            assert Status(service="logging-service", state=State.JOINING) == await one.node.handle(Ping())
+            assert Status(service="logging-service", state=State.JOINING, uptime_s=0) == await one.node.handle(Ping())
             await becomes(State.READY, one.state)
             report = await one.node.report()
             assert State.READY is report.state

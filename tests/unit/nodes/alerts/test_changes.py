@@ -113,6 +113,7 @@ async def test_an_earlier_threshold_finishes_its_windows():
         world.post("boom", time_ms=late_ms, count=3)
         world.put("r", above=3, window_ms=60_000)
         world.post("boom", time_ms=late_ms)
+        world.post("boom")  # so the burst is not that of a late shipper, which might go on
         world.put("r", "bang")
         world.post("bang")
         await sleep(5)

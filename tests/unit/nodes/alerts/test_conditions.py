@@ -54,7 +54,7 @@ async def test_every_window_over_the_threshold_is_reported_with_late_records_and
             await sleep(chance.uniform(0, 0.6))
             if turn == 50:
                 world.kill("a")
-        await sleep(15)
+        await sleep(45)
 
         over = [
             (host, end_ms)
@@ -197,6 +197,7 @@ async def test_a_late_record_fires_its_window_once(by):
         for _ in range(2):
             world.post("boom 18", **late)
             await sleep(4)
+        await sleep(30)
 
         assert [["firing", "resolved"]] == [*world.told("r").values()]
         assert [(4, bool(by))] == [(firing.count, bool(firing.sources)) for firing in sent(world, "firing")]

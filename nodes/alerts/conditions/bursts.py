@@ -1,0 +1,148 @@
+"""The state machine of one group of a rule with windows. It has no clock, and asks no log.
+
+Consecutive windows in which a group fires are a *burst*. `windows.py` evaluates the windows, in any order, and tells
+this machine about each one that fires. A burst is announced when it begins. It stays open until the windows after it
+have had time to receive their records, and none of them fires. Then one more query counts its matches for the end.
+
+With `for`, a firing window is only noted until its episode has lasted that long; see `common.episodes`.
+"""
+
+import enum
+from typing import NamedTuple
+
+from common import episodes, ids
+from common.protocol.alert_rules import Rule, RuleKind
+from nodes.alerts.conditions import spans
+from nodes.alerts.conditions.spans import Span
+from nodes.alerts.conditions.state import GroupState, MatchRange
+from nodes.alerts.conditions.tracing import Row
+
+REMEMBERED_BURSTS = 200  # of a group; a late record in an older one reports it again
+
+
+class Phase(enum.Enum):
+    """Where a group is in a burst."""
+
+    QUIET = enum.auto()
+    FIRING = enum.auto()
+    ENDING = enum.auto()  # its burst is over, but the matches have yet to be counted
+
+
+class Event(enum.Enum):
+    """What `windows.py` has found out about a group."""
+
+    FIRES = enum.auto()  # a window fires, and the burst may go on
+    FIRED = enum.auto()  # a window is found to fire when its burst is already over
+    TIME_IS_UP = enum.auto()  # the windows after the burst have had time to fill, and none fires
+    COUNTED = enum.auto()
+
+
+TRANSITIONS = {
+    (Phase.QUIET, Event.FIRES): Phase.FIRING,
+    (Phase.QUIET, Event.FIRED): Phase.ENDING,
+    (Phase.FIRING, Event.FIRES): Phase.FIRING,
+    (Phase.FIRING, Event.FIRED): Phase.FIRING,  # an earlier burst says nothing about the present one
+    (Phase.FIRING, Event.TIME_IS_UP): Phase.ENDING,
+    (Phase.ENDING, Event.FIRES): Phase.FIRING,
+    (Phase.ENDING, Event.FIRED): Phase.ENDING,
+    (Phase.ENDING, Event.COUNTED): Phase.QUIET,
+}
+
+
+class FiringWindow(NamedTuple):
+    """The row of a group in the window of one step, or in each of several empty windows. `span` is what they cover."""
+
+    steps: Span
+    span: Span
+    row: Row
+
+
+def phase_of(group: GroupState) -> Phase:
+    if group.is_firing:
+        return Phase.FIRING
+    return Phase.ENDING if group.unfinished else Phase.QUIET
+
+
+def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Event) -> None:
+    """Note a window in which the group fires. `event` is FIRES or FIRED."""
+    is_known = spans.contains(group.bursts, window.steps[0])
+    group.bursts = spans.joined([*group.bursts, window.steps])[-REMEMBERED_BURSTS:]
+    group.add_sources(window.row.ids)
+    if is_known:  # only a late record or the end of the open window has brought it up again
+        if group.is_firing and window.steps[1] >= group.since_ms:
+            _show(group, window)
+        return
+
+    steps = window.steps
+    is_continued = _continues_burst(group, rule, steps)
+    if rule.for_ms and not is_continued:
+        steps = next(episode for episode in episodes.episodes(group.bursts, rule.for_ms) if episode[1] >= steps[1])
+        if not episodes.has_lasted(steps, rule.step_ms, rule.for_ms):
+            return
+    if not is_continued or _reports_each_window(rule):
+        group.gather_event(_matches_of(window), window.span[0])
+    _extend(group, steps, window)
+    _move(group, event)
+
+
+def keep_firing(group: GroupState, steps: Span) -> None:
+    """The group fires by a changed rule too, in this window. Its burst goes on without an announcement."""
+    earlier = spans.without(group.unfinished, (steps[0], ids.HIGHEST_MS))
+    group.bursts = group.unfinished = spans.joined([*earlier, steps])
+    group.since_ms = steps[1]
+
+
+def remove_window(group: GroupState, steps: Span) -> None:
+    """The latest window of the group no longer fires, because of late or erased records."""
+    group.bursts = spans.without(group.bursts, steps)
+    group.since_ms = min(group.since_ms, group.bursts[-1][1] if group.bursts else 0)
+
+
+def end_burst(group: GroupState) -> None:
+    _move(group, Event.TIME_IS_UP)
+
+
+def finish_burst(group: GroupState, size: MatchRange) -> None:
+    """Give an ended burst the matches that its resolution reports."""
+    group.ending = size
+    _move(group, Event.COUNTED)
+
+
+def _move(group: GroupState, event: Event) -> None:
+    """The phase is stored in two fields, which earlier releases read too."""
+    phase = TRANSITIONS[phase_of(group), event]
+    group.is_firing = phase is Phase.FIRING
+    if phase is Phase.QUIET:
+        group.unfinished = []
+
+
+def _continues_burst(group: GroupState, rule: Rule, steps: Span) -> bool:
+    """True if the announcement of an unfinished burst covers these steps, too."""
+    if group.is_firing:
+        return True
+    adjoining = steps[0] - rule.for_ms - 1, steps[1] + rule.for_ms + 1
+    return spans.overlaps(group.unfinished, adjoining)
+
+
+def _reports_each_window(rule: Rule) -> bool:
+    """A threshold whose windows do not overlap reports the count of each."""
+    return rule.kind is RuleKind.ABOVE and not (rule.every_ms or rule.for_ms)
+
+
+def _extend(group: GroupState, steps: Span, window: FiringWindow) -> None:
+    if phase_of(group) is Phase.QUIET or steps[1] >= group.since_ms:
+        group.since_ms = steps[1]
+        _show(group, window)
+    group.unfinished = spans.joined([*group.unfinished, steps])
+    group.ending = None
+
+
+def _show(group: GroupState, window: FiringWindow) -> None:
+    """Notifications and reports show the latest window of a burst."""
+    group.latest = _matches_of(window)
+    group.values = window.row.values
+    group.text_sources = window.row.text_sources
+
+
+def _matches_of(window: FiringWindow) -> MatchRange:
+    return MatchRange(window.row.messages, window.row.ids, *window.span)

@@ -1,0 +1,45 @@
+"""Gives stored groups the values that this release derives from their messages.
+
+A pattern, a level or a computed column may be spelled differently after an upgrade. New matches would then go to a new
+group, and the stored one would fire for ever, or end although its incident goes on. So each release asks the log, once,
+to which group the last match of a stored group belongs.
+"""
+
+import contextlib
+
+from common.errors import CostlyQueryError, TableLimitError
+from common.protocol.alert_rules import Group, Rule, RuleKind
+from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.conditions.tables import Tables
+
+RECENT_MS = 300_000  # one table of this much of the log confirms the groups that are in use
+
+
+def has_derived_groups(rule: Rule) -> bool:
+    """True if the values of a rule's groups are more than stored fields, and are kept between matches."""
+    if rule.kind is RuleKind.COMPUTED:
+        return bool(rule.by)
+    return rule.kind in (RuleKind.ABOVE, RuleKind.ABSENT) and any(name.startswith("@") for name in rule.by)
+
+
+async def respell(groups: dict[Group, GroupState], rule: Rule, tables: Tables, checked_ms: int) -> None:
+    """Rename the groups in place. After an UnavailableError it may be called again."""
+    confirmed: set[Group] = set()
+    with contextlib.suppress(CostlyQueryError, TableLimitError):
+        confirmed = {*await tables.sizes(rule, (checked_ms - RECENT_MS, checked_ms + RECENT_MS))}
+    for group in [*groups.values()]:
+        is_watched = group.is_firing or rule.kind is RuleKind.ABSENT
+        if is_watched and group.sources and group.group not in confirmed:
+            with contextlib.suppress(CostlyQueryError, TableLimitError):
+                _rename(groups, group, await tables.group_of(rule, group.sources[-1]))
+
+
+def _rename(groups: dict[Group, GroupState], group: GroupState, values: Group | None) -> None:
+    if values is None or values == group.group or groups.pop(group.group, None) is None:
+        return
+    if values in groups:  # two groups have become one, so the receivers are told that this one has ended
+        return
+    if group.is_firing:
+        group.told_as = group.told_as or group.group
+    group.group = values
+    groups[values] = group

@@ -1,0 +1,50 @@
+"""Finds out since when the log has been able to receive messages, so that rules can leave out an outage of ours."""
+
+import asyncio
+import math
+
+from common.client.discovery import LOGGING, Discovery
+from common.client.log import loop_time
+from common.errors import PeerError, UnavailableError
+from common.protocol.messages import Ping, State, Status
+from common.rpc.client import expected
+
+PAUSE_S = 3.0  # after so long without a round, the logging nodes may all have been away
+ASK_S = 1.0  # timeout of one node
+
+
+class Reception:
+    """Asks the logging nodes for their uptime, but only when the evaluator has not been watching them.
+
+    Attributes:
+        since_s: by the event loop's time, when the logging node that has served longest began to.
+    """
+
+    def __init__(self, discovery: Discovery) -> None:
+        self.since_s = -math.inf
+        self._discovery = discovery
+        self._updated_s = -math.inf
+
+    async def update(self) -> None:
+        """Call it in each round that has read the log; raises UnavailableError."""
+        began_s = loop_time()
+        if began_s - self._updated_s > PAUSE_S:
+            addresses = await self._discovery.addresses(LOGGING)
+            starts = [
+                start_s for start_s in await asyncio.gather(*map(self._start_s, addresses)) if start_s is not None
+            ]
+            if not starts:
+                raise UnavailableError(LOGGING, "no logging node answers a ping")
+            self.since_s = min(starts)
+        self._updated_s = began_s
+
+    async def _start_s(self, address: str) -> float | None:
+        try:
+            status = expected(address, await self._discovery.transport.call(address, Ping(), timeout_s=ASK_S), Status)
+        except PeerError:
+            return None
+        if status.state is not State.READY:
+            return None
+        if status.uptime_s is None:  # release 0.4.0 does not tell, and a missed outage hides no incident
+            return -math.inf
+        return loop_time() - status.uptime_s

@@ -1,0 +1,214 @@
+"""One incident is one firing and one end, with late shippers, imports, outages of ours, erasures and upgrades."""
+
+from asyncio import sleep
+
+import pytest
+
+from common.query import masking
+from nodes.alerts.conditions import base
+from nodes.uptime import Uptime
+from tests.support.alert_world import HOSTS, AlertWorld, now_ms
+from tests.support.virtual_time import in_virtual_time
+
+HOUR_MS, MONTH_MS = 3_600_000, 30 * 86_400_000
+WINDOWS = {
+    "above": ("status=500", {"above": 2, "by": "host", "window": "10s"}),
+    "rate": (
+        "| stats count() as n, count() if (status=500) as bad by host | math bad / n as rate | where rate>0.5",
+        {"window": "10s"},
+    ),
+}
+
+
+def changes(world):
+    """For each group of the rule `r`, its changes of state."""
+    return {
+        group: [occasion for earlier, occasion in zip(["", *told], told, strict=False) if occasion != earlier]
+        for group, told in world.told("r").items()
+    }
+
+
+async def serve(world, seconds, status, ages_ms, batch_s=2):
+    """Each host has two requests a second, and its shipper delivers them in batches, this late."""
+    for _ in range(seconds // batch_s):
+        await sleep(batch_s)
+        for host, age_ms in ages_ms.items():
+            for back_ms in range(1_000 * batch_s, 0, -2_000):
+                world.post_from(host, "GET", count=4, status=status, age_ms=age_ms + back_ms - 1_999)
+
+
+@pytest.mark.parametrize("kind", WINDOWS)
+@in_virtual_time
+async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_end(kind):
+    query, options = WINDOWS[kind]
+    ages_ms = {"prompt": 0, "late": 300_000, "wrong-zone": 2 * HOUR_MS}
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await serve(world, 50, 500, ages_ms, batch_s=4)
+        assert {host: ["firing"] for host in ages_ms} == changes(world)
+        await serve(world, 24, 200, ages_ms, batch_s=4)
+        assert ["firing", "resolved"] == changes(world)["prompt"]
+        await serve(world, 32, 200, ages_ms, batch_s=4)
+
+        assert {host: ["firing", "resolved"] for host in ages_ms} == changes(world)
+
+
+@in_virtual_time
+async def test_an_incident_stays_open_between_the_batches_of_its_shipper():
+    query, options = WINDOWS["above"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await serve(world, 120, 500, {"lb": 0}, batch_s=40)
+        await sleep(5)
+
+        assert {"lb": ["firing"]} == changes(world)
+
+
+@in_virtual_time
+async def test_an_import_and_a_straggler_do_not_hold_up_an_end():
+    query, options = WINDOWS["above"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await serve(world, 10, 500, {"db": 0})
+        for age_ms in (5 * HOUR_MS, 300_000):
+            world.post_from("db", "GET", status=500, age_ms=age_ms)
+        await sleep(25)
+
+        assert {"db": ["firing", "resolved"]} == changes(world)
+
+
+@in_virtual_time
+async def test_a_computed_window_waits_for_the_delay_of_its_rule():
+    async with AlertWorld() as world:
+        world.define("r", "| stats count() as n by host | where n<12", window="10s", delay="8s")
+        await serve(world, 40, 200, {"db": 6_000})
+        world.receivers.received.clear()  # the first window is really short
+        await serve(world, 30, 200, {"db": 6_000})
+
+        assert not world.told("r")
+
+
+@pytest.mark.parametrize("kind", WINDOWS)
+@in_virtual_time
+async def test_a_blip_pages_nobody_and_a_flapping_rate_pages_once(kind):
+    query, options = WINDOWS[kind]
+    async with AlertWorld() as world:
+        world.define("r", query, **options | {"lasting": "30s"})
+        await serve(world, 10, 500, {"blip": 0, "flap": 0}, batch_s=10)
+        for status in (200, 500) * 3:
+            await serve(world, 10, status, {"flap": 0}, batch_s=10)
+        assert {"flap": ["firing"]} == world.told("r")
+        await sleep(60)
+
+        assert {"flap": ["firing", "resolved"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy_host():
+    query, options = WINDOWS["above"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        world.define("hosts", "GET", absent="20s", by="host")
+        await serve(world, 14, 500, {"db": 0, "dying": 0})
+        world.power_off()
+        await sleep(30)
+        world.power_on()
+        await sleep(16)
+        await serve(world, 2, 500, {"db": 0})
+        for age_ms in range(46_000, 0, -2_000):
+            world.post_from("db", "GET", count=4, status=500, age_ms=age_ms)
+        await serve(world, 10, 500, {"db": 0})
+
+        assert ["firing"] == changes(world)["db"]
+        assert {"dying": ["firing"]} == world.told("hosts")
+
+
+@in_virtual_time
+async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
+    async with AlertWorld() as world:
+        world.define("r", "backup", absent="4m")
+        for _ in range(3):
+            await sleep(130)
+            world.power_off()
+            await sleep(2)
+            world.power_on()
+
+        assert {"": ["firing"]} == world.told("r")
+
+
+@pytest.mark.parametrize("age_ms", [HOUR_MS, MONTH_MS])
+@in_virtual_time
+async def test_an_import_revives_nobody_but_a_wrong_clock_is_watched(age_ms):
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="8s", by="host")
+        await world.beat(["dead", "web"], 2)
+        await world.beat(["web"], 10, every_s=2)
+        for minute in range(5):
+            for host in ("dead", "gone"):
+                world.post_from(host, "alive", age_ms=age_ms - 60_000 * minute)
+            world.post_from("wrong-clock", "alive", age_ms=age_ms)
+            await world.beat(["web"], 2, every_s=2)
+        await world.beat(["web"], 10, every_s=2)
+
+        assert {"dead": ["firing"], "wrong-clock": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_a_sender_whose_clock_is_set_back_stays_alive():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="10s", by="host")
+        for age_ms in (0, 0, HOUR_MS, HOUR_MS, HOUR_MS):
+            world.post_from("db", "alive", age_ms=age_ms)
+            await sleep(8)
+
+        assert not world.told("r")
+
+
+@in_virtual_time
+async def test_a_new_rule_reports_a_job_that_is_already_overdue():
+    async with AlertWorld() as world:
+        world.post("backup", time_ms=now_ms() - 72 * HOUR_MS)
+        world.define("r", "backup", absent="26h")
+        await sleep(305)
+
+        assert {"": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_a_window_whose_matches_are_erased_no_longer_fires():
+    async with AlertWorld() as world:
+        world.define("r", "boom", above=1, window="1h")
+        posted = [world.post("boom") for _ in range(2)]
+        await sleep(3)
+        world.erase(*posted)
+        await sleep(10)
+
+        assert {"": ["firing", "resolved"]} == world.told("r")
+
+
+@pytest.mark.parametrize("options", [{"absent": "6s"}, {"above": 0, "window": "4s", "every": "2s"}], ids=str)
+@in_virtual_time
+async def test_a_group_that_an_upgrade_respells_ends_under_its_old_name(options, monkeypatch):
+    async with AlertWorld() as world:
+        world.define("r", "alive", by="@pattern", **options)
+        await world.beat(["db"], 4)
+        await sleep(8 if "absent" in options else 0)
+        for host in HOSTS:
+            await world.stop(host)
+        monkeypatch.setattr(base, "VERSION", "99.0.0")
+        monkeypatch.setattr(masking, "spelled", str.upper)
+        world.power_on()
+        await world.beat(["db"], 10)
+        await sleep(0 if "absent" in options else 10)
+
+        assert {"alive": ["firing", "resolved"]} == world.told("r")
+
+
+def test_the_uptime_of_a_node_restarts_when_it_was_frozen_or_not_ready():
+    now_s, is_ready = 0, True
+    uptime = Uptime(lambda: is_ready, lambda: now_s)
+    seen = []
+    for now_s, is_ready in [(2, True), (4, True), (30, True), (32, True), (34, False), (36, True)]:  # noqa: B007
+        seen.append(uptime.seconds())
+
+    assert [2, 4, 0, 2, 0, 2] == seen
