@@ -56,5 +56,6 @@ def _carried_over(group: GroupState, *, same_topics: bool) -> GroupState:
         dated_ms=group.dated_ms,
         lag_ms=group.lag_ms,
         told_as=group.told_as,
+        bursts=group.bursts if same_topics else [],
         unfinished=group.unfinished if same_topics else [],
     )

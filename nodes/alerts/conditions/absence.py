@@ -66,6 +66,7 @@ class Absence(Condition):
         self._strangers: dict[Group, GroupState] = {}  # not watched, but they have a sighting; the oldest first
         self._has_advanced = False
         self._step_ms = 0  # of the clock since the last `advance`; a query before that needs the earlier times
+        self._grace_ms = 0  # after an outage, no silence counts from before this time, which may be in the future
         self._stored_ms = self.state.checked_ms
         self.state.is_edited |= not (state.checked_ms or state.groups)  # a new rule asks the log too
         if not (state.checked_ms or self.state.is_edited):  # from release 0.3.0
@@ -194,6 +195,7 @@ class Absence(Condition):
             return
         self.state.checked_ms += step_ms
         self.must_store = True
+        self._grace_ms = 0
         self._strangers.clear()
         for group in self.groups.values():
             group.since_ms += step_ms
@@ -203,10 +205,10 @@ class Absence(Condition):
     def _skip_outage(self, serving_ms: int) -> None:
         """Nothing could arrive from `checked_ms` to `serving_ms`. After that, shippers need time to retry."""
         outage_ms = serving_ms - self.state.checked_ms
-        earliest_ms = serving_ms + min(retry_time_ms(outage_ms) - self._allowed_ms, 0)
+        self._grace_ms = serving_ms + retry_time_ms(outage_ms) - self._allowed_ms
         for group in self.groups.values():
             if not group.is_firing:
-                group.since_ms = max(group.since_ms + outage_ms, earliest_ms)
+                group.since_ms = max(group.since_ms + outage_ms, self._grace_ms)
         self.state.checked_ms = serving_ms
         self.must_store = True
 
@@ -246,7 +248,7 @@ class Absence(Condition):
             if group.is_firing:
                 group.ending = MatchRange(arrivals.messages, arrivals.ids, arrivals.runs[0][0], newest_ms + 1)
             group.is_firing = False
-            group.since_ms = last_ms
+            group.since_ms = max(last_ms, self._grace_ms)
             group.dated_ms = run[1]
             group.sighting = None
         group.add_sources(arrivals.ids)

@@ -87,8 +87,9 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Event
 
 def keep_firing(group: GroupState, steps: Span) -> None:
     """The group fires by a changed rule too, in this window. Its burst goes on without an announcement."""
-    earlier = spans.without(group.unfinished, (steps[0], ids.HIGHEST_MS))
-    group.bursts = group.unfinished = spans.joined([*earlier, steps])
+    later = steps[0], ids.HIGHEST_MS
+    group.bursts = spans.joined([*spans.without(group.bursts, later), steps])
+    group.unfinished = spans.joined([*spans.without(group.unfinished, later), steps])
     group.since_ms = steps[1]
 
 

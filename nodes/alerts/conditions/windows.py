@@ -356,12 +356,19 @@ class Windows(Condition):
         last_ms = closed[0] if self.needs_full_windows else closed[1]
         # A group whose records are late, or that flaps, fires because of an earlier window.
         deciding = {min(self._step_at(group.since_ms - 1), last_ms) for group in self._firing()}
-        for start_ms in sorted({*deciding, closed[0], last_ms}) if self.groups else ():
+        covered: set[Group] = set()
+        for start_ms in sorted({*deciding, closed[0], last_ms}) if deciding else ():
             steps = start_ms, start_ms + step_ms
             for values in await self._rows_or_warning(tables, steps):
                 if (group := self.groups.get(values)) and group.is_firing:
                     bursts.keep_firing(group, steps)
-        self.groups = {values: group for values, group in self.groups.items() if group.bursts}
+                    covered.add(values)
+        for values, group in [*self.groups.items()]:
+            if not group.is_firing:
+                # With its earlier bursts, `for` goes on counting, and a late record does not report them again.
+                bursts.remove_window(group, (closed[1], ids.HIGHEST_MS))
+            elif values not in covered:
+                del self.groups[values]
         self._stale.begin_query()
         self._stale.remove(closed)
         self.state.checked_ms, self.state.is_edited, self.must_store = closed[1], False, True

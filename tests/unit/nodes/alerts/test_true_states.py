@@ -117,10 +117,40 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
         await serve(world, 2, 500, {"db": 0})
         for age_ms in range(46_000, 0, -2_000):
             world.post_from("db", "GET", count=4, status=500, age_ms=age_ms)
-        await serve(world, 10, 500, {"db": 0})
+        await serve(world, 30, 500, {"db": 0})
 
         assert ["firing"] == changes(world)["db"]
         assert {"dying": ["firing"]} == world.told("hosts")
+
+
+@in_virtual_time
+async def test_shippers_get_their_time_to_retry_also_if_the_rule_allows_less():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="8s", by="host")
+        await world.beat(["db", "dying"], 4)
+        world.power_off()
+        await sleep(30)
+        world.power_on()
+        await sleep(25)
+        await world.beat(["db"], 16, every_s=4)
+
+        assert {"dying": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_an_edit_neither_restarts_the_time_of_an_episode_nor_lets_a_late_record_repeat_a_burst():
+    query, options = WINDOWS["above"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options | {"lasting": "20s"})
+        await serve(world, 30, 500, {"over": 0}, batch_s=10)
+        await sleep(40)
+        await serve(world, 20, 500, {"lasting": 0}, batch_s=10)
+        world.define("r", f"{query} -host=other", **options | {"lasting": "20s"})
+        for age_ms in range(60_000, 100_000, 10_000):
+            world.post_from("late", "GET", status=500, age_ms=age_ms)
+        await serve(world, 14, 500, {"lasting": 0})
+
+        assert {"over": ["firing", "resolved"], "lasting": ["firing"]} == world.told("r")
 
 
 @in_virtual_time
