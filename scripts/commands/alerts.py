@@ -95,6 +95,8 @@ def add(terminal: Terminal, /, name: str, query: str, **rule: Any) -> None:
     elif preview:
         click.echo(_preview_text(preview))
         _print_firings(preview.get("firings", [])[-PREVIEW_LINES:], preview["notifications"])
+        if alert.get("new") and preview["notifications"]:
+            click.echo("the rule learns these kinds from the log, and reports only further ones")
         if "senders" in preview:
             click.echo("\n".join(_sender_lines(preview["senders"], has_groups=bool(alert["by"]))))
     notify("warning", (preview or alert).get("warning", ""))

@@ -13,6 +13,7 @@ from collections import Counter
 from pathlib import Path
 
 import click
+import structlog
 
 from common.protocol.content import Message
 from common.query import masking
@@ -54,6 +55,7 @@ async def replay(past, lines, *, is_at_once):
 @click.option("--backwards", is_flag=True, help="Learn from the second half, and replay the first.")
 def main(folder, at_once, backwards):
     """Print what was reported of each sample."""
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     columns = "invented once", "new templates", "reports", "unreported", "over two", "of old ones", "requests"
     click.echo(f"{'sample':12} {'  '.join(columns)}")
 

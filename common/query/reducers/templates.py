@@ -40,7 +40,7 @@ def names_trouble(text: str) -> bool:
 
 def adds_trouble(form: str, template: str) -> bool:
     """True if a form has a word such as "failed" where its template varies."""
-    return any(map(names_trouble, set(split(form)) - set(split(template))))
+    return names_trouble(form) and any(map(names_trouble, set(split(form)) - set(split(template))))
 
 
 def punctuation(form: str) -> str:

@@ -26,6 +26,7 @@ from common.protocol.alerts import MatchTally, Watch
 from common.protocol.content import Message
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, LINES, PATTERN, TEMPLATE, Notification, Occasion
 from common.query import dimensions, masking
+from common.query.reducers import templates
 from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, FormRow, GroupForm, KnownKinds, MessageKind
 from common.query.text import fields_of
 from nodes.alerts.conditions.base import Condition
@@ -260,6 +261,8 @@ class NewKinds(Condition):
 
     async def _report(self, tables: Tables, kinds: Sequence[MessageKind]) -> None:
         """Make the notifications of some kinds, all in one round, so that a destination can send them as one."""
+        # A summary has room for only some, and an error matters more than chatter.
+        kinds = sorted(kinds, key=lambda kind: not templates.names_trouble(kind.template))
         examples: list[Message | None] = []
         for kind in kinds[:NAMED_KINDS]:
             matches = self._matches_of(kind)

@@ -202,6 +202,8 @@ def _title_parts(contents: Contents) -> tuple[str, str, str]:
         states = Counter(_STATES[content.notification.occasion] for content in contents)
         event = ", ".join(f"{count:,} {state}" for state, count in states.items())
     group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
+    if whole.notification.new_kinds and not all(content.notification.group for content in contents):
+        group = ""  # the groups of the kinds that are only counted are unknown
     if group and (others := len({content.notification.group for content in contents}) - 1):
         group += f" and {others:,} more"
     severity = f"[{whole.rule.severity}] " if whole.rule.severity and not whole.has_ended else ""
