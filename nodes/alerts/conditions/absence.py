@@ -9,6 +9,7 @@ Each group has the time at which its silence began, `since_ms`, and goes through
 | watched | an outage of ours | watched, and the outage does not count |
 | watched | the rule's time has passed | firing, which is news |
 | firing | a sign of life | watched, which resolves it |
+| firing | the rule gets a time that has not passed yet | watched, which resolves it |
 
 `signs_of_life.py` tells these from the matches of an import. A sign of life counts when it arrives. That is between two
 calls of `advance`, which are far apart if nobody has evaluated the rule. Within these bounds it is the match's own time
@@ -103,11 +104,15 @@ class Absence(Condition):
             self.state.is_waiting = self._group(()).is_firing = False
         self.state.checked_ms, self._has_advanced = read_ms, True
 
-        watched = [group for group in self.groups.values() if not group.is_firing and self.remembers(group)]
-        for group in watched:
-            if _silent_since_ms(group) + self._allowed_ms <= read_ms:
+        due_ms, is_counting = read_ms - self._allowed_ms, False
+        for group in filter(self.remembers, self.groups.values()):
+            if group.is_firing:
+                group.is_firing = group.since_ms <= due_ms  # the rule's time may have been made longer
+            elif _silent_since_ms(group) <= due_ms:
                 self._fire(group, read_ms)
-        self.must_store |= bool(watched) and read_ms - self._stored_ms >= max(ALIVE_MS, self.rule.absent_ms // 10)
+            else:
+                is_counting = True
+        self.must_store |= is_counting and read_ms - self._stored_ms >= max(ALIVE_MS, self.rule.absent_ms // 10)
 
     def shift_clock(self, step_ms: int) -> None:
         self._step_ms += step_ms
@@ -284,7 +289,6 @@ class Absence(Condition):
             if self.entry.made_ms <= checked_ms:  # a sender with a wrong clock gets time to show that it is alive
                 arrived_ms = max(arrived_ms, first_absence_ms(self.rule, self.entry.made_ms) - self.rule.absent_ms)
             group.since_ms = max(group.since_ms, min(arrived_ms, checked_ms))
-            group.is_firing &= checked_ms - group.since_ms >= self._allowed_ms
         group.add_sources(row.ids)
 
     async def _drop_uncovered(self, tables: Tables) -> None:

@@ -195,6 +195,18 @@ async def test_a_sender_whose_clock_is_set_back_stays_alive():
 
 
 @in_virtual_time
+async def test_an_absence_follows_the_present_duration_of_its_rule():
+    async with AlertWorld() as world:
+        for absent, seconds in [("4s", 8), ("20s", 6)]:
+            world.define("r", "alive", absent=absent)
+            await sleep(seconds)
+        assert {"": ["firing", "resolved"]} == world.told("r")
+        await sleep(10)
+
+        assert {"": ["firing", "resolved", "firing"]} == world.told("r")
+
+
+@in_virtual_time
 async def test_a_new_rule_reports_a_job_that_is_already_overdue():
     async with AlertWorld() as world:
         world.post("backup", time_ms=now_ms() - 72 * HOUR_MS)
