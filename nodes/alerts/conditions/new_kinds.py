@@ -18,6 +18,7 @@ from operator import itemgetter
 
 from msgspec.structs import replace
 
+from common import VERSION
 from common.client.log import loop_time
 from common.formats.causes import cause_of
 from common.formats.wrappers import unwrapped
@@ -56,10 +57,10 @@ class NewKinds(Condition):
         super().__init__(entry, rule, state, start_ms)
         stored = state.kinds or StoredKinds()
         # Release 0.4.0 cannot read a state of another kind.
-        self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False)
+        self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
         self._known = KnownKinds(rule.new_ms)
         self._inherited = dict(stored.last_ms)  # the digests whose forms it has not seen yet
-        self._has_all_digests = stored.is_complete
+        self._has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
         self._unnamed, self._unnamed_kinds = stored.unnamed, stored.unnamed_kinds
         self._past = PastForms(self.state.checked_ms - rule.new_ms - LATE_MS, self.state.checked_ms)
         self._reported_ms: dict[GroupForm, int] = {}

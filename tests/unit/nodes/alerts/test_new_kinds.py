@@ -180,6 +180,35 @@ async def test_no_erased_text_is_sent_or_stays_stored():
         assert not any(word in stored + repr(world.report("r")) for word in ("mallory", "trudy", "acme"))
 
 
+@pytest.mark.slow
+@in_virtual_time
+async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old(monkeypatch):
+    async with AlertWorld() as world:
+        world.post("boom", time_ms=now_ms() - HOUR_MS)
+        with monkeypatch.context() as earlier:
+            earlier.setattr(new_kinds, "VERSION", "0.0.1")
+            earlier.setattr(new_kinds, "digest", lambda _form: "masked otherwise")
+            world.define("r", "boom", new="1d")
+            await sleep(4)
+        await restart(world)
+        post_all(world, ["boom", "boom again"])
+        await sleep(6)
+
+        assert ["boom again"] == told(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_rule_learns_only_from_its_topics():
+    async with AlertWorld() as world:
+        world.logs["c"].append([Message(new_id(now_ms() - HOUR_MS), "boom", topic="audit")])
+        world.put("r", new_ms=DAY_MS, topics=("web",))
+        world.logs["c"].append([Message(new_id(), "boom", topic="web"), Message(new_id(), "boom 2", topic="audit")])
+        await sleep(6)
+
+        assert ["boom"] == told(world)
+
+
 @in_virtual_time
 async def test_release_0_4_0_can_read_all_that_is_stored():
     async with AlertWorld() as world:
