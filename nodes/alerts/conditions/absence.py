@@ -31,7 +31,7 @@ from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry, firs
 from common.protocol.alerts import MatchTally, Watch
 from common.query.groups import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
-from nodes.alerts.conditions.signs_of_life import Reading, live_runs
+from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_runs
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
 from nodes.alerts.conditions.tables import Tables
@@ -94,7 +94,7 @@ class Absence(Condition):
             return
         self._follow_clock(read_ms, is_last=is_last)
         read_ms = max(read_ms, self.state.checked_ms)
-        reading = Reading(self.state.checked_ms, read_ms, self._allowed_ms, self._tolerance_ms)
+        reading = ArrivalSpan(self.state.checked_ms, read_ms, self._allowed_ms, self._tolerance_ms)
         if serving_ms > self.state.checked_ms:
             self._skip_outage(min(serving_ms, read_ms))
         arrived, self._arrivals = self._arrivals, {}
@@ -219,7 +219,7 @@ class Absence(Condition):
 
     # Matches
 
-    def _arrive(self, values: Group, arrivals: _Arrivals, reading: Reading) -> None:
+    def _arrive(self, values: Group, arrivals: _Arrivals, reading: ArrivalSpan) -> None:
         """Take in the new matches of a group."""
         group = self.groups.get(values) or self._strangers.pop(values, None) or GroupState(values)
         runs = live_runs(group, arrivals.runs, reading)
@@ -238,7 +238,7 @@ class Absence(Condition):
         if len(self._strangers) > STRANGERS:
             del self._strangers[next(iter(self._strangers))]
 
-    def _revive(self, group: GroupState, arrivals: _Arrivals, reading: Reading) -> None:
+    def _revive(self, group: GroupState, arrivals: _Arrivals, reading: ArrivalSpan) -> None:
         """Take in signs of life, and find the gaps before and between them."""
         newest_ms, earlier_lag_ms = arrivals.runs[-1][1], group.lag_ms
         if not reading.is_on_time(newest_ms + group.lag_ms):

@@ -20,7 +20,7 @@ from nodes.alerts.conditions.tracing import Row
 REMEMBERED_BURSTS = 200  # of a group; a late record in an older one reports it again
 
 
-class Phase(enum.Enum):
+class BurstPhase(enum.Enum):
     """Where a group is in a burst."""
 
     QUIET = enum.auto()
@@ -28,7 +28,7 @@ class Phase(enum.Enum):
     ENDING = enum.auto()  # its burst is over, but the matches have yet to be counted
 
 
-class Event(enum.Enum):
+class BurstEvent(enum.Enum):
     """What `windows.py` has found out about a group."""
 
     FIRES = enum.auto()  # a window fires, and the burst may go on
@@ -38,14 +38,14 @@ class Event(enum.Enum):
 
 
 TRANSITIONS = {
-    (Phase.QUIET, Event.FIRES): Phase.FIRING,
-    (Phase.QUIET, Event.FIRED): Phase.ENDING,
-    (Phase.FIRING, Event.FIRES): Phase.FIRING,
-    (Phase.FIRING, Event.FIRED): Phase.FIRING,  # an earlier burst says nothing about the present one
-    (Phase.FIRING, Event.TIME_IS_UP): Phase.ENDING,
-    (Phase.ENDING, Event.FIRES): Phase.FIRING,
-    (Phase.ENDING, Event.FIRED): Phase.ENDING,
-    (Phase.ENDING, Event.COUNTED): Phase.QUIET,
+    (BurstPhase.QUIET, BurstEvent.FIRES): BurstPhase.FIRING,
+    (BurstPhase.QUIET, BurstEvent.FIRED): BurstPhase.ENDING,
+    (BurstPhase.FIRING, BurstEvent.FIRES): BurstPhase.FIRING,
+    (BurstPhase.FIRING, BurstEvent.FIRED): BurstPhase.FIRING,  # an earlier burst says nothing about the present one
+    (BurstPhase.FIRING, BurstEvent.TIME_IS_UP): BurstPhase.ENDING,
+    (BurstPhase.ENDING, BurstEvent.FIRES): BurstPhase.FIRING,
+    (BurstPhase.ENDING, BurstEvent.FIRED): BurstPhase.ENDING,
+    (BurstPhase.ENDING, BurstEvent.COUNTED): BurstPhase.QUIET,
 }
 
 
@@ -57,13 +57,13 @@ class FiringWindow(NamedTuple):
     row: Row
 
 
-def phase_of(group: GroupState) -> Phase:
+def phase_of(group: GroupState) -> BurstPhase:
     if group.is_firing:
-        return Phase.FIRING
-    return Phase.ENDING if group.unfinished else Phase.QUIET
+        return BurstPhase.FIRING
+    return BurstPhase.ENDING if group.unfinished else BurstPhase.QUIET
 
 
-def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Event) -> None:
+def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: BurstEvent) -> None:
     """Note a window in which the group fires. `event` is FIRES or FIRED."""
     is_known = spans.contains(group.bursts, window.steps[0])
     group.bursts = spans.joined([*group.bursts, window.steps])[-REMEMBERED_BURSTS:]
@@ -100,20 +100,20 @@ def remove_window(group: GroupState, steps: Span) -> None:
 
 
 def end_burst(group: GroupState) -> None:
-    _move(group, Event.TIME_IS_UP)
+    _move(group, BurstEvent.TIME_IS_UP)
 
 
 def finish_burst(group: GroupState, size: MatchRange) -> None:
     """Give an ended burst the matches that its resolution reports."""
     group.ending = size
-    _move(group, Event.COUNTED)
+    _move(group, BurstEvent.COUNTED)
 
 
-def _move(group: GroupState, event: Event) -> None:
+def _move(group: GroupState, event: BurstEvent) -> None:
     """The phase is stored in two fields, which earlier releases read too."""
     phase = TRANSITIONS[phase_of(group), event]
-    group.is_firing = phase is Phase.FIRING
-    if phase is Phase.QUIET:
+    group.is_firing = phase is BurstPhase.FIRING
+    if phase is BurstPhase.QUIET:
         group.unfinished = []
 
 
@@ -131,7 +131,7 @@ def _reports_each_window(rule: Rule) -> bool:
 
 
 def _extend(group: GroupState, steps: Span, window: FiringWindow) -> None:
-    if phase_of(group) is Phase.QUIET or steps[1] >= group.since_ms:
+    if phase_of(group) is BurstPhase.QUIET or steps[1] >= group.since_ms:
         group.since_ms = steps[1]
         _show(group, window)
     group.unfinished = spans.joined([*group.unfinished, steps])

@@ -14,7 +14,7 @@ PACE_MS = 2_000  # the pace of a sender's times is judged when they have advance
 LONE_MS = 10_000  # matches that arrive together and span more than this are no single heartbeat
 
 
-class Reading(NamedTuple):
+class ArrivalSpan(NamedTuple):
     """Matches have arrived between `from_ms` and `to_ms`. A group may be silent for `allowed_ms`."""
 
     from_ms: int
@@ -26,7 +26,7 @@ class Reading(NamedTuple):
         return self.from_ms - self.tolerance_ms <= arrived_ms <= self.to_ms + self.tolerance_ms
 
 
-def live_runs(group: GroupState, runs: list[Span], reading: Reading) -> list[Span]:
+def live_runs(group: GroupState, runs: list[Span], reading: ArrivalSpan) -> list[Span]:
     """The series of matches that are signs of life. If there is none, the group keeps a sighting."""
     live = [run for run in runs if _is_live(group, run, reading)]
     if live:
@@ -54,7 +54,7 @@ def is_too_soon(earlier: Sighting, later: Sighting) -> bool:
     return 0 <= later.dated_ms - earlier.dated_ms < PACE_MS and later.from_ms - earlier.to_ms < PACE_MS
 
 
-def _is_live(group: GroupState, run: Span, reading: Reading) -> bool:
+def _is_live(group: GroupState, run: Span, reading: ArrivalSpan) -> bool:
     first_ms, last_ms = run
     if last_ms >= reading.from_ms - reading.tolerance_ms:  # its time is the present
         return True

@@ -23,7 +23,7 @@ from common.protocol.alerts import MatchTally, Watch
 from common.query.groups import normalised
 from nodes.alerts.conditions import bursts, spans
 from nodes.alerts.conditions.base import Condition, retry_time_ms
-from nodes.alerts.conditions.bursts import Event, FiringWindow, Phase, phase_of
+from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow, phase_of
 from nodes.alerts.conditions.lateness import Lateness
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.stale_steps import FILLING_MS, StaleSteps
@@ -157,7 +157,7 @@ class Windows(Condition):
     def remembers(self, group: GroupState) -> bool:
         """A recent burst is remembered, so that a late record does not report it again."""
         is_recent = bool(group.bursts) and group.bursts[-1][1] > self._oldest_ms and len(self.groups) < GROUPS
-        return phase_of(group) is not Phase.QUIET or is_recent
+        return phase_of(group) is not BurstPhase.QUIET or is_recent
 
     def whole_state(self) -> ConditionState:
         for group in self._firing():
@@ -298,10 +298,10 @@ class Windows(Condition):
         for values, row in rows.items():
             if row.last_ms <= retired_ms.get(values, -1):
                 continue
-            event = Event.FIRED if self._is_over(values, steps[1]) else Event.FIRES
+            event = BurstEvent.FIRED if self._is_over(values, steps[1]) else BurstEvent.FIRES
             window = FiringWindow(steps, self._windows_of(steps), row)
             bursts.add_window(self._group(values), self.rule, window, event)
-            self._has_ended_bursts |= event is Event.FIRED
+            self._has_ended_bursts |= event is BurstEvent.FIRED
         self._has_waiting_bursts |= bool(rows)
         if not self.warning:  # else the table may lack a group that fires
             for values, group in self.groups.items():
@@ -326,7 +326,7 @@ class Windows(Condition):
     async def _finish_bursts(self, tables: Tables, next_late_ms: int | None) -> None:
         """Count the matches of the bursts that have ended, except those that the next late step may extend."""
         self._has_ended_bursts = False  # first, because more may end while the tables run
-        ended = [group for group in self.groups.values() if phase_of(group) is Phase.ENDING]
+        ended = [group for group in self.groups.values() if phase_of(group) is BurstPhase.ENDING]
         ended = [group for group in ended if all(to_ms != next_late_ms for _, to_ms in group.unfinished)]
         try:
             sizes = await self._burst_sizes(tables, ended)
