@@ -15,6 +15,8 @@ from facade.auth.principal import Principal
 from facade.auth.seal import Seal
 from facade.auth.sso import SECRET_HEADER, SingleSignOn
 
+SIGNED_IN_STREAM_S = 180  # the longest live stream of a browser, whose sign-out shows only in its next request
+
 
 class Permit(NamedTuple):
     """The client of an allowed request.
@@ -35,7 +37,7 @@ class Access:
         tokens: the tokens of clients.
         rate: limit on the requests of one client, such as `100/second`; "" for no limit.
         sso: identifies the users of a proxy.
-        clock: Unix time in seconds, for the expiry of cookies.
+        clock: Unix time in seconds, for the expiry of cookies and streams.
     """
 
     def __init__(
@@ -117,6 +119,13 @@ class Access:
         with suppress(UnauthenticatedError, ForbiddenError):
             return self._identify(header).topics(scope) == topics
         return False
+
+    def limit_stream(self, principal: Principal | None, must_end: Callable[[], bool]) -> Callable[[], bool]:
+        """The `must_end` of a live stream that begins now. Unless a token was sent, it lasts SIGNED_IN_STREAM_S."""
+        if principal is None or principal.via == "token":
+            return must_end
+        ends_s = self._clock() + SIGNED_IN_STREAM_S
+        return lambda: self._clock() >= ends_s or must_end()
 
     def _identify(self, header: Header) -> Principal:
         """The first valid one of Authorization, the cookie and the proxy's headers; raises UnauthenticatedError.

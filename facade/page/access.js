@@ -2,9 +2,14 @@
 // URLs are relative, so that the page also works below a path of a proxy, such as /logs/.
 
 const SESSION_MS = 3000; // how long the page waits to learn who is signed in
+const PROBE_MS = 10000; // timeout of the request that asks for it
+const STREAM_MS = 120000; // then a stream is renewed, so that a proxy checks the sign-in again; below the server's limit
+const VIA_KEY = "threefold-via"; // in the session storage: how the server last knew the user of this tab
 const FINAL = [400, 401, 403, 404]; // HTTP statuses
 const GATEWAY = [502, 503, 504]; // HTTP statuses of a proxy that cannot reach the server
+const NEEDS_PROXY_SIGN_IN = 511; // HTTP status; not final, because the user may sign in in another tab
 const NO_ANSWER = "The server does not answer. Check that it is running, and your connection.";
+const INTERCEPTED = "A proxy wants you to sign in. Reload the page.";
 const PART = 500; // events that are decoded at once
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|:\s*(-?\d[\d.eE+-]*)/g; // in JSON; only numbers that are values of members
 
@@ -28,9 +33,75 @@ export const session = {};
 const otherTabs = new BroadcastChannel("threefold-session");
 otherTabs.onmessage = () => location.reload();
 
-/** Fill `session`. If that fails the page still starts, and its views report what is wrong. */
-export async function loadSession() {
-  Object.assign(session, await jsonOf("v1/session", { signal: AbortSignal.timeout(SESSION_MS) }).catch(() => ({})));
+/** Fill `session`. If that fails or is slow the page still starts, and its views report what is wrong. */
+export function loadSession() {
+  const loaded = checkSignIn().then(({ info }) => Object.assign(session, info));
+  return Promise.race([loaded, new Promise((resume) => setTimeout(resume, SESSION_MS))]).then(() => leaving);
+}
+
+let checking = null; // the running `checkSignIn`, which all requests that fail meanwhile share
+let leaving = null; // never settles, so that no view reports an error while the page goes to the sign-in
+
+/**
+ * Return the result of `askSession`. If the sign-in at a proxy has ended, reload the page instead:
+ * the proxy then leads to its sign-in, and back to the same URL.
+ *
+ * A reload uses up VIA_KEY, and only a working session sets it again. So there is no loop if the reload does not help.
+ */
+function checkSignIn() {
+  async function check() {
+    const { info, isIntercepted } = await askSession();
+    const via = sessionStorage.getItem(VIA_KEY);
+    const hasLostUser = via === "proxy" && info?.required && !info.name && !info.proxy_error;
+    if (via && (isIntercepted || hasLostUser)) await leave();
+    if (info) sessionStorage.setItem(VIA_KEY, info.via ?? "none");
+    return { info, isIntercepted };
+  }
+  checking ??= check().finally(() => {
+    checking = null;
+  });
+  return checking;
+}
+
+/** Throws Refused if a proxy wants a sign-in to which no reload has led. */
+async function requireSignIn() {
+  if ((await checkSignIn()).isIntercepted) throw new Refused(NEEDS_PROXY_SIGN_IN, INTERCEPTED);
+}
+
+/** The server always answers /v1/session with JSON, and never with a redirect, 401 or 403. Those come from a proxy. */
+async function askSession() {
+  try {
+    const options = { redirect: "manual", cache: "no-store", signal: AbortSignal.timeout(PROBE_MS) };
+    const answer = await fetch("v1/session", options);
+    if (answer.ok && !isHtml(answer)) return { info: await answer.json() };
+    return { isIntercepted: answer.ok || answer.type === "opaqueredirect" || isLocked(answer) };
+  } catch {
+    return {};
+  }
+}
+
+/** Reload once the tab is visible: sign-ins that several tabs begin at once overwrite each other's cookie. */
+function leave() {
+  function reloadIfVisible() {
+    if (document.hidden) return;
+    document.removeEventListener("visibilitychange", reloadIfVisible);
+    sessionStorage.removeItem(VIA_KEY);
+    location.reload();
+  }
+  document.addEventListener("visibilitychange", reloadIfVisible);
+  reloadIfVisible();
+  leaving = new Promise(() => {});
+  return leaving;
+}
+
+function isHtml(answer) {
+  return Boolean(answer.headers.get("Content-Type")?.startsWith("text/html"));
+}
+
+/** True if a response may mean that the sign-in at a proxy has ended. The server's own 403 is a problem document. */
+function suggestsSignOut(answer) {
+  if (answer.status === 403) return !answer.headers.get("Content-Type")?.includes("problem+json");
+  return answer.status === 401 || (answer.ok && isHtml(answer));
 }
 
 /** True if the server needs authentication. */
@@ -70,9 +141,11 @@ export function decoded(text) {
 
 /** Send a request and return its successful response; throws Refused with the message of the problem document. */
 export async function ask(url, options) {
-  const answer = await fetch(url, options).catch((error) => {
+  const answer = await fetch(url, options).catch(async (error) => {
+    if (error.name === "TypeError") await requireSignIn(); // a redirect to another site fails like a lost connection
     throw ["TypeError", "TimeoutError"].includes(error.name) ? new Error(NO_ANSWER) : error;
   });
+  if (suggestsSignOut(answer)) await requireSignIn();
   if (answer.status === 401) session.name = null; // the cookie has expired, or its token was revoked
   if (answer.ok) return answer;
   const problem = await answer.json().catch(() => ({}));
@@ -85,11 +158,25 @@ export async function jsonOf(url, options, decode = JSON.parse) {
   return decode(await (await ask(url, options)).text());
 }
 
-/** Read server-sent events until the stream ends, and pass them on like pages. EventSource hides why it failed. */
+/**
+ * Read server-sent events until the stream ends, and pass them on like pages. EventSource hides why it failed.
+ * Returns true if the stream was ended here after STREAM_MS, and should be renewed at once.
+ */
 export async function follow(url, signal, { onOpen, onPage }) {
   const answer = await ask(url, { headers: { Accept: "text/event-stream" }, signal, cache: "no-store" });
   onOpen();
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  let isDue = false;
+  const timer = setTimeout(() => {
+    isDue = true;
+    reader.cancel().catch(() => {}); // `readEvents` reports a stream that has failed
+  }, STREAM_MS);
+  await readEvents(reader, onPage).finally(() => clearTimeout(timer));
+  return isDue;
+}
+
+/** An incomplete event at the end is dropped with its id, so the next stream begins with it. */
+async function readEvents(reader, onPage) {
   for (let rest = ""; ; ) {
     const { value, done } = await reader.read();
     if (done) return;

@@ -46,7 +46,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
         services.subscriptions,
         NOW,
         pipeline.translation.search,
-        must_end=request.context.must_end,
+        must_end=services.access.limit_stream(request.context.principal, request.context.must_end),
         closed=request.env.get(CONNECTION_CLOSED),
         timing=request.context.timing,
     )

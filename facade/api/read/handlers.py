@@ -149,7 +149,7 @@ def _since(
         query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
     seal = request.context.seal()
     position = feed.position(last, "Last-Event-ID", seal) if last else feed.position(params[name], name, seal)
-    reader = _feed(services, request, position, params)
+    reader = _feed(services, request, position, params, is_live=form == EVENTS)
     response.cache_control = ["no-store"]
     if form == EVENTS:
         _send_events(
@@ -186,7 +186,12 @@ def _since(
     response.data = msgspec.json.encode(answer)
 
 
-def _feed(services: Services, request: falcon.Request, position: str, params: dict[str, str]) -> feed.Feed:
+def _feed(
+    services: Services, request: falcon.Request, position: str, params: dict[str, str], *, is_live: bool
+) -> feed.Feed:
+    must_end = request.context.must_end
+    if is_live:
+        must_end = services.access.limit_stream(request.context.principal, must_end)
     return feed.Feed(
         services.client,
         services.subscriptions,
@@ -195,7 +200,7 @@ def _feed(services: Services, request: falcon.Request, position: str, params: di
         extras=query.extras(params),
         default_topic=services.default_topic,
         seal=request.context.seal(),
-        must_end=request.context.must_end,
+        must_end=must_end,
         closed=request.env.get(CONNECTION_CLOSED),
         timing=request.context.timing,
     )
@@ -228,7 +233,7 @@ def _follow(services: Services, request: falcon.Request, response: falcon.Respon
     query.refuse_unknown(params, ("after", "with", *query.SEARCH), f" for {EVENTS}")
     given = last or params.get("after")
     after = query.message_id(given, "Last-Event-ID" if last else "after") if given else None
-    reader = _feed(services, request, NOW, params)
+    reader = _feed(services, request, NOW, params, is_live=True)
     chunks = events.by_id(reader, after=after, reconnected=last is not None, check_interval_s=services.check_interval_s)
     _send_events(services, request, response, chunks)
 

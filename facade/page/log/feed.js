@@ -218,6 +218,7 @@ class Feed {
   async connect() {
     const { signal } = this.stopped;
     const onOpen = () => {
+      if (this.connected) return; // a renewed stream is no interruption
       this.connected = true;
       this.connections += 1;
       this.changed();
@@ -229,7 +230,8 @@ class Feed {
         this.missed = true;
         this.flush();
       }
-      if (this.position) await follow(annotated(this.urlAt(this.position)), signal, { onOpen, onPage });
+      for (let isWanted = Boolean(this.position); isWanted; )
+        isWanted = await follow(annotated(this.urlAt(this.position)), signal, { onOpen, onPage });
     } catch (error) {
       if (isFinal(error)) {
         this.connected = false;

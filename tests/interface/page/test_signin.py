@@ -121,3 +121,26 @@ def test_a_proxy_signs_its_user_in_with_the_topics_of_their_groups(proxied):
 
     expect(texts(proxied)).to_have_text(["in audit"])
     expect(proxied.locator(".account")).to_have_text("ada")
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        {"status": 403, "content_type": "text/html", "body": "Sign in"},
+        {"status": 200, "content_type": "text/html", "body": "Sign in"},
+        {"status": 302, "headers": {"Location": "https://sign-in.invalid/"}},
+    ],
+    ids=lambda refusal: str(refusal["status"]),
+)
+def test_the_page_reloads_once_when_any_proxy_ends_the_sign_in(page, guarded, refusal):
+    """A reload that does not lead to a sign-in is not repeated."""
+    loads = []
+    page.on("request", lambda request: request.is_navigation_request() and loads.append(request.url))
+    page.set_extra_http_headers({"Authorization": "Bearer admin sesame"})
+    page.goto(link := url(guarded, "/cluster", a="b"))
+    expect(page.locator(".banner")).to_contain_text("1/1 nodes ready")
+
+    page.route("**/v1/**", lambda route: route.fulfill(**refusal))
+
+    expect(page.locator(".banner")).to_contain_text("A proxy wants you to sign in")
+    assert [link, link] == loads

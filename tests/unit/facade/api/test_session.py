@@ -1,6 +1,9 @@
 """Tests of the session cookie and of single sign-on."""
 
 import base64
+import re
+from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
@@ -8,11 +11,15 @@ from common import config
 from common.cluster.settings import differences, shared_settings
 from common.errors import ConfigError
 from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade.api.page import PAGES
+from facade.api.routes import ROUTES
 from facade.auth import cookie
-from facade.auth.access import Access
+from facade.auth.access import SIGNED_IN_STREAM_S, Access
 from facade.auth.origins import Origins
 from facade.auth.sso import SingleSignOn
+from facade.client.subscriptions import Subscriptions
 from scripts import tokens
+from tests.support.manual import blocks
 from tests.support.waiting import ManualClock
 
 ADA = Token("ada", (Scope.ADMIN,), digest_of("sesame"))
@@ -150,6 +157,37 @@ def test_a_reader_saves_a_search_that_only_its_owner_and_admins_of_its_topics_ma
     assert 403 == send("DELETE", PROXIED | {"Remote-User": "ada"}, "adas").status_code  # not the token `ada`
     assert "user bob" == send("PUT", signed_in).json["owner"]
     assert [200, 204] == [send(method, PROXIED).status_code for method in ("PUT", "DELETE")]
+
+
+@pytest.mark.parametrize("query", ["", "?position=now"])
+@pytest.mark.parametrize(("via", "ends"), [("proxy", True), ("cookie", True), ("token", False)])
+def test_only_the_streams_of_browsers_end_after_some_minutes(system, file, clock, signed_in, query, via, ends):
+    """A sign-out shows only in the next request."""
+    credentials = {"proxy": PROXIED, "cookie": signed_in, "token": {"Authorization": "Bearer sesame"}}[via]
+    waits_s = [SIGNED_IN_STREAM_S - 1, 1, 86_400]
+
+    class Idle(Subscriptions):
+        @contextmanager
+        def subscribed(self):
+            yield SimpleNamespace(wait=wait, is_attached=True, take=lambda _: None, end=lambda: None)
+
+    def wait(timeout_s):
+        if timeout_s and waits_s:
+            clock.now_s += waits_s.pop(0)
+        return bool(timeout_s and waits_s)
+
+    access = Access(Tokens(file, clock=clock), sso=SSO, clock=clock)
+    http = system.http(access=access, subscriptions=Idle(system.client))
+
+    assert 200 == status(http, credentials | {"Accept": "text/event-stream"}, f"/v1/messages{query}")
+    assert ([86_400] if ends else []) == waits_s
+
+
+def test_the_manuals_proxy_leads_every_page_and_no_other_route_to_the_sign_in():
+    (recipe,) = blocks("docs/hardening.md", "## Single sign-on", "nginx")
+    (pattern,) = re.findall(r"rewrite (\S+) /oauth2/sign_in", recipe)
+
+    assert {*PAGES} == {path for path in (*ROUTES, *PAGES) if re.search(pattern, path)}
 
 
 @pytest.mark.parametrize("table", TABLES)
