@@ -28,6 +28,7 @@ from facade.app import create_app
 from facade.auth.access import Access
 from facade.auth.cluster_tokens import POLL_S, ClusterTokens
 from facade.auth.origins import Origins
+from facade.auth.owners import OwnerBinder
 from facade.auth.sso import SingleSignOn
 from facade.client.client import Client
 from facade.client.subscriptions import Subscriptions
@@ -95,6 +96,7 @@ class Assembly:
             copy = path.parent / settings.storage.directory / token_copy.FILE if path else None
             cluster_tokens = ClusterTokens(client, tokens, copy)
             scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
+            scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
         collector = StatusCollector(
             client,
             own=name,

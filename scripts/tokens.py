@@ -139,6 +139,22 @@ def remove(name: str, folder: Path | None, path: Path, *, data: Path | None = No
     click.echo(f"removed {name}")
 
 
+@_connection
+@main.command("hand-over")
+@click.argument("old")
+@click.argument("new")
+def hand_over(old: str, new: str) -> None:
+    """Make the token NEW the owner of the saved searches of the token OLD, and print their names.
+
+    Needs a running server, and an admin token in FACADE_TOKEN.
+    """
+    names = _client(None).hand_over_searches(old, new)
+    for name in names:
+        click.echo(name)
+    if not names:
+        notify("warning", f"the token {old} owns no saved search")
+
+
 def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str] = ()) -> str:
     """Add a new token to the file, and return its secret; raises FatalError if a name is invalid or taken."""
     content, topics = _content(file), tuple(dict.fromkeys(topics))
@@ -160,7 +176,7 @@ def append(file: Path, name: str, scopes: Sequence[Scope], topics: Sequence[str]
 def _client(folder: Path | None) -> Client:
     terminal = click.get_current_context().find_object(Terminal)
     if terminal is None:
-        raise click.UsageError(f"--cluster needs the main program, as in `{PROGRAM} tokens list --cluster`")
+        raise click.UsageError(f"a request to a server needs the main program, as in `{PROGRAM} tokens list --cluster`")
     if folder:
         raise click.UsageError("--secrets selects a token file; with --cluster, select a server with --url or --data")
     return terminal.client()

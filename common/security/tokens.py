@@ -66,6 +66,11 @@ class Token(Struct, frozen=True, forbid_unknown_fields=True):
     topics: Annotated[tuple[_TopicName, ...], Meta(min_length=1, max_length=MOST_TOPICS + 1)] | None = None
 
     @property
+    def fingerprint(self) -> str:
+        """Tells it from other tokens with its name, without revealing `sha256`, which is the key of its cookies."""
+        return digest_of(f"fingerprint {self.sha256}")[:32]
+
+    @property
     def stored_topics(self) -> tuple[str, ...] | None:
         """Its topics by their names in records, in the same order; None for all."""
         return None if self.topics is None else tuple(dict.fromkeys(map(stored_name, self.topics)))

@@ -24,6 +24,7 @@ from common.topics import is_within, shown_name
 from facade.api import json_body, query, topics
 from facade.api.read import table
 from facade.api.services import Services
+from facade.auth import owners
 from facade.client import objects
 
 log = structlog.get_logger()
@@ -63,7 +64,9 @@ class SavedSearch(Struct, frozen=True):
     topic: Annotated[list[str] | None, Meta(description="The topics that it reads; null for all")]
     view: View
     pinned: Pinned
-    owner: Annotated[str | None, Meta(description="Who first saved it, such as `user ada` or `token ci`")]
+    owner: Annotated[
+        str | None, Meta(description="Who first saved it or took it over, such as `user ada` or `token ci`")
+    ]
 
 
 class SavedSearchList(Struct, frozen=True):
@@ -103,7 +106,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
         raise ForbiddenError(f"the {request.context.principal} may not use the name {search_name!r}; choose another")
     else:
         _require_owner_or_admin(request, search_name, old.search)
-        search = replace(search, owner=old.search.owner)
+        search = replace(search, owner=old.search.owner, owner_tokens=old.search.owner_tokens)
     objects.write(services.client, SEARCHES, SearchEntry(search_name, new_version(old), search), request.context.timing)
     log.info("search saved", search=search_name, client=request.context.client)
     json_body.answer(response, _presented(search_name, search))
@@ -127,8 +130,8 @@ def _validated(services: Services, request: falcon.Request) -> StoredSearch:
         raise RequestError(f"the query and the topic go beside the view, not into it, as in {_EXAMPLE}")
     if len(msgspec.json.encode(body.view)) > VIEW_BYTES:
         raise RequestError(f"the view takes over {VIEW_BYTES:,} bytes, which is the limit")
-    owner = str(request.context.principal) if request.context.principal else None
-    return StoredSearch(query=body.query, topics=limit, view=body.view, pinned=body.pinned, owner=owner)
+    search = StoredSearch(query=body.query, topics=limit, view=body.view, pinned=body.pinned)
+    return owners.with_owner(search, request.context.principal) if request.context.principal else search
 
 
 def _check_query(text: str, *, has_topics: bool) -> None:
@@ -142,9 +145,13 @@ def _check_query(text: str, *, has_topics: bool) -> None:
 
 def _require_owner_or_admin(request: falcon.Request, name: str, search: StoredSearch) -> None:
     principal = request.context.principal
-    if principal and str(principal) != search.owner and not principal.allows(Scope.ADMIN, search.topics):
+    if not principal or owners.is_owner(principal, search) or principal.allows(Scope.ADMIN, search.topics):
+        return
+    if search.owner == str(principal):
+        allowed = f"an earlier {search.owner} or an admin"
+    else:
         allowed = f"the {search.owner} or an admin" if search.owner else "an admin"
-        raise ForbiddenError(f"only {allowed} may change the search {name!r}; you can save a copy under another name")
+    raise ForbiddenError(f"only {allowed} may change the search {name!r}; you can save a copy under another name")
 
 
 def _read(services: Services, request: falcon.Request) -> dict[str, SearchEntry]:

@@ -11,11 +11,13 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common import ids
 from common.errors import MissingError, RequestError
+from common.files import CHECK_INTERVAL_S
 from common.security.tokens import KEY_BYTES, MOST_TOKENS, NAME, Digest, Scope, Scopes, Token, TokenEntry
 from common.topics import MOST_TOPICS, shown_name
 from facade.api import json_body, query
 from facade.api.route import Named, Operation, Route
 from facade.api.services import Services
+from facade.auth import owners
 from facade.auth.cluster_tokens import MAX_AGE_S, ClusterTokens
 from facade.client.client import Client
 from facade.coding import JSON
@@ -55,6 +57,18 @@ class TokenList(Struct, frozen=True):
     warning: Annotated[str, Meta(description="What is left to do, or where the list does not apply")] | UnsetType = (
         UNSET
     )
+
+
+class HandOverRequest(Struct, frozen=True, forbid_unknown_fields=True):
+    """The token whose saved searches get a new owner."""
+
+    previous: Annotated[str, Meta(pattern=NAME, description="Its name; it may have been removed", examples=["ci"])]
+
+
+class HandedOver(Struct, frozen=True):
+    """What has got a new owner."""
+
+    searches: Annotated[list[str], Meta(description="The names of the saved searches")]
 
 
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
@@ -97,6 +111,21 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
             cluster.store(revocation)
             log.info("token revoked", name=token.name, client=request.context.client)
     _confirm(services, cluster, response, token_name)
+
+
+def hand_over(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
+    """Make a token the owner of the saved searches of another one. A repeated request changes nothing."""
+    previous = json_body.decode(request, HandOverRequest, '{"previous": "ci"}').previous
+    cluster = _refreshed(services, request)
+    services.client.scheduler.sleep(CHECK_INTERVAL_S)  # the token may have just been written to the token file
+    valid = cluster.tokens.current()
+    if not any(token.name == token_name for token in valid):
+        raise MissingError(f"there is no valid token {token_name[:64]}; add it first, and copy the file to this host")
+    names = owners.hand_over(services.client, valid, previous, token_name, request.context.timing)
+    log.info(
+        "searches handed over", name=token_name, previous=previous, count=len(names), client=request.context.client
+    )
+    json_body.answer(response, HandedOver(names))
 
 
 def _refreshed(services: Services, request: falcon.Request) -> ClusterTokens:
@@ -177,6 +206,17 @@ TOKEN_ROUTES = {
         ),
         delete=Operation(
             delete, Scope.ADMIN, "revokeToken", "Revoke a token in the whole cluster", {200: _TOKENS}, (400, 404, 503)
+        ),
+    ),
+    "/v1/tokens/{token_name}/searches": Route(
+        post=Operation(
+            hand_over,
+            Scope.ADMIN,
+            "handOverSearches",
+            "Make a token the owner of another token's saved searches",
+            {200: {JSON: HandedOver}},
+            (400, 404, 413, 503),
+            {JSON: HandOverRequest},
         ),
     ),
 }

@@ -22,15 +22,20 @@ class Grant(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Principal:
-    """A token, which has one grant, or a user of single sign-on, who has a grant for each role."""
+    """A token, which has one grant, or a user of single sign-on, who has a grant for each role.
+
+    Attributes:
+        fingerprint: see `Token.fingerprint`; "" for a user.
+    """
 
     name: str
     via: Via
     grants: tuple[Grant, ...]
+    fingerprint: str = ""
 
     @classmethod
     def of_token(cls, token: Token, via: Via) -> "Principal":
-        return cls(token.name, via, (Grant(token.scopes, token.stored_topics),))
+        return cls(token.name, via, (Grant(token.scopes, token.stored_topics),), token.fingerprint)
 
     def __str__(self) -> str:
         """Such as `user ada`. A token and a user with the same name are different principals."""

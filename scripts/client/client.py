@@ -292,6 +292,10 @@ class Client:
         """Revoke a token in the whole cluster. The result has a `warning` if some server may still accept it."""
         return tokens.revoke(self._connection, name)
 
+    def hand_over_searches(self, previous: str, name: str) -> list[str]:
+        """Make the token `name` the owner of the saved searches of the token `previous`. Returns their names."""
+        return tokens.hand_over(self._connection, previous, name)
+
     def tokens(self) -> dict[str, Any]:
         """The valid and the revoked `tokens`, and a `warning` if a revocation may be missing."""
         return tokens.list_all(self._connection)

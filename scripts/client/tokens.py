@@ -25,6 +25,11 @@ def revoke(connection: Connection, name: str) -> dict[str, Any]:
     return connection.answer("DELETE", _path(name))[0]
 
 
+def hand_over(connection: Connection, previous: str, name: str) -> list[str]:
+    body, path = json.dumps({"previous": previous}).encode(), path_of(f"tokens/{quote(name, safe='')}/searches", {})
+    return list(connection.answer("POST", path, body, {"Content-Type": "application/json"})[0]["searches"])
+
+
 def list_all(connection: Connection) -> dict[str, Any]:
     return connection.answer("GET", path_of("tokens", {}))[0]
 

@@ -160,7 +160,8 @@ def test_tokens_and_keys_are_turned_on_and_changed(tmp_path):
         with single(None) as transport, pytest.raises(UnreachableError):
             transport.call(cluster.settings.registry.addresses[0], Ping(), timeout_s=1.0)
 
-        operator.follow(page, "### Rotate a token")
+        as_admin = 'export FACADE_TOKEN="$(cat operator.token)"\n'
+        operator.run(as_admin, *blocks(page, "### Rotate a token", "sh"))
         eventually(lambda: post("sensors") == 401)
         assert 201 == post("sensors-2")
 

@@ -139,6 +139,7 @@ _BODIES = {
     "/v1/logs": ['{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"new"}}]}]}]}'],
     "/v1/collect": [json.dumps({"key": "0" * 32, "chunks": [{"data": "aGkK"}]})],
     "/v1/tokens/{token_name}": [json.dumps({"scopes": ["admin"], "sha256": "0" * 64})],
+    "/v1/tokens/{token_name}/searches": ['{"previous":"root"}'],
     "/v1/ingest": ["new"],
     "/loki/api/v1/push": ['{"streams":[{"values":[["0","new"]]}]}'],
     "/elastic/_bulk": [_BULK],

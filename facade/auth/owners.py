@@ -1,0 +1,104 @@
+"""Who owns a saved search: a user by their name, and a token by its fingerprint, because its name may be reused."""
+
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+
+import structlog
+from msgspec.structs import replace
+
+from common.client.object_kinds import SEARCHES
+from common.client.objects import next_version
+from common.errors import RequestError, ServiceError
+from common.protocol.searches import SearchEntry, StoredSearch
+from common.security.tokens import Token
+from common.telemetry.metrics import Timing
+from facade.auth.cluster_tokens import ClusterTokens
+from facade.auth.principal import Principal
+from facade.client import objects
+from facade.client.client import Client
+
+log = structlog.get_logger()
+
+TOKEN_PREFIX = "token "  # noqa: S105 (begins `StoredSearch.owner`, as in the text of a Principal)
+
+
+def is_owner(principal: Principal, search: StoredSearch) -> bool:
+    if str(principal) != search.owner:
+        return False
+    return search.owner_tokens is None or principal.fingerprint in search.owner_tokens
+
+
+def with_owner(search: StoredSearch, principal: Principal) -> StoredSearch:
+    tokens = (principal.fingerprint,) if principal.fingerprint else None
+    return replace(search, owner=str(principal), owner_tokens=tokens)
+
+
+def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, timing: Timing) -> list[str]:
+    """Give the searches of the token `previous` to the token `name`, and return their names; raises ServiceError.
+
+    If `previous` is another valid token, the searches of earlier tokens with its name stay as they are.
+    """
+    givers = _fingerprints(valid, previous) if previous != name else ()
+    receivers = _fingerprints(valid, name)
+    names = []
+    for entry in objects.read(client, SEARCHES, timing).values():
+        search = entry.search
+        if search is None or search.owner != TOKEN_PREFIX + previous:
+            continue
+        if givers and search.owner_tokens is not None and set(givers).isdisjoint(search.owner_tokens):
+            continue
+        _amend(client, entry, replace(search, owner=TOKEN_PREFIX + name, owner_tokens=receivers), timing)
+        names.append(entry.name)
+    return sorted(names)
+
+
+class OwnerBinder:
+    """Adds the fingerprints to searches of 0.4.0, which have only the name of their token.
+
+    It runs after the start. It runs again when the tokens change, because a server of 0.4.0 may have saved more.
+    """
+
+    def __init__(self, client: Client, cluster: ClusterTokens) -> None:
+        self._client = client
+        self._cluster = cluster
+        self._tokens = cluster.tokens.current()  # at the last run, or at the start
+        self._has_run = False
+
+    def poll(self) -> None:
+        if self._has_run and self._cluster.tokens.current() == self._tokens:
+            return
+        with suppress(ServiceError, RequestError):  # the next poll tries again
+            self._bind()
+
+    def _bind(self) -> None:
+        timing = Timing()
+        unbound = [
+            (entry, entry.search, entry.search.owner.removeprefix(TOKEN_PREFIX))
+            for entry in objects.read(self._client, SEARCHES, timing).values()
+            if entry.search and entry.search.owner and _is_unbound(entry.search)
+        ]
+        if unbound:
+            self._cluster.refresh()  # or the search of a token that this facade does not know yet would lose its owner
+        current = self._cluster.tokens.current()
+        for entry, search, name in unbound:
+            # The earlier tokens come first, because the change may have been the reuse of this name.
+            tokens = _fingerprints(self._tokens, name) or _fingerprints(current, name)
+            _amend(self._client, entry, replace(search, owner_tokens=tokens), timing)
+            if not tokens:
+                log.info("the token of a saved search is gone, so only admins may change it", search=entry.name)
+        self._tokens = current
+        self._has_run = True
+
+
+def _is_unbound(search: StoredSearch) -> bool:
+    return search.owner_tokens is None and (search.owner or "").startswith(TOKEN_PREFIX)
+
+
+def _fingerprints(tokens: Iterable[Token], name: str) -> tuple[str, ...]:
+    """A token in the file and one in the cluster may have the same name."""
+    return tuple(sorted({token.fingerprint for token in tokens if token.name == name}))
+
+
+def _amend(client: Client, entry: SearchEntry, search: StoredSearch, timing: Timing) -> None:
+    """Store a search so that a concurrent change or removal wins. The next save compacts the topic."""
+    objects.append(client, SEARCHES.topic, SearchEntry(entry.name, next_version(entry), search), timing)
