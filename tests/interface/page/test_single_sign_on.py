@@ -90,6 +90,7 @@ def test_people_and_programs_share_one_address(site, page):
     assert 200 == status("/readyz")
     for refused in ({}, {"Authorization": "Bearer wrong"}, FORGED, FORGED | {"Cookie": "_oauth2_proxy=x"}):
         assert 401 == status("/v1/messages", refused)
+    assert 200 == status("/v1/messages", urllib3.make_headers(basic_auth="ada:lovelace"))  # meant for oauth2-proxy
     post("a&b 1", *["x" * 60_000] * 20)  # over the default limit of nginx
 
     page.clock.install()
@@ -116,3 +117,4 @@ def test_people_and_programs_share_one_address(site, page):
     oauth2_proxy.kill()
     oauth2_proxy.wait()
     assert [200, 200, 401] == [status("/readyz"), status("/v1/messages", TOKEN), status("/v1/messages", FORGED)]
+    assert 502 == page.request.get(f"{url}/v1/session").status  # which the page does not take for a sign-out
