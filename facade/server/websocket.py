@@ -28,7 +28,9 @@ class WebSocket:
     def __init__(self, channel: UpgradedConnection) -> None:
         self._channel = channel
         self._protocol = Connection(ConnectionType.SERVER)
-        self._close = CloseConnection(CloseReason.GOING_AWAY, "the server is stopping, or the token was revoked")
+        self._close = CloseConnection(
+            CloseReason.GOING_AWAY, "the server is stopping, the token was revoked, or a user must reconnect"
+        )
 
     def send_all(self, messages: Iterable[bytes]) -> None:
         """Send each message, a ping for an empty one, and a close frame. It has the text of a ConnectionAbortedError.
