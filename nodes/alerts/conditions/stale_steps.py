@@ -4,8 +4,10 @@ import itertools
 from collections.abc import Iterable
 
 from common import ids
+from common.protocol.alert_rules import Group
 from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.spans import Span
+from nodes.alerts.conditions.state import GROUPS
 
 FILLING_MS = 30_000  # a late window is taken to be full when it has had no newer match for this long
 
@@ -20,6 +22,9 @@ class StaleSteps:
         self._added: list[Span] = []  # kept apart, because a query under way may lack their matches
         self._cursor_ms = 0  # the pass over the late steps goes on here
         self._fronts: dict[int, tuple[int, int]] = {}  # by step: the own time of its newest match, and its arrival
+        self._causes: dict[Group, Span] = {}  # the range of steps that each group has made stale; () stands for all
+        for steps in stored:
+            self.note_cause((), steps)
 
     @property
     def all(self) -> list[Span]:
@@ -27,6 +32,23 @@ class StaleSteps:
 
     def add(self, steps: Iterable[Span], oldest_ms: int = 0) -> None:
         self._added = spans.without(spans.joined([*self._added, *steps]), (0, oldest_ms))
+
+    def note_cause(self, group: Group, steps: Span) -> None:
+        """The matches of a group in these steps have changed."""
+        if group not in self._causes and len(self._causes) >= GROUPS:
+            group = ()
+        from_ms, to_ms = self._causes.get(group, steps)
+        self._causes[group] = min(from_ms, steps[0]), max(to_ms, steps[1])
+
+    def concerns(self, group: Group, steps: Span) -> bool:
+        """False if these steps are stale only because of other groups."""
+        return spans.overlaps((self._causes[key] for key in (group, ()) if key in self._causes), steps)
+
+    def forget_causes(self, before_ms: int) -> None:
+        """Drop the causes before a time, as far as their steps are no longer stale."""
+        before_ms = min([before_ms, *(from_ms for from_ms, _ in self.all)])
+        causes = self._causes.items()
+        self._causes = {group: (max(span[0], before_ms), span[1]) for group, span in causes if span[1] > before_ms}
 
     def begin_query(self) -> list[Span]:
         """Returns `all`. A step that is added after this call stays stale in spite of `remove`."""

@@ -79,7 +79,9 @@ class Windows(Condition):
         for tally in tallies:
             self._newest_ms = max(self._newest_ms, tally.last_ms)
             if tally.last_ms + self.rule.reach_ms > oldest_ms:
-                self._arrivals.append((self._sender_of(tally.group), (tally.first_ms, tally.last_ms)))
+                sender, step_ms = self._sender_of(tally.group), self._step_at(tally.first_ms)
+                self._arrivals.append((sender, (tally.first_ms, tally.last_ms)))
+                self._stale.note_cause(sender, (step_ms, step_ms + self.rule.reach_ms))
         if len(self._arrivals) > GROUPS:  # a long backlog gets no `advance` before its end
             self._learn_lateness(self._read_ms)
 
@@ -105,7 +107,9 @@ class Windows(Condition):
     def recheck(self) -> None:
         step_ms, checked_ms = self.rule.step_ms, self.state.checked_ms
         latest = [(group.since_ms - step_ms, group.since_ms) for group in self._firing() if group.since_ms]
-        self._stale.add([*latest, (checked_ms - step_ms, checked_ms)])
+        for steps in spans.joined([*latest, (checked_ms - step_ms, checked_ms)]):
+            self._stale.add([steps])
+            self._stale.note_cause((), steps)
 
     @property
     def needs_query(self) -> bool:
@@ -132,6 +136,7 @@ class Windows(Condition):
         late_steps, following_ms = self._stale.next_late(self.state.checked_ms, self._settled_ms, QUERIED_STEPS)
         for step_ms in late_steps:
             await self._check(tables, step_ms)
+        self._stale.forget_causes(self.state.checked_ms)
         await self._finish_bursts(tables, following_ms)
 
     @property
@@ -294,8 +299,11 @@ class Windows(Condition):
 
     def _take_rows(self, steps: Span, rows: Mapping[Group, Row]) -> None:
         """Tell the groups whether they fire in the windows of these steps."""
-        retired_ms = self._retired_ms()
+        retired_ms, is_late = self._retired_ms(), steps[1] <= self.state.checked_ms
         for values, row in rows.items():
+            # A late record must not bring up the bursts of other groups, such as those from before the rule was made.
+            if is_late and not self._stale.concerns(self._sender_of(values), steps):
+                continue
             if row.last_ms <= retired_ms.get(values, -1):
                 continue
             event = BurstEvent.FIRED if self._is_over(values, steps[1]) else BurstEvent.FIRES

@@ -153,6 +153,19 @@ async def test_an_edit_neither_restarts_the_time_of_an_episode_nor_lets_a_late_r
         assert {"over": ["firing", "resolved"], "lasting": ["firing"]} == world.told("r")
 
 
+@pytest.mark.parametrize("kind", WINDOWS)
+@in_virtual_time
+async def test_a_late_shipper_does_not_make_a_new_rule_report_the_past_of_other_groups(kind):
+    query, options = WINDOWS[kind]
+    async with AlertWorld() as world:
+        await serve(world, 30, 500, {"over": 0}, batch_s=10)
+        await sleep(30)
+        world.define("r", query, **options)
+        await serve(world, 30, 500, {"late": 60_000}, batch_s=10)
+
+        assert {"late": ["firing"]} == changes(world)
+
+
 @in_virtual_time
 async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
     async with AlertWorld() as world:
