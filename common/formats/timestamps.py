@@ -151,6 +151,14 @@ def starts_with_timestamp(line: str) -> bool:
     return bool(_timestamp_in(line))
 
 
+def without_timestamp(line: str) -> str:
+    """A line that has no colours, without the timestamp at its start. One that follows other text stays."""
+    match = _timestamp_in(line)
+    if not match or match["before"] or match["seconds"]:
+        return line
+    return line.lstrip()[match.end() :].lstrip('])":, ')
+
+
 def lacks_year(line: str) -> bool:
     """True if a line starts with a timestamp whose year can only be guessed, as in syslog."""
     if not (match := _timestamp_in(line)):

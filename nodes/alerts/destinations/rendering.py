@@ -22,10 +22,12 @@ from common.query import sources
 from common.topics import shown_name
 from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.content import Contents, NotificationContent, combined
+from nodes.alerts.destinations.error_line import error_line
 
 # In bytes of UTF-8
 TITLE_BYTES = 250
 ERROR_BYTES = 100  # of the error in a headline
+PREVIEW_BYTES = 120  # about what a phone shows of a body
 LINE_BYTES = 400
 FIELDS_BYTES = 200  # of the fields beside a line
 FACT_BYTES = 300  # of the query, the labels, and the computed values
@@ -44,7 +46,6 @@ _STATES = {
 }
 _UNPRINTABLE = ("Cc", "Cf", "Cs", "Zl", "Zp")  # control characters, invisible ones such as bidi marks, and line ends
 _JOINERS = "\u200c\u200d"  # are invisible, but emoji and some scripts need them
-_LEADING_TIME = re.compile(r"\A\[?\d{4}[-/]\d\d[-/]\d\d[T ]\d\d:\d\d:\d\d(?:[.,]\d+)?(?:Z| ?[+-]\d\d:?\d\d)?\]?")
 _UNITS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s"), (1, "ms"))
 
 
@@ -133,8 +134,16 @@ class Layout(NamedTuple):
         return "\n".join(f"{caption}: {text}" for caption, text in facts if text)
 
     def _samples(self, content: NotificationContent, room: int) -> Iterator[str]:
-        """A line for each message: the start of its text, and its main fields."""
+        """A line for each message: the start of its text, and its main fields.
+
+        If the first one does not begin with its error, as with JSON or a stack trace, that goes before it.
+        """
         messages = content.lines[:LINES]
+        error = _error(content)
+        if error and error.removesuffix("…") not in plain(without_colours(messages[0].msg), PREVIEW_BYTES):
+            error = plain(error, ERROR_BYTES, self.escapes)
+            room -= len(f"{error}\n".encode())
+            yield error
         for message in messages:
             share = room // len(messages) - len(" []\n")
             fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
@@ -216,16 +225,13 @@ def _header(text: str) -> str:
 
 
 def _error(content: NotificationContent) -> str:
-    """The first line of the first message, without the time at its start; "" if that need not be an error."""
+    """What the first message says; "" if that need not be an error."""
     notification = content.notification
     if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED) or not (
         notification.occasion.is_firing and content.lines
     ):
         return ""
-    line = without_colours(content.lines[0].msg).lstrip().partition("\n")[0]
-    if line.startswith("Traceback"):
-        line = new_kinds.text_of(notification, CAUSE) or line
-    return plain(_LEADING_TIME.sub("", line).strip(), ERROR_BYTES)
+    return plain(error_line(content.lines[0]), ERROR_BYTES)
 
 
 def _time_range(notification: Notification) -> str:

@@ -22,7 +22,7 @@ from common.query.parser import parse
 from nodes.alerts.destinations import DeliveryError, Destinations, FailureScope
 from nodes.alerts.destinations.attempts import THREADS
 from nodes.alerts.destinations.links import search_link
-from nodes.alerts.destinations.rendering import headline
+from nodes.alerts.destinations.rendering import Layout, headline
 from tests.support import certificates
 from tests.support.mail_server import MailServer
 from tests.support.notifications import (
@@ -353,6 +353,27 @@ def test_a_notification_begins_with_the_error(receiver):
 )
 def test_a_headline_has_the_error_only_while_there_is_one(content, start):
     assert headline([content]).startswith(start)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ('{"time":"2027-01-15T07:59:59Z","level":"error","message":"declined"}', "declined"),
+        ('{"level":50,"err":{"message":"declined"},"msg":"charge failed"}', "charge failed: declined"),
+        ('{"level":"error","error":"declined"}', "declined"),
+        ('level=error msg="charge failed" err="declined"', "charge failed: declined"),
+        ('Traceback (most recent call last):\n  File "a.py", line 1\n    f()\nKeyError: 7', "KeyError: 7"),
+        ("a.Wrapper: failed\n\tat a.b(C.java:1)\nCaused by: a.Root: full", "a.Wrapper: failed: a.Root: full"),
+        ("2027-01-15T07:59:59Z ERROR 123 --- [nio-8080-exec-7] c.e.billing.Payments   : declined", "declined"),
+        ("[Fri Jan 15 07:59:59.1 2027] [proxy:error] [pid 12:tid 14] [client 10.0.0.9:512] AH1: no", "AH1: no"),
+        ("2027-01-15T07:59:59Z backup failed: disk full", "backup failed: disk full"),
+    ],
+)
+def test_the_error_is_found_in_wrappers_and_stack_traces_and_behind_a_long_preamble(text, error):
+    content = content_of(text)
+
+    assert headline([content]) == f"payments: {error} (1,234 matches)"
+    assert error in Layout().body([content])[:120]
 
 
 def test_alertmanager_tells_matches_apart_and_resolves_what_fired(receiver):
