@@ -28,6 +28,7 @@ class QueuedDelivery(Struct, eq=False):
         held_s: until when it waits for its commit.
         is_unsent: no evaluator has attempted it, so another delivery may take over its count.
         is_refused: the destination has refused this particular delivery, so later ones may overtake it.
+        shares_pause: its retries take turns with those of all refused messages, in one pause.
         may_overtake: the delivery before it keeps failing for an unknown cause, so this one gets one attempt.
         failed_s: when its last attempt failed; None if the time since then does not count as tried.
         max_batch: the largest summary in which it may be sent.
@@ -39,6 +40,7 @@ class QueuedDelivery(Struct, eq=False):
     held_s: float = 0.0
     is_unsent: bool = False
     is_refused: bool = False
+    shares_pause: bool = False
     may_overtake: bool = False
     failed_s: float | None = None
     max_batch: int = sys.maxsize

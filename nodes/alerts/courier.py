@@ -102,6 +102,7 @@ class Courier:
             label_sets=delivery.label_sets,
             delivered_to=delivery.delivered_to,
             alert_key=delivery.alert_key,
+            waited_ms=self._now_ms() - delivery.notification.made_ms if delivery.state == "pending" else 0,
         )
 
     async def _with_lines(self, content: NotificationContent) -> NotificationContent:

@@ -50,6 +50,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
         had_values: its values were erased, so it says nothing about the group ().
         alert_key: identifies the alert that it is about, if its values were erased or it ends an event.
         is_sign_off: it ends an alert only at this destination: a group if the rule no longer names it, or an event.
+        was_muted: it is a state that was made during a mute. While that lasts, a successor knows that it is unsent.
         label_sets: the labels under which its group began to fire at the destination. Release 0.4.0 stored several.
         sequence: orders the notifications.
         routed: all destinations that have a delivery of this notification.
@@ -66,6 +67,7 @@ class StoredDelivery(Struct, kw_only=True, omit_defaults=True):
     had_values: bool = False
     alert_key: str = ""
     is_sign_off: bool = False
+    was_muted: bool = False
     label_sets: tuple[LabelSet, ...] = ()
     state: Literal["pending", "delivered", "failed", "gathered"] = "pending"
     attempts: int = 0

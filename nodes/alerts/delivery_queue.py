@@ -13,6 +13,7 @@ from common.errors import DeliveryError, FailureScope
 from common.notifier import Notifier
 from common.pacing import TokenBucket
 from common.protocol.messages import REASON_CHARACTERS
+from common.protocol.notifications import Occasion
 from nodes.alerts.backlog import QueuedDelivery, RuleBacklog, until_first_end
 from nodes.alerts.courier import Courier
 from nodes.alerts.deliveries import StoredDelivery, Subject
@@ -20,7 +21,7 @@ from nodes.alerts.destinations import new_kinds
 from nodes.alerts.destinations.pagers import LIFETIME_MS
 from nodes.alerts.erased_groups import RuleGroup
 from nodes.alerts.ledger import Ledger
-from nodes.alerts.paging import Dispatch, event_of, expiry_of, present_state, with_erased_values
+from nodes.alerts.paging import Dispatch, event_of, expiry_of, fires_again, present_state, with_erased_values
 from nodes.alerts.pause import BACKOFF, DestinationPause
 from nodes.alerts.resending import Resending
 
@@ -55,6 +56,7 @@ class DeliveryQueue:
         backlog = self._backlogs[delivery.notification.rule]
         waiting = QueuedDelivery(delivery, loop_time(), held_s=loop_time() + COMMIT_S, is_unsent=True)
         is_muted = self._courier.is_muted(delivery)
+        delivery.was_muted = is_muted and delivery.is_state
         if not is_muted:
             delivery.error = self._outage  # its rule shows why it waits, although its first attempt may be far away
         is_open = self._ledger.is_open(self._destination, delivery.subject)
@@ -67,7 +69,8 @@ class DeliveryQueue:
     def adopt(self, delivery: StoredDelivery) -> None:
         """Follow what another evaluator has stored about a delivery."""
         if delivery.state == "pending":
-            self._backlogs[delivery.notification.rule].put(QueuedDelivery(delivery, loop_time()))
+            is_unsent = delivery.was_muted and not delivery.attempts and self._courier.is_muted(delivery)
+            self._backlogs[delivery.notification.rule].put(QueuedDelivery(delivery, loop_time(), is_unsent=is_unsent))
         else:
             self._backlogs[delivery.notification.rule].remove(delivery)
 
@@ -167,7 +170,7 @@ class DeliveryQueue:
 
     def _due(self, candidates: Iterable[QueuedDelivery], now_s: float) -> Iterator[QueuedDelivery]:
         for waiting in candidates:
-            if waiting.due_s > now_s:
+            if waiting.due_s > now_s or (waiting.shares_pause and self._pause.retries_until_s > now_s):
                 continue
             if self._is_paged(waiting.delivery) and self._queued(waiting.delivery.subject)[-1].held_s > now_s:
                 continue  # the message would tell of that last state
@@ -185,7 +188,12 @@ class DeliveryQueue:
 
     def _never_muted(self, subject: Subject) -> Sequence[QueuedDelivery]:
         """The end of a group that the destination believes to fire, and the deliveries that must go before it."""
-        return until_first_end(self._queued(subject)) if self._ledger.is_open(self._destination, subject) else ()
+        queued = self._queued(subject)
+        if not self._ledger.is_open(self._destination, subject):
+            return ()
+        if self._limits.is_pager and fires_again(queued):
+            return ()  # the end is no longer true, so the alert stays open
+        return until_first_end(queued)
 
     def _summarised(self, due: Sequence[QueuedDelivery]) -> list[Dispatch]:
         """The messages for the next request: the first one, and in a flood those that can go with it."""
@@ -264,6 +272,8 @@ class DeliveryQueue:
     def _settle(self, dispatch: Dispatch, warning: str) -> None:
         for waiting in dispatch.settled:
             self._confirm(waiting.delivery, warning)
+        if dispatch.source.notification.occasion is Occasion.UNWATCHED:
+            self.resending.hurry()  # after an edit from `host` to `@host`, the new group has had the same labels
         is_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
         if is_burst and self._limits.is_pager and not self._limits.resend_s:
             expiry = expiry_of(dispatch, self._now_ms())
@@ -304,14 +314,19 @@ class DeliveryQueue:
             self._schedule_retry(waiting, error, len(batch))
         if error.scope is FailureScope.DESTINATION:
             self._note_outage(error)
-        else:
-            for waiting in batch:
-                self._count_as_tried(waiting, error)
+            return
+        if error.scope is not FailureScope.RECIPIENT:
+            self._pause.hold_retries(error, loop_time())
+            # A single internal error is usually over at once, so its retry does not queue behind bad messages.
+            first.shares_pause = error.scope is FailureScope.MESSAGE or first.delivery.attempts > 1
+        for waiting in batch:
+            self._count_as_tried(waiting, error)
 
     def _note_outage(self, error: DeliveryError) -> None:
         """Pause. The failure counts for all that waits, because few deliveries get an attempt of their own."""
         self._pause.begin(error, self._limits, loop_time(), grows=True)
         self._outage = str(error)[:REASON_CHARACTERS]
+        self.resending.hurry()  # it may come back without its alerts
         for waiting in self._waiting():
             if self._is_withheld(waiting):
                 waiting.failed_s = None
@@ -360,7 +375,7 @@ class DeliveryQueue:
         if not told.is_firing or told.notification.is_over or told.had_values:
             return False
         has_ended = not self._ledger.latest.get(told.subject, told).is_firing
-        is_ending = bool(until_first_end(self._queued(told.subject)))
+        is_ending = bool(self._never_muted(told.subject))
         return not (has_ended or is_ending) and self._courier.is_routed(told)
 
     async def _resend(self, firing: Sequence[StoredDelivery]) -> None:

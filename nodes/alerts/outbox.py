@@ -117,6 +117,7 @@ class Outbox:
             return
         for name in {name for name, _ in erased}:
             self.unwatch(name, [(by, group) for by, group in self.firing(name) if (name, group) in erased])
+        self._sign_off()  # while the values are known, because Alertmanager needs them
         for queue in self._queues.values():
             queue.keep_labels(erased)
         self._ledger.forget(erased)

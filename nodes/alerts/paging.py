@@ -50,7 +50,7 @@ def present_state(queued: Sequence[QueuedDelivery], *, is_open: bool) -> Dispatc
     first = queued[0]
     queued = [*itertools.takewhile(lambda waiting: _is_same_alert(first.delivery, waiting.delivery), queued)]
     last = queued[-1].delivery
-    if last.is_firing and not (last.notification.is_over or last.had_values):
+    if _fires_now(last):
         is_reminder = last.notification.occasion is Occasion.REMINDER
         return Dispatch(queued, last, last.notification if is_reminder else _firings(queued))
     if (is_open or not first.delivery.is_firing) and (ending := until_first_end(queued)):
@@ -60,6 +60,13 @@ def present_state(queued: Sequence[QueuedDelivery], *, is_open: bool) -> Dispatc
     if not first.is_unsent and not last.is_firing:
         queued = queued[:-1]  # an earlier attempt may have opened the group's alert, so the last end is sent too
     return Dispatch(queued, first.delivery, event)
+
+
+def fires_again(queued: Sequence[QueuedDelivery]) -> bool:
+    """True if the waiting states of a group leave its alert open, whichever ends are among them."""
+    if not queued or not _fires_now(queued[-1].delivery):
+        return False
+    return all(_is_same_alert(queued[0].delivery, waiting.delivery) for waiting in queued)
 
 
 def event_of(waiting: QueuedDelivery) -> Dispatch:
@@ -99,6 +106,10 @@ def expiry_of(event: Dispatch, now_ms: int) -> StoredDelivery:
         is_sign_off=True,
         alert_key=source.notification.id,
     )
+
+
+def _fires_now(last: StoredDelivery) -> bool:
+    return last.is_firing and not (last.notification.is_over or last.had_values)
 
 
 def _is_same_alert(first: StoredDelivery, other: StoredDelivery) -> bool:

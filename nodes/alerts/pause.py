@@ -13,11 +13,15 @@ class DestinationPause:
     Attributes:
         until_s: no request begins before this time of the monotonic clock.
         failures: how many have lengthened it.
+        retries_until_s: the same for the messages that it has refused. New ones do not wait for that, because nothing
+            tells a destination that refuses everything from one that has had only bad messages.
     """
 
     def __init__(self) -> None:
         self.until_s = 0.0
         self.failures = 0
+        self.retries_until_s = 0.0
+        self._refusals = 0
 
     def begin(self, error: DeliveryError, limits: DeliveryLimits, now_s: float, *, grows: bool) -> None:
         """Pause after a failure. A time that the response asks for replaces the general rule of its service."""
@@ -28,6 +32,11 @@ class DestinationPause:
             backoff = limits.pauses.get(error.status, BACKOFF)
         self.until_s = now_s + max(error.retry_after_s, backoff.pause_s(max(self.failures, 1)))
 
+    def hold_retries(self, error: DeliveryError, now_s: float) -> None:
+        """After a message was refused, pause the retries of all such messages."""
+        self._refusals += 1
+        self.retries_until_s = now_s + max(error.retry_after_s, BACKOFF.pause_s(self._refusals))
+
     def end(self) -> None:
-        self.until_s = 0.0
-        self.failures = 0
+        self.until_s = self.retries_until_s = 0.0
+        self.failures = self._refusals = 0

@@ -20,6 +20,7 @@ class NotificationContent(NamedTuple):
         label_sets: Alertmanager gets one alert for each of these. If it is empty, the rule's labels are used.
         delivered_to: the recipients that already have it.
         alert_key: see `alert_key`; only if it cannot be derived from the notification.
+        waited_ms: for how long it has waited to be sent; 0 if the destination has had it before.
     """
 
     notification: Notification
@@ -28,6 +29,7 @@ class NotificationContent(NamedTuple):
     label_sets: Sequence[LabelSet] = ()
     delivered_to: Sequence[str] = ()
     alert_key: str = ""
+    waited_ms: int = 0
 
     @property
     def key(self) -> str:

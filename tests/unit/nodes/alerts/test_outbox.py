@@ -312,6 +312,37 @@ async def test_one_message_that_always_gets_an_internal_error_does_not_lengthen_
     assert heard(world) == [("b", "firing")]
 
 
+@pytest.mark.parametrize(("scope", "groups"), [(FailureScope.MESSAGE, 20), (FailureScope.UNKNOWN, 3)])
+@in_virtual_time
+async def test_refused_messages_are_retried_in_one_pause_which_does_not_hold_a_new_one(scope, groups):
+    world = world_with_rule()
+    world.receivers.refusal = lambda made: made.group != ("new",) and DeliveryError("refused", 0, scope)
+    async with term(world) as outbox:
+        notify(world, outbox, range(groups))
+        await sleep(40)
+        world.receivers.attempts.clear()
+        await sleep(30)
+        assert len(world.receivers.attempts["ops"]) == 1
+        world.receivers.refusal = lambda _: None
+        notify(world, outbox, ["new"])
+        await sleep(5)
+
+    assert len(heard(world)) == groups + 1
+
+
+@in_virtual_time
+async def test_an_absence_that_ends_within_a_mute_is_not_reported_by_a_successor():
+    world = world_with_rule(**ABSENT)
+    mute(world, 10)
+    for occasion in ("firing", "resolved"):
+        async with term(world) as outbox:
+            notify(world, outbox, "a", occasion)
+    async with term(world):
+        await sleep(12)
+
+    assert heard(world) == []
+
+
 @in_virtual_time
 async def test_a_mute_does_not_hold_the_end_of_what_was_announced():
     world = world_with_rule(above=1, window_ms=60_000)

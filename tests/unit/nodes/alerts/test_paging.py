@@ -225,3 +225,63 @@ async def test_the_late_end_of_an_erased_group_leaves_its_new_alert_open():
         await sleep(20)
 
     assert requests(world, "pagerduty") == ["open", "open"]
+
+
+@KINDS
+@in_virtual_time
+async def test_a_mute_does_not_send_an_end_that_is_no_longer_true(kind):
+    world = world_with_pager(kind)
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        mute(world, 6)
+        await sleep(2)
+        flap(world, outbox, "resolved", "firing")
+        await sleep(8)
+
+    assert set(requests(world, kind)) == {"open"}
+
+
+@in_virtual_time
+async def test_alertmanager_gets_a_firing_that_has_waited_with_a_start_that_pages_at_once():
+    world = world_with_pager("alertmanager")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")  # its time is long past
+        await sleep(2)
+        first = world.receivers.received["ops"][0]
+
+    def start(content):
+        (alert,) = json.loads(SERVICES["alertmanager"].post(Envelope([content], "", "", 0, "http://l/", now_ms())).body)
+        return alert["startsAt"]
+
+    assert start(first) < ids.text_of_ms(now_ms() - 30_000)
+    assert start(first._replace(waited_ms=1_000)) == ids.text_of_ms(now_ms())
+
+
+@in_virtual_time
+async def test_alertmanager_is_told_what_fires_as_soon_as_it_is_back():
+    world = world_with_pager("alertmanager")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        world.receivers.down["ops"] = 0
+        notify(world, outbox, ["other"])
+        await sleep(2)
+        world.receivers.down.clear()
+        await sleep(5)
+
+    assert requests(world, "alertmanager").count("open") == 2
+
+
+@in_virtual_time
+async def test_an_erased_group_ends_at_an_alertmanager_that_its_rule_has_just_dropped():
+    world = world_with_pager("alertmanager")
+    async with term(world) as outbox:
+        flap(world, outbox, "firing")
+        await sleep(2)
+        world.put("r", by=("host",), notify=("chat",), **BURSTS)
+        await sleep(2)
+        outbox.forget({("r", ("acme",))})
+        await sleep(3)
+
+    assert requests(world, "alertmanager") == ["open", "end"]

@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -78,6 +79,18 @@ def test_alertmanager_pages_once_for_ten_hosts_and_resolves_them(alertmanager):
     assert {"severity": "critical", "team": "web"}.items() < page["commonLabels"].items()
     assert RUNBOOK == page["commonAnnotations"]["runbook_url"]
     assert all(any(alert["status"] == "resolved" for alert in later["alerts"]) for later in pager.notifications[1:])
+
+
+@pytest.mark.needs(ALERTMANAGER)
+def test_alertmanager_pages_for_groups_that_have_waited_and_end_within_its_group_wait(alertmanager):
+    url, pager = alertmanager
+    destinations = with_clock(url, 0)
+    send(destinations, *(content._replace(waited_ms=10_000) for content in silent_hosts(50)))
+    time.sleep(1)
+    send(destinations, *silent_hosts(50, Occasion.RESOLVED))
+    page = pager.wait()[0]
+
+    assert [alert["status"] for alert in page["alerts"]] == ["firing"] * 50
 
 
 @pytest.mark.needs(ALERTMANAGER)
