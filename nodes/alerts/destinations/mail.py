@@ -23,7 +23,8 @@ REPLY_LINES = 1_000  # limit on what a server says in one session; smtplib limit
 LAYOUT = Layout(90_000)  # Gmail clips a message at 102 KB
 PERMANENT, TOO_LARGE = 500, 552  # reply codes of RFC 5321; one below PERMANENT asks for a retry
 WRONG_LOGIN = 535  # of RFC 4954
-_FULL_NAME = re.compile(r"(?:[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\.)+(?!localdomain\Z)[A-Za-z][A-Za-z0-9-]*")
+_LABEL = "[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
+_FULL_NAME = re.compile(rf"(?:{_LABEL}\.)+(?!\d|(?i:localdomain)\d?\Z){_LABEL}")
 
 Refusals = dict[str, tuple[int, bytes]]  # the code and the text of the reply, by recipient
 
