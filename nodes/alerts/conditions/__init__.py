@@ -6,7 +6,7 @@ from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.notifier import closing_notifications
-from nodes.alerts.conditions.state import ConditionState, GroupState, digest, sources
+from nodes.alerts.conditions.state import ConditionState, GroupState, StoredWindows, digest, sources
 from nodes.alerts.conditions.threshold import Threshold
 from nodes.alerts.conditions.windows import Windows
 
@@ -38,6 +38,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
             topics=rule.topics,
             condition=current,
             groups=[_carried_over(group, same_topics=state.topics == rule.topics) for group in kept],
+            windows=StoredWindows(paused_ms=state.windows.paused_ms, resumed_ms=state.windows.resumed_ms),
             closing=closing_notifications(state, rule, start_ms),
             is_edited=bool(state.condition),
             has_dropped=bool(state.condition),

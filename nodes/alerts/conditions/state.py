@@ -115,10 +115,13 @@ class StoredWindows(Struct, omit_defaults=True):
     Attributes:
         stale: the steps whose windows have new matches.
         read_ms: all matches that arrived before this time were observed.
+        paused_ms, resumed_ms: the last window before an outage of ours, and the end of the shippers' time to retry.
     """
 
     stale: list[Span] = []
     read_ms: int = 0
+    paused_ms: int = 0
+    resumed_ms: int = 0
 
 
 class StoredKinds(Struct, omit_defaults=True):

@@ -50,7 +50,8 @@ class Windows(Condition):
         self._arrivals: list[tuple[Group, Span]] = []  # the own times of the matches since the last `advance`
         self._read_ms = state.windows.read_ms or state.checked_ms or start_ms  # all earlier arrivals were observed
         self._has_advanced = False
-        self._resumed_ms = 0  # until then, shippers may still hold what they could not send during an outage
+        self._paused_ms = state.windows.paused_ms
+        self._resumed_ms = state.windows.resumed_ms  # until then, shippers may still hold the records of an outage
         self._newest_ms = 0  # of the observed matches
         self._end_ms = ids.HIGHEST_MS  # later records belong to the next entry of the rule
         self._empty_rows: dict[Group, Row] | None = None
@@ -89,6 +90,7 @@ class Windows(Condition):
         if read_ms < self._read_ms - ids.AHEAD_MS and not is_last:  # the state is from a clock that was ahead
             self.shift_clock(read_ms - self._read_ms)
         if serving_ms > self._read_ms:
+            self._paused_ms = self.state.checked_ms
             self._resumed_ms = serving_ms + retry_time_ms(serving_ms - self._read_ms)
         self._learn_lateness(read_ms)
         self._read_ms, self._has_advanced = read_ms, True
@@ -167,7 +169,8 @@ class Windows(Condition):
     def whole_state(self) -> ConditionState:
         for group in self._firing():
             group.dated_ms, group.lag_ms = self._lateness.stored(self._sender_of(group.group), self._read_ms)
-        return replace(super().whole_state(), windows=StoredWindows(self._stale.all, self._read_ms))
+        windows = StoredWindows(self._stale.all, self._read_ms, self._paused_ms, self._resumed_ms)
+        return replace(super().whole_state(), windows=windows)
 
     # What a threshold does differently
 
@@ -226,6 +229,8 @@ class Windows(Condition):
         """Go on from a time about which nothing is known. The window before it tells which groups still fire."""
         step_ms = self.rule.step_ms
         open_ms = self._step_at(time_ms - self.rule.delay_ms if self.needs_full_windows else time_ms)
+        if self.needs_full_windows and time_ms < self._resumed_ms:  # the rule was changed while it waited for shippers
+            open_ms = min(open_ms, self._step_at(self._paused_ms))
         self.state.checked_ms = open_ms - step_ms if self.groups or self.state.is_edited else open_ms
         self._stale.add([(self.state.checked_ms, self._step_at(time_ms + ids.AHEAD_MS) + self.rule.reach_ms)])
         for group in self.groups.values():

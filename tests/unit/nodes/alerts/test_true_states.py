@@ -123,6 +123,22 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
         assert {"dying": ["firing"]} == world.told("hosts")
 
 
+@pytest.mark.parametrize("kind", WINDOWS)
+@in_virtual_time
+async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippers(kind):
+    query, options = WINDOWS[kind]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await serve(world, 20, 500, {"db": 0}, batch_s=10)
+        world.power_off()
+        await sleep(30)
+        world.power_on()
+        world.define("r", f"-host=other {query}", **options)
+        await sleep(20)
+
+        assert {"db": ["firing"]} == changes(world)
+
+
 @in_virtual_time
 async def test_shippers_get_their_time_to_retry_also_if_the_rule_allows_less():
     async with AlertWorld() as world:
