@@ -1,12 +1,14 @@
 """The conditions of alert rules: which groups fire, and what receivers have yet to be told."""
 
+from msgspec.structs import replace
+
 from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
 from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.notifier import closing_notifications
-from nodes.alerts.conditions.state import ConditionState, GroupState, StoredWindows, digest, sources
+from nodes.alerts.conditions.state import ConditionState, GroupState, digest, sources
 from nodes.alerts.conditions.threshold import Threshold
 from nodes.alerts.conditions.windows import Windows
 
@@ -31,14 +33,16 @@ def condition_id(entry: RuleEntry, rule: Rule) -> str:
 def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> Condition:
     """The condition of a rule. If `state` is empty or from before a change of the rule, it begins at `start_ms`."""
     if state.condition != (current := condition_id(entry, rule)):
-        kept = state.groups if (state.kind, state.by) == (rule.kind, rule.by) else []
+        is_alike = (state.kind, state.by) == (rule.kind, rule.by)
+        kept = state.groups if is_alike else []
+        front = state.windows.front if is_alike else None
         state = ConditionState(
             kind=rule.kind,
             by=rule.by,
             topics=rule.topics,
             condition=current,
             groups=[_carried_over(group, same_topics=state.topics == rule.topics) for group in kept],
-            windows=StoredWindows(paused_ms=state.windows.paused_ms, resumed_ms=state.windows.resumed_ms),
+            windows=replace(state.windows, stale=[], read_ms=0, front=front, filling=[]),
             closing=closing_notifications(state, rule, start_ms),
             is_edited=bool(state.condition),
             has_dropped=bool(state.condition),
@@ -57,6 +61,7 @@ def _carried_over(group: GroupState, *, same_topics: bool) -> GroupState:
         dated_ms=group.dated_ms,
         lag_ms=group.lag_ms,
         told_as=group.told_as,
+        period_ms=group.period_ms,
         bursts=group.bursts if same_topics else [],
         unfinished=group.unfinished if same_topics else [],
     )

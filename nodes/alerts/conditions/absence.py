@@ -31,7 +31,7 @@ from common.protocol.alert_rules import Group, Retirement, Rule, RuleEntry, firs
 from common.protocol.alerts import MatchTally, Watch
 from common.query.groups import normalised
 from nodes.alerts.conditions.base import Condition, retry_time_ms
-from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_runs
+from nodes.alerts.conditions.signs_of_life import ArrivalSpan, live_runs, undecided_until_ms
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange
 from nodes.alerts.conditions.tables import Tables
@@ -108,7 +108,7 @@ class Absence(Condition):
         for group in filter(self.remembers, self.groups.values()):
             if group.is_firing:
                 group.is_firing = group.since_ms <= due_ms  # the rule's time may have been made longer
-            elif _silent_since_ms(group) <= due_ms:
+            elif self._deadline_ms(group) <= read_ms:
                 self._fire(group, read_ms)
             else:
                 is_counting = True
@@ -172,6 +172,10 @@ class Absence(Condition):
     @property
     def _tolerance_ms(self) -> int:
         return min(self.rule.absent_ms // 10, TOLERANCE_MS)
+
+    def _deadline_ms(self, group: GroupState) -> int:
+        """When a watched group begins to fire."""
+        return max(group.since_ms + self._allowed_ms, undecided_until_ms(group, self._allowed_ms))
 
     def _is_in_recent_log(self, group: GroupState) -> bool:
         """True if a successor learns all about a group from its last match."""
@@ -247,11 +251,13 @@ class Absence(Condition):
         for run in arrivals.runs:
             lag_ms = earlier_lag_ms if reading.is_on_time(run[1] + earlier_lag_ms) else group.lag_ms
             first_ms, last_ms = (min(max(own_ms + lag_ms, self.state.checked_ms), reading.to_ms) for own_ms in run)
-            is_after_gap = bool(group.since_ms) and first_ms - _silent_since_ms(group) > self._allowed_ms
+            is_after_gap = bool(group.since_ms) and first_ms > self._deadline_ms(group)
             if is_after_gap and not group.is_firing:
                 self._fire(group, first_ms)
             if group.is_firing:
                 group.ending = MatchRange(arrivals.messages, arrivals.ids, arrivals.runs[0][0], newest_ms + 1)
+            elif group.dated_ms:  # a long pause counts for a while, as matches may come in clusters
+                group.period_ms = max(first_ms - group.since_ms, group.period_ms * 3 // 4)
             group.is_firing = False
             group.since_ms = max(last_ms, self._grace_ms)
             group.dated_ms = run[1]
@@ -304,13 +310,6 @@ class Absence(Condition):
                 group.is_firing &= not rows
             elif not group.sources or await tables.has_message(self.rule, group.sources[-1]):
                 self.groups.pop(group.group, None)
-
-
-def _silent_since_ms(group: GroupState) -> int:
-    """A lone sighting may be the first heartbeat after a clock was set back. It counts until the next one decides."""
-    if group.sighting and group.sighting.is_lone:
-        return max(group.since_ms, group.sighting.to_ms)
-    return group.since_ms
 
 
 def _last_arrival_ms(group: GroupState) -> int:

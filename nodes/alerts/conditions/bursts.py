@@ -66,7 +66,9 @@ def phase_of(group: GroupState) -> BurstPhase:
 def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: BurstEvent) -> None:
     """Note a window in which the group fires. `event` is FIRES or FIRED."""
     is_known = spans.contains(group.bursts, window.steps[0])
-    group.bursts = spans.joined([*group.bursts, window.steps])[-REMEMBERED_BURSTS:]
+    group.bursts = spans.joined([*group.bursts, window.steps])
+    if len(group.bursts) > REMEMBERED_BURSTS:  # a flapping group keeps the start of its episode, for a long `for`
+        group.bursts = episodes.episodes(group.bursts, rule.for_ms)[-REMEMBERED_BURSTS:]
     group.add_sources(window.row.ids)
     if is_known:  # only a late record or the end of the open window has brought it up again
         if group.is_firing and window.steps[1] >= group.since_ms:
@@ -97,6 +99,11 @@ def remove_window(group: GroupState, steps: Span) -> None:
     """The latest window of the group no longer fires, because of late or erased records."""
     group.bursts = spans.without(group.bursts, steps)
     group.since_ms = min(group.since_ms, group.bursts[-1][1] if group.bursts else 0)
+
+
+def resume_burst(group: GroupState) -> None:
+    """Further late records show that a burst which seemed over may go on."""
+    _move(group, BurstEvent.FIRES)
 
 
 def end_burst(group: GroupState) -> None:

@@ -66,6 +66,11 @@ class StaleSteps:
                 self._fronts[step_ms] = own_ms, now_ms
         self._fronts = {step: front for step, front in self._fronts.items() if 0 <= now_ms - front[1] < FILLING_MS}
 
+    @property
+    def filling_times(self) -> list[int]:
+        """What a successor passes to `note_filling`."""
+        return [own_ms for own_ms, _ in self._fronts.values()]
+
     def stop_waiting(self) -> None:
         self._fronts = {}
 

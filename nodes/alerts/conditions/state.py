@@ -62,6 +62,7 @@ class GroupState(Struct, array_like=True):
         held_until_ms: only release 0.4.0 uses it.
         text_sources: the messages that `values` quote.
         told_as: the values under which it began to fire, if an upgrade has changed them since.
+        period_ms: the usual time between its signs of life; 0 if that is unknown.
     """
 
     group: Group
@@ -86,6 +87,7 @@ class GroupState(Struct, array_like=True):
     text_sources: TextSources = ()
     sighting: Sighting | None = None
     told_as: Group = ()
+    period_ms: int = 0
 
     @property
     def news(self) -> MatchRange:
@@ -109,6 +111,13 @@ class GroupState(Struct, array_like=True):
             self.sources = tuple(dict.fromkeys((*self.sources, *ids)))[-SOURCES:]
 
 
+class StoredFront(NamedTuple):
+    """The own time of a shipper's newest match, and how late its matches arrive; see `lateness.py`."""
+
+    newest_ms: int
+    late_ms: int
+
+
 class StoredWindows(Struct, omit_defaults=True):
     """The windows that a successor must query.
 
@@ -116,12 +125,16 @@ class StoredWindows(Struct, omit_defaults=True):
         stale: the steps whose windows have new matches.
         read_ms: all matches that arrived before this time were observed.
         paused_ms, resumed_ms: the last window before an outage of ours, and the end of the shippers' time to retry.
+        front: of the whole rule, because one that fires for an empty window waits for it before it fires.
+        filling: the own times of the newest matches of the late windows that are not full yet.
     """
 
     stale: list[Span] = []
     read_ms: int = 0
     paused_ms: int = 0
     resumed_ms: int = 0
+    front: StoredFront | None = None
+    filling: list[int] = []
 
 
 class StoredKinds(Struct, omit_defaults=True):

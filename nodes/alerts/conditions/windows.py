@@ -27,7 +27,15 @@ from nodes.alerts.conditions.bursts import BurstEvent, BurstPhase, FiringWindow,
 from nodes.alerts.conditions.lateness import Lateness
 from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.stale_steps import FILLING_MS, StaleSteps
-from nodes.alerts.conditions.state import GROUPS, TOO_MANY_GROUPS, ConditionState, GroupState, MatchRange, StoredWindows
+from nodes.alerts.conditions.state import (
+    GROUPS,
+    TOO_MANY_GROUPS,
+    ConditionState,
+    GroupState,
+    MatchRange,
+    StoredFront,
+    StoredWindows,
+)
 from nodes.alerts.conditions.tables import Tables, tallied_dimensions
 from nodes.alerts.conditions.tracing import Row
 
@@ -49,6 +57,7 @@ class Windows(Condition):
         self._lateness = Lateness(rule.reach_ms, self._settle_ms)
         self._arrivals: list[tuple[Group, Span]] = []  # the own times of the matches since the last `advance`
         self._read_ms = state.windows.read_ms or state.checked_ms or start_ms  # all earlier arrivals were observed
+        self._start_ms = start_ms
         self._has_advanced = False
         self._paused_ms = state.windows.paused_ms
         self._resumed_ms = state.windows.resumed_ms  # until then, shippers may still hold the records of an outage
@@ -58,9 +67,12 @@ class Windows(Condition):
         self._has_waiting_bursts = bool(state.groups)  # some fire only because their records may be late
         self._has_ended_bursts = bool(state.groups)
         self._has_caught_up = False  # the last query has evaluated every window that had ended
+        if state.windows.front:
+            self._lateness.restore((), state.windows.front, self._read_ms)
         for group in state.groups:
-            if group.dated_ms:
-                self._lateness.restore(self._sender_of(group.group), group.dated_ms, group.lag_ms)
+            if group.is_firing and group.dated_ms:
+                front = StoredFront(group.dated_ms, group.lag_ms)
+                self._lateness.restore(self._sender_of(group.group), front, self._read_ms)
         if not state.checked_ms:
             self._begin(start_ms)
             for group in state.groups:
@@ -92,6 +104,8 @@ class Windows(Condition):
         if serving_ms > self._read_ms:
             self._paused_ms = self.state.checked_ms
             self._resumed_ms = serving_ms + retry_time_ms(serving_ms - self._read_ms)
+        if not self._has_advanced:
+            self._stale.note_filling(self.state.windows.filling, read_ms)
         self._learn_lateness(read_ms)
         self._read_ms, self._has_advanced = read_ms, True
         if is_last:
@@ -123,12 +137,14 @@ class Windows(Condition):
 
     async def query(self, tables: Tables) -> None:
         await self._follow_spellings(tables)
+        if self._empty_rows is None:
+            self._empty_rows = await self._rows_of_empty_window(tables)
+            if self.state.is_edited and self._filling_ms > self.rule.delay_ms:  # go back to where its shipper is
+                self._begin(self._start_ms)
         if self._read_ms < self.state.checked_ms:  # a clock was ahead
             self._begin(self._read_ms)
         if self.state.is_edited:
             await self._drop_uncovered(tables)
-        if self._empty_rows is None:
-            self._empty_rows = await self._rows_of_empty_window(tables)
         for _ in range(QUERIED_STEPS):
             if self.state.checked_ms < self._closed_ms:
                 await self._check_next(tables, self._empty_rows)
@@ -168,8 +184,12 @@ class Windows(Condition):
 
     def whole_state(self) -> ConditionState:
         for group in self._firing():
-            group.dated_ms, group.lag_ms = self._lateness.stored(self._sender_of(group.group), self._read_ms)
-        windows = StoredWindows(self._stale.all, self._read_ms, self._paused_ms, self._resumed_ms)
+            front = self._lateness.stored(self._sender_of(group.group), group.since_ms, self._read_ms)
+            group.dated_ms, group.lag_ms = front
+        whole = None if self.rule.by else self._lateness.stored((), ids.HIGHEST_MS, self._read_ms)
+        windows = StoredWindows(
+            self._stale.all, self._read_ms, self._paused_ms, self._resumed_ms, whole, self._stale.filling_times
+        )
         return replace(super().whole_state(), windows=windows)
 
     # What a threshold does differently
@@ -205,14 +225,17 @@ class Windows(Condition):
     @property
     def _closed_ms(self) -> int:
         """The end of the last window that can be evaluated."""
-        if not self.needs_full_windows:
-            return self._step_at(self._settled_ms)
-        if self._read_ms < self._resumed_ms:
+        if self.needs_full_windows and self._read_ms < self._resumed_ms:
             return self.state.checked_ms
-        wait_ms = self.rule.delay_ms
-        if self._empty_rows:  # such a rule would fire for as long as its shipper is late
-            wait_ms = max(wait_ms, self._lateness.shipper_wait_ms((), self._read_ms))
-        return self._step_at(self._settled_ms - wait_ms)
+        return self._step_at(self._settled_ms - self._filling_ms)
+
+    @property
+    def _filling_ms(self) -> int:
+        """For how long after its end a window is not evaluated."""
+        if not self._empty_rows:
+            return self.rule.delay_ms if self.needs_full_windows else 0
+        # Such a rule would fire for as long as its shipper is late.
+        return max(self.rule.delay_ms, self._lateness.wait_ms((), ids.HIGHEST_MS, self._read_ms))
 
     @property
     def _oldest_ms(self) -> int:
@@ -228,7 +251,7 @@ class Windows(Condition):
     def _begin(self, time_ms: int) -> None:
         """Go on from a time about which nothing is known. The window before it tells which groups still fire."""
         step_ms = self.rule.step_ms
-        open_ms = self._step_at(time_ms - self.rule.delay_ms if self.needs_full_windows else time_ms)
+        open_ms = self._step_at(time_ms - self._filling_ms)
         if self.needs_full_windows and time_ms < self._resumed_ms:  # the rule was changed while it waited for shippers
             open_ms = min(open_ms, self._step_at(self._paused_ms))
         self.state.checked_ms = open_ms - step_ms if self.groups or self.state.is_edited else open_ms
@@ -248,19 +271,24 @@ class Windows(Condition):
         if self._lateness.is_crowded(len(self.groups)):
             self._lateness.keep_only({*map(self._sender_of, self.groups)})
         if self.needs_full_windows:
-            # A match may have arrived as late as `now_ms`, but after a long absence of ours its window is full.
-            is_recent = now_ms - self._read_ms < FILLING_MS
-            self._stale.note_filling([last_ms for _, (_, last_ms) in arrivals if is_recent], now_ms)
+            if now_ms - self._read_ms >= FILLING_MS:  # after a long absence of ours, only the newest may be filling
+                arrivals = [*dict(sorted(arrivals, key=lambda pair: pair[1])).items()]
+            self._stale.note_filling([last_ms for _, (_, last_ms) in arrivals], now_ms)
 
     def _is_over(self, group: Group, end_ms: int) -> bool:
         """True if the windows that could continue a burst which ends at `end_ms` are full and evaluated."""
         deciding = end_ms, self._step_at(end_ms + self.rule.for_ms) + self.rule.step_ms
         if deciding[1] > self.state.checked_ms or self._read_ms < self._resumed_ms:
             return False
-        wait_ms = max(self.rule.delay_ms, self._lateness.wait_ms(self._sender_of(group), self._read_ms))
+        wait_ms = max(self.rule.delay_ms, self._lateness.wait_ms(self._sender_of(group), end_ms, self._read_ms))
         if not wait_ms:
             return True
         return deciding[1] + wait_ms <= self._settled_ms and not spans.overlaps(self._stale.all, deciding)
+
+    def _may_recur(self, group: GroupState) -> bool:
+        """True if a late burst should wait for a moment. As an event, it would page beside its own continuation."""
+        is_last = self._end_ms < ids.HIGHEST_MS
+        return not is_last and self._lateness.may_recur(self._sender_of(group.group), group.since_ms, self._read_ms)
 
     # Evaluation
 
@@ -337,10 +365,19 @@ class Windows(Condition):
         return [group for group in self.groups.values() if group.is_firing]
 
     async def _finish_bursts(self, tables: Tables, next_late_ms: int | None) -> None:
-        """Count the matches of the bursts that have ended, except those that the next late step may extend."""
+        """Count the matches of the bursts that have ended, except those that late records may yet extend."""
         self._has_ended_bursts = False  # first, because more may end while the tables run
-        ended = [group for group in self.groups.values() if phase_of(group) is BurstPhase.ENDING]
-        ended = [group for group in ended if all(to_ms != next_late_ms for _, to_ms in group.unfinished)]
+        ended = []
+        for group in self.groups.values():
+            if phase_of(group) is not BurstPhase.ENDING or any(to_ms == next_late_ms for _, to_ms in group.unfinished):
+                continue
+            if group.has_news and not self._is_over(group.group, group.since_ms):
+                bursts.resume_burst(group)
+                self._has_waiting_bursts = True
+            elif group.has_news and self._may_recur(group):
+                self._has_ended_bursts = True
+            else:
+                ended.append(group)
         try:
             sizes = await self._burst_sizes(tables, ended)
         except BaseException:

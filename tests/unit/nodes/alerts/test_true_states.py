@@ -4,10 +4,16 @@ from asyncio import sleep
 
 import pytest
 
+from common.protocol.alert_rules import Rule
+from common.protocol.search import Search
 from common.query import masking
-from nodes.alerts.conditions import base
+from common.query.parser import parse
+from nodes.alerts.conditions import base, bursts
+from nodes.alerts.conditions.lateness import Lateness
+from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.conditions.tracing import Row
 from nodes.uptime import Uptime
-from tests.support.alert_world import HOSTS, AlertWorld, now_ms
+from tests.support.alert_world import HOSTS, START_MS, AlertWorld, now_ms
 from tests.support.virtual_time import in_virtual_time
 
 HOUR_MS, MONTH_MS = 3_600_000, 30 * 86_400_000
@@ -51,6 +57,88 @@ async def test_an_incident_behind_a_late_shipper_fires_once_and_delays_no_other_
         await serve(world, 32, 200, ages_ms, batch_s=4)
 
         assert {host: ["firing", "resolved"] for host in ages_ms} == changes(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("age_ms", [300_000, HOUR_MS])
+@in_virtual_time
+async def test_the_incident_of_a_late_sender_among_prompt_ones_is_one_firing_also_after_a_handover(age_ms):
+    async with AlertWorld() as world:
+        world.define("r", "status=500", above=2, window="10s")
+        for second in range(0, 40, 4):
+            if second % 8 == 0:
+                world.post_from("prompt", "GET", status=500)
+            await serve(world, 4, 500, {"late": age_ms}, batch_s=4)
+            if second == 20:
+                await world.stop("a")
+
+        assert {"": ["firing"]} == changes(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_import_in_many_requests_is_one_burst():
+    query, options = WINDOWS["rate"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        for age_ms in (0, 20_000, 10_000, 50_000, 30_000, 40_000):
+            world.post_from("db", "GET", status=200)
+            world.post_from("db", "GET", status=500, age_ms=HOUR_MS + age_ms)
+            await sleep(3)
+        await sleep(100)
+
+        assert {"db": ["firing", "resolved"]} == changes(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("cause", ["edit", "handover", "crash"])
+@in_virtual_time
+async def test_a_rule_for_too_few_matches_goes_on_waiting_for_its_late_shipper(cause):
+    async with AlertWorld() as world:
+        await serve(world, 60, 200, {"db": 0}, batch_s=60)
+        world.define("r", "GET | stats count() as n | where n<12", window="10s")
+        await serve(world, 2, 200, {"db": 30_000})
+        await serve(world, 100, 200, {"db": 30_000}, batch_s=20)
+        await sleep(1)
+        earlier = world.told("r")  # the rule has had to learn about the batches
+        if cause == "edit":
+            world.define("r", "GET | stats count() as n | where n<11", window="10s")
+        elif cause == "handover":
+            await world.stop("a")
+        else:
+            world.kill("a")
+        await serve(world, 20, 200, {"db": 30_000}, batch_s=20)
+        await sleep(5)
+
+        assert earlier == world.told("r")
+
+
+@pytest.mark.parametrize(("age_ms", "takes_s"), [(HOUR_MS, 1), (200_000, 50)], ids=["hours late", "slow to arrive"])
+def test_the_next_batch_of_five_minutes_is_waited_for(age_ms, takes_s):
+    lateness, end_ms = Lateness(10_000, 1_000), START_MS - age_ms
+    for part in range(takes_s):
+        first_ms, arrived_ms = end_ms - 300_000 + 300_000 * part // takes_s, START_MS + 1_000 * part
+        lateness.add([((), (first_ms, first_ms + 300_000 // takes_s - 1))], (arrived_ms, arrived_ms + 500))
+
+    assert lateness.wait_ms((), end_ms, START_MS + 299_000) > age_ms + 300_000
+
+
+def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
+    rule = Rule(
+        name="r",
+        query="boom",
+        search=Search.of(parse("boom")),
+        notify=("ops",),
+        above=0,
+        window_ms=10_000,
+        for_ms=2 * HOUR_MS,
+    )
+    group = GroupState(())
+    for start_ms in range(START_MS, START_MS + 2 * HOUR_MS + 1, 20_000):
+        steps = start_ms, start_ms + 10_000
+        bursts.add_window(group, rule, bursts.FiringWindow(steps, steps, Row(1, (), ())), bursts.BurstEvent.FIRES)
+
+    assert group.is_firing
 
 
 @in_virtual_time
@@ -210,6 +298,46 @@ async def test_an_import_revives_nobody_but_a_wrong_clock_is_watched(age_ms):
         await world.beat(["web"], 10, every_s=2)
 
         assert {"dead": ["firing"], "wrong-clock": ["firing"]} == world.told("r")
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_import_that_is_only_a_few_times_faster_than_the_clock_is_no_sender():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="60s", by="host")
+        world.post_from("web", "alive")
+        for second in range(14):
+            for host in range(second, 14):  # each one ends at another moment
+                world.post_from(f"gone-{host}", "alive", age_ms=MONTH_MS - 3_000 * second)
+            await sleep(1)
+        await sleep(70)
+
+        assert {"web": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_old_lines_just_before_the_deadline_do_not_put_off_an_absence_by_its_duration():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="20s", by="host")
+        await world.beat(["imported", "replayed"], 3)
+        await sleep(14)
+        world.post_from("imported", "alive", age_ms=MONTH_MS)
+        for age_ms in (17_000, 16_000, 15_000):
+            world.post_from("replayed", "alive", age_ms=age_ms)
+        await sleep(12)
+
+        assert {"imported": ["firing"], "replayed": ["firing"]} == world.told("r")
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_sender_that_ships_batches_stays_alive_when_its_clock_is_set_back():
+    async with AlertWorld() as world:
+        world.define("r", "GET", absent="30s", by="host")
+        for age_ms in (0, 0, HOUR_MS, HOUR_MS, HOUR_MS):
+            await serve(world, 20, 200, {"db": age_ms}, batch_s=20)
+
+        assert not world.told("r")
 
 
 @in_virtual_time
