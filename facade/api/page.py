@@ -9,7 +9,7 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
-from facade.api.documents import REVALIDATE, failure
+from facade.api.documents import NO_STORE, REVALIDATE, failure
 from facade.api.responses import Document, MakeDocument
 
 FOLDER = Path(__file__).parents[1] / "page"
@@ -45,7 +45,8 @@ def _read(file: Path) -> MakeDocument:
 def _document(file: Path, body: bytes) -> Document:
     headers = dict(REVALIDATE)  # so that browsers notice a new version at once
     if file.suffix == ".html":
-        headers["Content-Security-Policy"] = content_security_policy(body)
+        # Back would take even a stale page from the cache, past a proxy that wants a new sign-in.
+        headers = NO_STORE | {"Content-Security-Policy": content_security_policy(body)}
     etag = hashlib.sha256(body).hexdigest()[:32]
     return Document(body, MEDIA_TYPES[file.suffix], headers=headers, etag=etag, gzipped=gzip.compress(body, 4, mtime=0))
 
