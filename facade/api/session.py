@@ -57,7 +57,7 @@ def sign_out(_services: Services, request: falcon.Request, response: falcon.Resp
 
 
 def _session(services: Services, request: falcon.Request) -> SessionInfo:
-    if not services.access.is_required:
+    if not services.access.is_required(request.get_header):
         return SessionInfo(required=False, scopes=tuple(Scope))
     try:
         principal = services.access.authenticate(request.get_header, request.remote_addr)

@@ -13,7 +13,7 @@ from facade.auth import cookie
 from facade.auth.origins import Header, is_cross_site
 from facade.auth.principal import Principal
 from facade.auth.seal import Seal
-from facade.auth.sso import SECRET_HEADER, SingleSignOn
+from facade.auth.sso import REQUIRE_HEADER, SECRET_HEADER, SingleSignOn
 
 SIGNED_IN_STREAM_S = 180  # the longest live stream of a browser, whose sign-out shows only in its next request
 
@@ -31,7 +31,7 @@ class Permit(NamedTuple):
 
 
 class Access:
-    """Checks the requests of one facade. Without `tokens` and `sso`, every client may do everything.
+    """Checks the requests of one facade. Without `tokens` and `sso`, it requires no authentication by itself.
 
     Args:
         tokens: the tokens of clients.
@@ -64,10 +64,9 @@ class Access:
         """True if an admitted request can lose its permission, because its token can be removed."""
         return self._tokens is not None
 
-    @property
-    def is_required(self) -> bool:
-        """True if clients must authenticate."""
-        return self._tokens is not None or self._sso is not None
+    def is_required(self, header: Header) -> bool:
+        """True if the client must authenticate. A proxy can demand it, so that a forgotten `[sso]` admits nobody."""
+        return self._tokens is not None or self._sso is not None or bool(header(REQUIRE_HEADER))
 
     def check(self, scope: Scope | None, header: Header, address: str) -> Permit:
         """Count a request, and raise an error if it is not allowed.
@@ -84,7 +83,7 @@ class Access:
         """
         if scope is None:
             return Permit()
-        if not self.is_required:
+        if not self.is_required(header):
             self._count("address", address)
             return Permit()
         principal = self.authenticate(header, address)
@@ -114,7 +113,7 @@ class Access:
 
     def is_allowed(self, scope: Scope | None, header: Header, topics: tuple[str, ...] | None = None) -> bool:
         """True if an admitted request is still allowed, with the same `topics`. Does not count the request."""
-        if scope is None or not self.is_required:
+        if scope is None or not self.is_required(header):
             return True
         with suppress(UnauthenticatedError, ForbiddenError):
             return self._identify(header).topics(scope) == topics
@@ -141,6 +140,10 @@ class Access:
                 return Principal.of_token(token, "cookie")
             if self._sso and (user := self._sso.identify(header)):
                 return user
+        if not self._sso and (header(SECRET_HEADER) or not self._tokens):
+            raise UnauthenticatedError(
+                "a proxy signs users in, but this server has no `[sso]`; add it to config.toml, and restart the server"
+            )
         if secret:
             raise UnauthenticatedError("the token is not known")
         raise UnauthenticatedError(

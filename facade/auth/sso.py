@@ -11,6 +11,7 @@ from facade.auth.origins import Header
 from facade.auth.principal import Grant, Principal
 
 SECRET_HEADER = "X-Proxy-Secret"  # noqa: S105 (the name of a header)
+REQUIRE_HEADER = "X-Require-Authentication"  # from a proxy that passes on requests which it has not authenticated
 USER_CHARACTERS = 256  # enough for any e-mail address
 
 

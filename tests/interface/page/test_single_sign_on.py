@@ -42,13 +42,14 @@ def is_listening(address):
 
 @pytest.fixture
 def site(tmp_path):
-    """The URL of nginx, and the process of oauth2-proxy, which knows the user ada without an e-mail address."""
+    """The URL of nginx, and the process of oauth2-proxy, whose user ada has many groups and no e-mail address."""
     front, back = free_addresses(2)
     tokens.write(tmp_path / "tokens.toml", [Token("shop", (Scope.READ, Scope.WRITE), digest_of("sesame"))])
     digest = base64.b64encode(hashlib.sha1(b"lovelace", usedforsecurity=False).digest()).decode()
     (tmp_path / "users").write_text(f"ada:{{SHA}}{digest}\n")
     options = f"""--http-address={back} --reverse-proxy --set-xauthrequest --htpasswd-file=users --email-domain=*
         --cookie-secure=false --cookie-secret={"c" * 32} --client-id=logs --client-secret=none"""
+    options += "".join(f" --htpasswd-user-group={digest_of(str(number))[:36]}" for number in range(200))
     folders = "".join(f"{kind}_temp_path tmp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
     forward = f"proxy_pass http://{back}; proxy_set_header Host $http_host;"
 

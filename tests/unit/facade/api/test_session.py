@@ -11,7 +11,7 @@ from common import config
 from common.cluster.settings import differences, shared_settings
 from common.errors import ConfigError
 from common.security.tokens import Scope, Token, Tokens, digest_of
-from facade.api.page import PAGES
+from facade.api.page import PAGES, page_documents
 from facade.api.routes import ROUTES
 from facade.auth import cookie
 from facade.auth.access import SIGNED_IN_STREAM_S, Access
@@ -130,6 +130,18 @@ def test_a_user_needs_the_secret_a_name_and_a_role(system, change, expected):
     assert expected == status(system.http(access=Access(sso=SSO)), PROXIED | change)
 
 
+def test_a_server_that_lacks_sso_refuses_the_visitors_of_the_proxy_and_says_why(system, file):
+    unprotected, with_tokens = system.http(access=Access()), system.http(access=Access(Tokens(file)))
+    (recipe,) = blocks("docs/hardening.md", "## Single sign-on", "nginx")
+    anonymous = dict(re.findall(r"proxy_set_header (\S+) (\w+);", recipe))  # the constant headers
+    user = anonymous | PROXIED
+
+    assert [401, 401, 200] == [status(unprotected, headers) for headers in (anonymous, user, PROXIED)]
+    assert 200 == status(with_tokens, user | {"Authorization": "Bearer sesame"})
+    for http in (unprotected, with_tokens):
+        assert "no `[sso]`" in http.simulate_get("/v1/session", headers=user).json["proxy_error"]
+
+
 def test_a_user_and_a_token_with_one_name_have_their_own_idempotency_keys(http, signed_in):
     user = PROXIED | {"Remote-User": "ada", "Remote-Groups": "web"}
     for sender in (signed_in, user, user):
@@ -188,6 +200,12 @@ def test_the_manuals_proxy_leads_every_page_and_no_other_route_to_the_sign_in():
     (pattern,) = re.findall(r"rewrite (\S+) /oauth2/sign_in", recipe)
 
     assert {*PAGES} == {path for path in (*ROUTES, *PAGES) if re.search(pattern, path)}
+
+
+def test_the_back_button_cannot_take_a_page_from_the_cache_after_a_sign_out():
+    documents = page_documents()
+
+    assert {"no-store"} == {documents[path]({}).headers["Cache-Control"] for path in PAGES}
 
 
 @pytest.mark.parametrize("table", TABLES)
