@@ -122,10 +122,11 @@ class Windows(Condition):
 
     def recheck(self) -> None:
         step_ms, checked_ms = self.rule.step_ms, self.state.checked_ms
-        latest = [(group.since_ms - step_ms, group.since_ms) for group in self._firing() if group.since_ms]
-        for steps in spans.joined([*latest, (checked_ms - step_ms, checked_ms)]):
-            self._stale.add([steps])
-            self._stale.note_cause((), steps)
+        latest = [(self._sender_of(group.group), group.since_ms) for group in self._firing() if group.since_ms]
+        latest.append(((), checked_ms))
+        self._stale.add((end_ms - step_ms, end_ms) for _, end_ms in latest)
+        for sender, end_ms in latest:
+            self._stale.note_cause(sender, (end_ms - step_ms, end_ms))
 
     @property
     def needs_query(self) -> bool:
