@@ -36,12 +36,15 @@ POLL_S = 1.0  # interval at which mutes and the configuration are checked
 class DeliveryQueue:
     """Sends the pending deliveries of one destination, one request at a time, and records the outcomes."""
 
-    def __init__(self, destination: str, ledger: Ledger, courier: Courier, now_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, destination: str, ledger: Ledger, courier: Courier, now_ms: Callable[[], int], elected_ms: int
+    ) -> None:
         self.resending = Resending(ledger.told[destination], self._still_fires)
         self._destination = destination
         self._ledger = ledger
         self._courier = courier
         self._now_ms = now_ms
+        self._elected_ms = elected_ms  # the start of the evaluator's term
         self._limits = courier.limits(destination)
         self._backlogs: dict[str, RuleBacklog] = defaultdict(RuleBacklog)  # by rule, in the order of their turns
         self._pause = DestinationPause()
@@ -270,17 +273,25 @@ class DeliveryQueue:
         return warning
 
     def _settle(self, dispatch: Dispatch, warning: str) -> None:
-        for waiting in dispatch.settled:
+        is_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
+        settled = dispatch.settled
+        if is_burst and not settled[-1].delivery.is_firing and self._may_be_announced(dispatch.source):
+            settled = settled[:-1]  # the end is sent too
+        for waiting in settled:
             self._confirm(waiting.delivery, warning)
         if dispatch.source.notification.occasion is Occasion.UNWATCHED:
             self.resending.hurry()  # after an edit from `host` to `@host`, the new group has had the same labels
-        is_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
         if is_burst and self._limits.is_pager and not self._limits.resend_s:
             expiry = expiry_of(dispatch, self._now_ms())
             expiry.sequence = self._ledger.next_sequence()
             with contextlib.suppress(DeliveryError):  # the rule may be removed before the expiry is sent
                 expiry.earlier = self._courier.rule(dispatch.source)
             self.add(expiry)
+
+    def _may_be_announced(self, firing: StoredDelivery) -> bool:
+        """True if another evaluator may have opened its alert: in a split, or while it could not store that."""
+        began_earlier = 0 < firing.notification.from_ms < self._elected_ms
+        return began_earlier or self._ledger.is_open(self._destination, firing.subject)
 
     def _confirm(self, delivery: StoredDelivery, warning: str) -> None:
         """Record an accepted delivery, and deal with the earlier states of its group that it has overtaken."""
@@ -384,6 +395,7 @@ class DeliveryQueue:
             firing = firing[: self._courier.fitting(firing)]
             for delivery in firing:
                 self._ledger.fix_labels(delivery, self._courier.rule(delivery))
+                self._ledger.note_resent(delivery)
             await self._request(firing)
         except DeliveryError as error:
             self.resending.errors[rule] = str(error)

@@ -71,6 +71,10 @@ class Ledger:
         self.record(delivery)
         self._note_told(delivery)
 
+    def note_resent(self, delivery: StoredDelivery) -> None:
+        """It may have overridden an end from the other side of a split. That is not worth a commit each minute."""
+        delivery.receipt = Receipt(self.next_sequence(), self._sender, self._seen)
+
     def give_up(self, delivery: StoredDelivery, now_ms: int) -> None:
         delivery.state, delivery.failed_ms = "failed", now_ms
         if delivery.counts_as_told:

@@ -50,6 +50,7 @@ class Outbox:
         self._store = store
         self._destinations = destinations
         self._now_ms = now_ms
+        self._elected_ms = now_ms()
         self._ledger = Ledger()
         self._courier = Courier(store, client, destinations, now_ms)
         self._queues: dict[str, DeliveryQueue] = {}
@@ -183,7 +184,9 @@ class Outbox:
 
     def _queue(self, destination: str) -> DeliveryQueue:
         if destination not in self._queues:
-            self._queues[destination] = DeliveryQueue(destination, self._ledger, self._courier, self._now_ms)
+            self._queues[destination] = DeliveryQueue(
+                destination, self._ledger, self._courier, self._now_ms, self._elected_ms
+            )
             self._senders += process.in_background(self._queues[destination].run())
         return self._queues[destination]
 

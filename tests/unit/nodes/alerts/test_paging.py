@@ -10,7 +10,7 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts import delivery_queue
 from nodes.alerts.destinations.content import Envelope
 from nodes.alerts.destinations.services import SERVICES
-from tests.support.alert_world import now_ms
+from tests.support.alert_world import HOSTS, AlertWorld, now_ms
 from tests.support.outbox import mute, notify, report, term, world_with_rule
 from tests.support.virtual_time import in_virtual_time
 
@@ -285,3 +285,39 @@ async def test_an_erased_group_ends_at_an_alertmanager_that_its_rule_has_just_dr
         await sleep(3)
 
     assert requests(world, "alertmanager") == ["open", "end"]
+
+
+@KINDS
+@in_virtual_time
+async def test_a_successor_ends_an_alert_that_its_predecessor_has_opened_but_could_not_store(kind):
+    async with AlertWorld() as world:
+        world.receivers.pace, world.is_full = SERVICES[kind].limits, True
+        world.define("r", "boom", by="host", above=1, window="4s")
+        world.post_from("acme", "boom", count=2)
+        await sleep(4)
+        for host in HOSTS:
+            world.kill(host)
+        await sleep(10)
+        world.is_full = False
+        for host in HOSTS:
+            world.start(host)
+        await sleep(5)
+
+        assert ["open", "event", "end"] == requests(world, kind)
+
+
+@in_virtual_time
+async def test_an_alert_that_the_other_side_of_a_split_has_sent_again_is_ended_again():
+    world = world_with_pager("alertmanager")
+    async with term(world) as first:
+        flap(world, first, "firing")
+        await sleep(2)
+    async with term(world, reads=False) as isolated:
+        async with term(world) as other:
+            flap(world, other, "resolved")
+            await sleep(62)
+        assert "open" == requests(world, "alertmanager")[-1]
+        await isolated.read()
+        await sleep(17)
+
+    assert "end" == requests(world, "alertmanager")[-1]
