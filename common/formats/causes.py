@@ -26,26 +26,37 @@ STACK_FIELDS = (  # where structured loggers put a stack trace
 _PYTHON = lazy_regex(
     r'(?m)^(?P<margin>(?: ++\| )?)  File "[^\n]*+\n(?:(?P=margin) [^\n]*+\n)*+(?P=margin)(?!ExceptionGroup)(\w[^\n]*+)'
 )
-# Java, Node.js and .NET print the cause last. An indented "Caused by" belongs to a suppressed error.
-_CHAINED = lazy_regex(r"(?m)(?:^Caused by: |^[ \t]*+\[cause\]: |---> )(.+?)(?= ---> |$)")
-_THROWN = lazy_regex(r"(?m)^([^\n]++)\n[ \t]++at \S")  # the line above the first frame
-_PANIC = lazy_regex(r"(?m)^((?:panic|fatal error): [^\n]++)")  # of Go
+# Java, Node.js, pino and .NET print the cause last. An indented "Caused by" belongs to a suppressed error.
+_CHAINED = lazy_regex(r"(?m)(?:^[Cc]aused by: |^[ \t]*+\[cause\]: |---> )(.+?)(?= ---> |$)")
+_FRAME = lazy_regex(r"\n[ \t]++at \S")
+_ERROR_LINE = lazy_regex(r"(?m)^[ \t]*+([\w.$]{0,200}(?:Exception|Error)\b[^\n]*+)")
+_PANIC = lazy_regex(r"(?m)^((?:panic|fatal error): [^\n]++)|http: panic serving \S++ ([^\n]++)")  # of Go
 
 
 def cause_of(text: str, fields: Mapping[str, object]) -> str:
     """The root cause in the text of a message, or else in one of its fields; "" if it has no stack trace."""
-    for trace in (unwrapped(text)[0], *map(fields.get, STACK_FIELDS)):
-        if isinstance(trace, str) and (cause := _cause_in(without_colours(trace))):
-            return cause.strip()[:CAUSE_CHARACTERS]
-    return ""
+    traces = (trace for trace in map(fields.get, STACK_FIELDS) if isinstance(trace, str))
+    return cause_in_text(text) or next(filter(None, map(cause_in_trace, traces)), "")
+
+
+def cause_in_text(text: str) -> str:
+    """The root cause in the text of a message, which may have a wrapper."""
+    return cause_in_trace(unwrapped(text)[0])
+
+
+def cause_in_trace(trace: str) -> str:
+    return _cause_in(without_colours(trace)).strip()[:CAUSE_CHARACTERS] if "\n" in trace else ""
 
 
 def _cause_in(trace: str) -> str:
-    if "\n" not in trace:
-        return ""
     if raised := _PYTHON.search(trace):
         return raised[2]
     if causes := _CHAINED.findall(trace):
         return str(causes[-1])
-    first = _THROWN.search(trace) or _PANIC.search(trace)
-    return first[1] if first else ""
+    if frame := _FRAME.search(trace):
+        # The message of an error may have several lines, so the line above the first frame is only the second choice.
+        head = trace[: frame.start()]
+        errors = _ERROR_LINE.findall(head)
+        return str(errors[-1]) if errors else head.rpartition("\n")[2]
+    panic = _PANIC.search(trace)
+    return panic[1] or panic[2] if panic else ""

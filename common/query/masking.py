@@ -23,6 +23,7 @@ READ_CHARACTERS = 1_000  # of a message, without its wrapper and its stack frame
 FORM_CHARACTERS = 400
 ERROR_FIELDS = ("error", "err", "error.message", "err.message", "exception.message")  # the first that exists counts
 
+_BEFORE_CAUSE = "  "  # no form has two blanks in a row
 _DELIMITERS = r""" ,;:=|"'()\[\]{}<>"""
 _WORD = f"[^{_DELIMITERS}]+"
 _PART = r"[a-z0_.@$%+~*#&?!^/\\\x{c0}-\x{52f}-]"  # of a value; scripts without spaces between words are left out
@@ -100,6 +101,17 @@ def error_of(fields: Mapping[str, FieldValue]) -> str:
 def with_error(form: str, error: str) -> str:
     """The form of a message, given those of its text and of its error."""
     return form if error in form or error in _NO_ERRORS else f"{form}: {error}"[:FORM_CHARACTERS]
+
+
+def with_cause(form: str, cause: str) -> str:
+    """The form of a message, followed by that of the root cause in its stack trace if it lacks that."""
+    return form if cause in form else f"{form}{_BEFORE_CAUSE}{cause}"
+
+
+def split_cause(template: str) -> tuple[str, str]:
+    """The inverse of `with_cause`, also for a template of such forms."""
+    start, separator, cause = template.rpartition(_BEFORE_CAUSE)
+    return (start, cause) if separator else (template, "")
 
 
 def split(template: str) -> list[str]:

@@ -9,6 +9,7 @@ from common.query.arrow import strings
 from common.query.dimensions import (
     END,
     ESCAPES,
+    FORM_WITH_CAUSE,
     LEVEL,
     PATTERN,
     PRESENT,
@@ -33,7 +34,9 @@ def cost_of(dimensions: Sequence[str]) -> int:
 
 def reads_texts(dimensions: Sequence[str]) -> bool:
     """True if any of the dimensions is computed from the texts."""
-    return any(shaped_field(name) == TEXT or name == PATTERN or may_read_text(name) for name in dimensions)
+    return any(
+        shaped_field(name) == TEXT or name in (PATTERN, FORM_WITH_CAUSE) or may_read_text(name) for name in dimensions
+    )
 
 
 def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
@@ -54,6 +57,8 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     shaped = shaped_field(dimension)
     if dimension == PATTERN:
         return masking.of_batch(batch, mask)
+    if dimension == FORM_WITH_CAUSE:
+        return masking.with_causes(batch, mask)
     if dimension == LEVEL:
         columns = [batch.levels()]
     elif dimension == TOPIC:

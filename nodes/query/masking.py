@@ -1,8 +1,11 @@
 """The forms of `common.query.masking`, for whole batches."""
 
+from collections.abc import Callable
+
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from common.formats import causes
 from common.query import masking
 from common.query.arrow import strings
 from nodes.query.staged import StagedBatch
@@ -11,6 +14,8 @@ from nodes.storage.index import shapes_of
 
 SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the interpreter lock
 CACHE_BYTES, ENTRY_BYTES = 8_000_000, 150  # limit on the _FormCache; its memory for a shape, besides the characters
+
+_LINE_BREAK = r"\n|\\n"  # also as a wrapper escapes it
 
 
 class _FormCache:
@@ -46,16 +51,44 @@ def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
     errors = pc.coalesce(
         *((column if mask is None else column.filter(mask)).cast(pa.string()) for column in columns), ""
     )
-    return _with_errors(found, errors.dictionary_encode())
+    return _joined(found, errors.dictionary_encode(), masking.with_error)
 
 
-def _with_errors(found: pa.Array, errors: pa.Array) -> pa.Array:
-    """`masking.with_error` for each form and error in two dictionary arrays."""
-    of_errors = of_texts(errors.dictionary).take(errors.indices)
-    size = len(of_errors.dictionary)
-    pairs = pc.add(pc.multiply(found.indices, pa.scalar(size, pa.int64())), of_errors.indices).dictionary_encode()
-    starts, ends = found.dictionary.to_pylist(), of_errors.dictionary.to_pylist()
-    joined = [masking.with_error(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
+def with_causes(batch: Batch, mask: pa.Array) -> pa.Array:
+    """Like `of_batch`, with the root cause of each message, as `causes.cause_of` finds it."""
+    forms = of_batch(batch, mask)
+    stored = batch.stored if isinstance(batch, StagedBatch) else batch
+    found = []
+    shapes = stored.shapes()  # they spare reading the texts, if none has several lines
+    if shapes is None or pc.match_substring_regex(shapes.dictionary, _LINE_BREAK).true_count:
+        found.append(_causes(stored.texts_where(mask), causes.cause_in_text))
+    stacks = [column for column in map(stored.field, causes.STACK_FIELDS) if column is not None]
+    found += (_causes(stack.filter(mask).cast(pa.string()), causes.cause_in_trace) for stack in stacks)
+    if all(column.null_count == len(column) for column in found):
+        return forms
+    return _joined(forms, pc.coalesce(*found, "").dictionary_encode(), masking.with_cause)
+
+
+def _causes(texts: pa.Array, cause_in: Callable[[str], str]) -> pa.Array:
+    """The cause in each text, or null. Python reads only one text of each shape, because they give the same form."""
+    has_lines = pc.match_substring_regex(texts, _LINE_BREAK).fill_null(fill_value=False)
+    result = pa.nulls(len(texts), pa.string())
+    if not has_lines.true_count:
+        return result
+    traces = texts.filter(has_lines)
+    shapes = _shapes(traces).indices.dictionary_encode()
+    examples = traces.take(pc.index_in(shapes.dictionary, shapes.dictionary_decode()))
+    found = pa.array([cause_in(example.as_py()) or None for example in examples], pa.string())
+    return pc.replace_with_mask(result, has_lines, found.take(shapes.indices))
+
+
+def _joined(forms: pa.Array, texts: pa.Array, join: Callable[[str, str], str]) -> pa.Array:
+    """Each form joined with the form of its text. All are dictionary arrays."""
+    others = of_texts(texts.dictionary).take(texts.indices)
+    size = len(others.dictionary)
+    pairs = pc.add(pc.multiply(forms.indices, pa.scalar(size, pa.int64())), others.indices).dictionary_encode()
+    starts, ends = forms.dictionary.to_pylist(), others.dictionary.to_pylist()
+    joined = [join(starts[pair // size], ends[pair % size]) for pair in pairs.dictionary.to_pylist()]
     return pa.array(joined, pa.string()).dictionary_encode().take(pairs.indices)
 
 
@@ -70,7 +103,7 @@ def _of_stored_texts(batch: Batch, mask: pa.Array | None) -> pa.Array:
 
 def of_texts(texts: pa.Array) -> pa.Array:
     """The form of each text, as a dictionary array. `texts` must not be empty."""
-    shapes = pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
+    shapes = _shapes(texts)
     return _of_shapes(shapes.dictionary).take(shapes.indices)
 
 
@@ -78,6 +111,10 @@ def fitting(distinct: pa.Array, template: str) -> pa.Array:
     if masking.ANY_WORD in template:
         return pc.match_substring_regex(distinct, masking.expression_of(template))
     return pc.equal(distinct, template)
+
+
+def _shapes(texts: pa.Array) -> pa.Array:
+    return pa.concat_arrays([shapes_of(strings.folded(some)) for some in strings.slices(texts, SLICE_BYTES)])
 
 
 def _of_shapes(shapes: pa.Array) -> pa.Array:

@@ -2,6 +2,7 @@
 
 A kind is a template of `templates.merged`, as in the Patterns view. It is new if none of its forms has occurred within
 the duration before it. So "user eve left" is not new after "user <*> left" has occurred with other names.
+Unlike that view, it also tells forms apart by their cause, because "unhandled exception" stands for any error.
 """
 
 import heapq
@@ -10,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from common.query import dimensions, masking
+from common.query import dimensions
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.reducers import templates
@@ -23,13 +24,12 @@ KEPT_SHARE = 0.9  # of them stay when the limit is reached, the most recent ones
 COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are merged at once, which bounds the time
 TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
-RESEMBLING_FORMS = 2  # reports of nearly the same text after which a third one is no news
 
 _Group = tuple[str | None, ...]
 
 
 class GroupForm(NamedTuple):
-    """A form (`common.query.masking`) in one group."""
+    """A form with its cause (`masking.with_cause`) in one group."""
 
     group: _Group
     form: str
@@ -63,13 +63,13 @@ class FormRow(NamedTuple):
     def of(cls, cells: Sequence[Cell]) -> "FormRow":
         *values, form, messages, first_ms, last_ms = cells
         group = tuple(None if value is None else str(value) for value in values)
-        key = GroupForm(group, masking.parsed(str(form or "")))  # a table spells it as a query does
+        key = GroupForm(group, str(form or ""))
         return cls(key, int(messages or 0), int(first_ms or 0), int(last_ms or 0))
 
 
 def forms_plan(by: Sequence[str]) -> Plan:
     """The table of the forms in each group."""
-    named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate((*by, dimensions.PATTERN)))
+    named = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate((*by, dimensions.FORM_WITH_CAUSE)))
     columns = Aggregate("n", "count"), Aggregate("first", "min", Value(TIME)), Aggregate("last", "max", Value(TIME))
     as_numbers = Math("first", Value("first")), Math("last", Value("last"))
     return Plan((Stats(columns, named), *as_numbers))
@@ -116,27 +116,17 @@ class KnownKinds:
         """Drop the forms that have not occurred since a time."""
         self._drop([key for key, last_ms in self.last_ms.items() if last_ms < before_ms])
 
-    def new_kinds(self, first_ms: Mapping[GroupForm, int], reported: Iterable[GroupForm] = ()) -> list[MessageKind]:
-        """The new kinds among some forms, the earliest first.
-
-        Args:
-            first_ms: the time at which each form has occurred now.
-            reported: the forms of the kinds that people were told of a short while ago.
-        """
-        unseen, told = defaultdict(list), defaultdict(list)
+    def new_kinds(self, first_ms: Mapping[GroupForm, int]) -> list[MessageKind]:
+        """The new kinds among some forms, each with the time at which it has occurred now. The earliest is first."""
+        unseen = defaultdict(list)
         for key, time_ms in first_ms.items():
             if not self.has(key, time_ms):
                 unseen[key.family].append(key)
-        for key in reported:
-            told[key.family].append(key)
-        kinds = []
+        kinds: list[MessageKind] = []
         for family, keys in unseen.items():
             known = heapq.nlargest(COMPARED_FORMS, self._families.get(family, ()), key=self.last_ms.__getitem__)
             for template, members in _merged({*keys, *known}):
-                for kind in self._new_of(template, members, first_ms):
-                    lately = [key for key in told[family] if self.has(key, first_ms[kind.forms[0]])]
-                    if not _is_further_variant(kind, lately):
-                        kinds.append(kind)
+                kinds += self._new_of(template, members, first_ms)
         return sorted(kinds, key=lambda kind: (first_ms[kind.forms[0]], kind.template))
 
     def _new_of(
@@ -166,19 +156,8 @@ class KnownKinds:
                 del self._families[family], self._added[family]
 
 
-def _merged(keys: Iterable[GroupForm], fewest: int = templates.FEWEST_VALUES) -> Iterator[tuple[str, list[GroupForm]]]:
+def _merged(keys: Iterable[GroupForm]) -> Iterator[tuple[str, list[GroupForm]]]:
     """`templates.merged` for the forms of one group."""
     by_form = {key.form: key for key in keys}
-    for template, forms in templates.merged(by_form, fewest=fewest):
+    for template, forms in templates.merged(by_form):
         yield template, [by_form[form] for form in forms]
-
-
-def _is_further_variant(kind: MessageKind, reported: Sequence[GroupForm]) -> bool:
-    """True for the third name in a text that was just reported twice. Patterns are merged only from the fourth on."""
-    if len(kind.forms) > 1 or len(reported) < RESEMBLING_FORMS:
-        return False
-    (key,) = kind.forms
-    for template, members in _merged({key, *reported}, RESEMBLING_FORMS + 1):
-        if key in members:
-            return len(members) > 1 and not templates.adds_trouble(key.form, template)
-    return False

@@ -49,11 +49,11 @@ def punctuation(form: str) -> str:
 
 
 def merged(
-    forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES
+    forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES, fixed_share: float = FIXED_SHARE
 ) -> Iterator[tuple[str, list[str]]]:
     """Templates, each with all of some different forms that fit it. Their order does not change the result.
 
-    A place counts as variable if it has at least `fewest` different words.
+    A place counts as variable if it has at least `fewest` different words. `fixed_share` of the words must not vary.
     """
     by_punctuation = defaultdict(list)
     for form in paced(forms):
@@ -69,7 +69,7 @@ def merged(
             columns = ((place, {words[form][place] for form in group}) for place in paced(places))
             varying = {place: (len(seen), _is_variable(seen, fewest)) for place, seen in columns if len(seen) > 1}
             fixed = sum(word != VALUE for place, word in enumerate(words[group[0]]) if place not in varying)
-            if all(is_variable for _, is_variable in varying.values()) and fixed >= FIXED_SHARE * (
+            if all(is_variable for _, is_variable in varying.values()) and fixed >= fixed_share * (
                 fixed + len(varying)
             ):
                 pieces = split(group[0])

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from common import ids
 from common.protocol.alert_rules import Group, Rule
-from common.protocol.notifications import FLOOD_KINDS, PATTERN
+from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN
 from common.query import masking
 from common.query.reducers.known_kinds import FormRow, KnownKinds, MessageKind, forms_plan
 from facade.api.alerts.bounded import BoundedTables, ExhaustedError, ranges
@@ -65,4 +65,6 @@ def _add_firings(firings: dict[Group, list[Firing]], kinds: Sequence[MessageKind
         firings[()].append(Firing(time_ms, time_ms, {"new_kinds": len(kinds)}))
         return
     for kind in kinds:
-        firings[kind.group].append(Firing(time_ms, time_ms, {PATTERN: masking.shown(kind.template)}))
+        pattern, cause = map(masking.shown, masking.split_cause(kind.template))
+        firing = Firing(time_ms, time_ms, {PATTERN: pattern, CAUSE: cause} if cause else {PATTERN: pattern})
+        firings[kind.group].append(firing)

@@ -1,48 +1,48 @@
 """The condition that reports each kind of message that has not occurred for some time.
 
-`Match` tallies the arrivals by group and form. A form that has not occurred within the rule's duration becomes a
-*candidate*, which waits in `groups` under the values of its group followed by its form. `query` merges the candidates
-with the known forms into kinds, as the Patterns view does. The candidates of a known kind become known at once. New
-kinds wait until no further one has come for a moment, so that a burst of names is one kind, and a flood one summary.
+`Match` tallies the arrivals by group and form. Each form of each group is in one of three states:
 
-The known forms are read from the log whenever the condition starts, and nothing is reported before that has ended.
-The state adds only digests of them, because the log cannot tell what retention has removed, nor whether a late record
-arrived before the stored position. If it has the digests of all, they alone decide which forms have occurred.
+| state     | event                                                       | next state | notification |
+| --------- | ----------------------------------------------------------- | ---------- | ------------ |
+| unknown   | the past of the log has it, or a backfill brings it         | known      |              |
+| unknown   | a match arrives                                             | candidate  |              |
+| candidate | it merges with a known form, or was the end of an import    | known      |              |
+| candidate | its kind is new, and no further one has come for a moment   | known      | firing       |
+| known     | it has not occurred for the rule's duration                 | unknown    |              |
+
+A candidate waits in `groups`, under the values of its group followed by its form. The wait makes a burst of names one
+kind, and a flood one summary; see `kind_reports.py`. Candidates are judged only when the past has been read, so a new
+rule starts quiet; see `past_forms.py` and `kind_memory.py`.
 """
 
 import asyncio
-import heapq
+import itertools
 import math
-from collections.abc import Sequence
-from operator import itemgetter
+from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from common import VERSION
-from common.client.log import loop_time
 from common.formats.causes import cause_of
 from common.formats.wrappers import unwrapped
 from common.protocol.alert_rules import LATE_MS, Group, Rule, RuleEntry, RuleKind
 from common.protocol.alerts import MatchTally, Watch
 from common.protocol.content import Message
-from common.protocol.notifications import CAUSE, FLOOD_KINDS, LINES, PATTERN, TEMPLATE, Notification, Occasion
+from common.protocol.notifications import CAUSE, LINES, PATTERN, TEMPLATE, Notification, Occasion
 from common.query import dimensions, masking
 from common.query.reducers import templates
-from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, FormRow, GroupForm, KnownKinds, MessageKind
+from common.query.reducers.known_kinds import MOST_FORMS, TEMPLATE_FORMS, GroupForm, MessageKind
 from common.query.text import fields_of
 from nodes.alerts.conditions.base import Condition
+from nodes.alerts.conditions.kind_memory import KindMemory
+from nodes.alerts.conditions.kind_reports import RecentReports
 from nodes.alerts.conditions.notifier import ID_CHARACTERS
-from nodes.alerts.conditions.past_forms import SLICE_S, PastForms
+from nodes.alerts.conditions.past_forms import PastForms
 from nodes.alerts.conditions.state import GROUPS, SOURCES, ConditionState, GroupState, MatchRange, StoredKinds, digest
 from nodes.alerts.conditions.tables import Tables
 
-GATHER_MS = (2_000, 15_000)  # new kinds wait until none has come for the first time, but at most for the second
-FLOOD_GATHER_MS = (10_000, 120_000)  # the same, if there were more than FLOOD_KINDS within FLOOD_MS
-FLOOD_MS = 300_000
-REPORTED_MS = 3_600_000  # for so long, a reported form keeps a third variant of it from being reported
 NAMED_KINDS = 200  # limit on the kinds that one summary names; it counts the others
 CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only counted
-STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
 IMPORT_MS = 60_000  # late records that arrive within this time of a backfill of their group are part of it ...
 LIVE_MS = 600_000  # ... unless they are at most this old
 RELEARN_MS = 30_000  # a successor that has all digests reports after this time, even if it is still reading the log
@@ -58,22 +58,20 @@ class NewKinds(Condition):
         stored = state.kinds or StoredKinds()
         # Release 0.4.0 cannot read a state of another kind.
         self.state = replace(self.state, kind=RuleKind.ANY, kinds=StoredKinds(), is_edited=False, release=VERSION)
-        self._known = KnownKinds(rule.new_ms)
-        self._inherited = dict(stored.last_ms)  # the digests whose forms it has not seen yet
-        self._has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
-        self._unnamed, self._unnamed_kinds = stored.unnamed, stored.unnamed_kinds
-        self._past = PastForms(self.state.checked_ms - rule.new_ms - LATE_MS, self.state.checked_ms)
-        self._reported_ms: dict[GroupForm, int] = {}
+        has_all_digests = stored.is_complete and state.release == VERSION  # another release may mask otherwise
+        self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
+        self._past = PastForms(self._oldest_ms, self.state.checked_ms)
+        self._reports = RecentReports(rule.new_ms)
+        self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
         self._backfilled_ms: dict[Group, int] = {}  # when a backfill of each group last arrived
         self._now_ms = self._started_ms = 0  # until the first Match
-        self._changed_ms = 0  # when the first candidate came that `query` has not seen
-        self._due_ms: float = 0
+        self._due_ms: float = 0  # when the candidates must be judged next
         self._is_last = False
 
     def watch(self, position: str) -> Watch:
         rule = self.rule
         step_ms = min(max(rule.new_ms, 60_000), LATE_MS)  # so that one tally does not span a kind's absence
-        by = (*rule.by, dimensions.PATTERN)
+        by = (*rule.by, dimensions.FORM_WITH_CAUSE)
         return Watch(position=position, search=rule.search, topics=rule.topics, by=by, step_ms=step_ms, groups=GROUPS)
 
     def observe(self, tallies: Sequence[MatchTally]) -> None:
@@ -82,139 +80,137 @@ class NewKinds(Condition):
             key = _key(tally.group)
             # A time in the future would hide the kind for longer than the duration.
             first_ms, last_ms = min(tally.first_ms, self._now_ms), min(tally.last_ms, self._now_ms)
-            if inherited_ms := self._inherited and self._inherited.pop(digest(key), 0):
-                self._known.add(key, inherited_ms)
+            self._known.recognise(key)
             if first_ms < self.state.checked_ms - LATE_MS:
                 self._backfilled_ms[key.group] = self._now_ms
-                self._changed_ms = self._changed_ms or self._now_ms
                 self._known.add(key, last_ms)
             elif self._known.has(key, first_ms):
                 self._known.add(key, last_ms)
+                continue
             else:
-                candidate = self._group(tally.group)
-                matches = MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
-                candidate.latest = _joined(candidate.latest, matches)
-                candidate.since_ms = candidate.since_ms or self._now_ms
-                candidate.add_sources(tally.ids)
-                self._changed_ms = self._changed_ms or self._now_ms
+                self._add_candidate(tally)
+            self._due_ms = min(self._due_ms, self._now_ms)
 
     def advance(self, read_ms: int, _serving_ms: int, *, is_last: bool) -> None:
         self._set_time(read_ms)
+        if is_last or read_ms != self.state.checked_ms:
+            self._past.count_round()
         self.state.checked_ms = read_ms
         self._is_last = is_last
 
     def shift_clock(self, step_ms: int) -> None:
-        for group in self.groups.values():
-            if group.latest:
-                group.since_ms += step_ms
-        self._now_ms = self._started_ms = self._changed_ms = 0
-        self._due_ms = 0
-        self._reported_ms.clear()
+        for candidate in self._candidates().values():
+            candidate.since_ms += step_ms
+        self._now_ms = self._started_ms = self._due_ms = 0
+        self._reports = RecentReports(self.rule.new_ms)
 
     @property
     def needs_query(self) -> bool:
         if self._is_last:
-            return bool(self._candidates() or self._unnamed)
-        return bool(self._now_ms) and (not self._past.is_read or bool(self._changed_ms) or self._now_ms >= self._due_ms)
+            return bool(self._candidates() or self._counted.unnamed)
+        if not self._now_ms:
+            return False
+        if self._past.is_read:
+            return self._now_ms >= self._due_ms
+        return not self._past.is_held or len(self.groups) > CANDIDATES
 
     @property
     def lag_ms(self) -> int:
-        """While it reads the past, the time for which its oldest candidate has waited."""
-        if self._past.is_read:
-            return max(self._now_ms - self._changed_ms, 1) if self._changed_ms else 0
-        oldest_ms = min((candidate.since_ms for candidate in self._candidates().values()), default=self._now_ms)
-        return max(self._now_ms - oldest_ms, 1)
+        """For how long its candidates have waited to be judged."""
+        if not self._past.is_read:
+            oldest_ms = min((group.since_ms for group in self.groups.values() if group.latest), default=self._now_ms)
+            return max(self._now_ms - oldest_ms, 1)
+        if self._now_ms < self._due_ms:
+            return 0
+        return max(self._now_ms - int(max(self._due_ms, self._started_ms)), 1)
 
     async def query(self, tables: Tables) -> None:
         try:
             await self._learn(tables)
-        finally:  # also while the log cannot be read, this keeps the candidates within their limit
-            kinds = self._judge()
-        may_report = self._past.is_read or (self._has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
-        if not may_report:
+        finally:  # also while the log cannot be read, the candidates stay within their limit
+            if not self._may_report and len(self.groups) > CANDIDATES:
+                self._judge()
+        if not self._may_report:
             return
+        kinds = self._judge()
         ready = [kind for kind in kinds if self._cooldown_end_ms(kind.group) <= self._now_ms]
-        self._due_ms = self._report_ms(ready)
-        if self._due_ms <= self._now_ms:
+        if (report_ms := self._report_ms(ready)) <= self._now_ms:
             await self._report(tables, ready)
-            self._due_ms = self._report_ms([])
+            return  # it stays due, because further candidates may have come meanwhile
         cooling = (end_ms for kind in kinds if (end_ms := self._cooldown_end_ms(kind.group)) > self._now_ms)
-        self._due_ms = min([self._due_ms, *cooling])
+        self._due_ms = min([report_ms, *cooling])
 
     def remembers(self, group: GroupState) -> bool:
         return group.latest is not None
 
     def stored(self) -> ConditionState:
-        oldest_ms = self.state.checked_ms - self.rule.new_ms - LATE_MS
-        self._known.expire(oldest_ms)
-        self._inherited = {key: last_ms for key, last_ms in self._inherited.items() if last_ms >= oldest_ms}
-        # Retention removes the oldest first, so their digests are needed most.
-        oldest = heapq.nsmallest(STORED_DIGESTS, self._known.last_ms.items(), key=itemgetter(1))
-        digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
-        has_room = len(self._inherited) + len(self._known.last_ms) <= STORED_DIGESTS
-        kinds = StoredKinds(
-            last_ms=dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1))),
-            is_complete=has_room and (self._past.is_read or self._has_all_digests),
-            unnamed=self._unnamed,
-            unnamed_kinds=self._unnamed_kinds,
-        )
+        known = self._known
+        known.expire(self._oldest_ms)
+        is_complete = known.fits_in_state and (self._past.is_read or known.has_all_digests)
+        kinds = replace(self._counted, last_ms=known.digests(), is_complete=is_complete)
         return replace(self.whole_state(), kinds=kinds)
+
+    @property
+    def _oldest_ms(self) -> int:
+        """A form that last occurred before this time is unknown, even for a late record."""
+        return self.state.checked_ms - self.rule.new_ms - LATE_MS
+
+    @property
+    def _may_report(self) -> bool:
+        return self._past.is_read or (self._known.has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
 
     def _set_time(self, time_ms: int) -> None:
         self._now_ms = max(self._now_ms, time_ms)
         self._started_ms = self._started_ms or self._now_ms
 
+    async def _learn(self, tables: Tables) -> None:
+        """Take in the rows of the past that Match has caught up with, and read further ones."""
+        if self._past.is_read or self._past.is_held:
+            return
+        for number, row in enumerate(self._past.rows, 1):
+            candidate = self.groups.get(_values(row.key))
+            self._known.learn(row, candidate.latest if candidate else None)
+            if number % ROWS_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        self._past.rows.clear()
+        await self._past.read(tables, self.rule)
+        self.must_store |= self._past.is_read and not self._known.has_all_digests
+
+    # Candidates
+
     def _candidates(self) -> dict[GroupForm, GroupState]:
         return {_key(values): group for values, group in self.groups.items() if group.latest}
 
-    async def _learn(self, tables: Tables) -> None:
-        """Read the past for about a second."""
-        began_s = loop_time()
-        while not self._past.is_read and loop_time() - began_s < SLICE_S:
-            for number, row in enumerate(await self._past.next_slice(tables, self.rule), 1):
-                self._learn_row(row)
-                if number % ROWS_AT_ONCE == 0:
-                    await asyncio.sleep(0)
-            self.must_store |= self._past.is_read and not self._has_all_digests
-
-    def _learn_row(self, row: FormRow) -> None:
-        """Take in a form of the past. Its messages may include late ones, which have arrived since the position."""
-        if inherited_ms := self._inherited and self._inherited.pop(digest(row.key), 0):
-            self._known.add(row.key, inherited_ms)
-        if self._has_all_digests:
-            return
-        candidate = self.groups.get(_values(row.key))
-        late = candidate.latest if candidate else None
-        if not late or row.last_ms < late.from_ms:
-            self._known.add(row.key, row.last_ms)
-        elif row.first_ms < late.from_ms or row.messages > late.messages:
-            self._known.add(row.key, row.first_ms)
+    def _add_candidate(self, tally: MatchTally) -> None:
+        candidate = self._group(tally.group)
+        matches = MatchRange(tally.messages, tally.ids, tally.first_ms, tally.last_ms + 1)
+        candidate.latest = _joined(candidate.latest, matches)
+        candidate.since_ms = candidate.since_ms or self._now_ms
+        candidate.add_sources(tally.ids)
 
     def _judge(self) -> list[MessageKind]:
         """The new kinds among the candidates. All other candidates become known."""
         now_ms, candidates = self._now_ms, self._candidates()
-        self._changed_ms = 0
-        self._reported_ms = {key: at_ms for key, at_ms in self._reported_ms.items() if now_ms - at_ms < REPORTED_MS}
         first_ms = {
             key: min(_matches(candidate).from_ms, candidate.since_ms)
             for key, candidate in candidates.items()
             if not self._is_imported(key, candidate)
         }
         self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
+        self._reports.expire(now_ms)
         kinds, room = [], CANDIDATES
-        for kind in self._known.new_kinds(first_ms, self._reported_ms):
+        for kind in self._known.new_kinds(first_ms):
             if room <= 0:
                 self._count_unnamed(kind)
                 continue
+            # A few forms stand for the template, and the first one takes over the matches of the others.
             first = candidates[kind.forms[0]]
-            for key in kind.forms:
-                del candidates[key]
             for key in kind.forms[TEMPLATE_FORMS:]:
                 first.latest = _joined(first.latest, _matches(self.groups.pop(_values(key))))
             kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
             room -= len(kinds[-1].forms)
-        for key in candidates:
-            self._make_known(key)
+        waiting = {key for kind in kinds for key in kind.forms}
+        self._make_known(key for key in candidates if key not in waiting)
         self.warning = TOO_MANY_KINDS if self._known.lost_ms > max(now_ms - self.rule.new_ms, 0) else ""
         return kinds
 
@@ -223,17 +219,10 @@ class NewKinds(Condition):
         is_late = _matches(candidate).from_ms < candidate.since_ms - LIVE_MS
         return is_late and abs(self._backfilled_ms.get(key.group, 0) - candidate.since_ms) < IMPORT_MS
 
-    def _make_known(self, key: GroupForm) -> None:
-        if candidate := self.groups.pop(_values(key), None):
-            self._known.add(key, min(_matches(candidate).to_ms - 1, self._now_ms))
-
-    def _count_unnamed(self, kind: MessageKind) -> None:
-        """Count a kind for the next summary, and make it known."""
-        if matches := self._matches_of(kind):
-            self._unnamed = _joined(self._unnamed, matches)
-            self._unnamed_kinds += 1
-        for key in kind.forms:
-            self._make_known(key)
+    def _make_known(self, keys: Iterable[GroupForm]) -> None:
+        for key in keys:
+            if candidate := self.groups.pop(_values(key), None):
+                self._known.add(key, min(_matches(candidate).to_ms - 1, self._now_ms))
 
     def _matches_of(self, kind: MessageKind) -> MatchRange | None:
         """None if all its candidates were erased meanwhile."""
@@ -243,6 +232,8 @@ class NewKinds(Condition):
                 matches = _joined(matches, _matches(candidate))
         return matches
 
+    # Reports
+
     def _cooldown_end_ms(self, values: Group) -> int:
         group = self.groups.get(values)
         return group.fired_ms + self.rule.cooldown_ms if group and group.fired_ms and not self._is_last else 0
@@ -250,56 +241,56 @@ class NewKinds(Condition):
     def _report_ms(self, kinds: Sequence[MessageKind]) -> float:
         """When some new kinds are to be reported, unless further ones come."""
         if not kinds:
-            return 0 if self._unnamed else math.inf
+            return 0 if self._counted.unnamed else math.inf
         if self._is_last:
             return 0
         came_ms = [min(self.groups[_values(key)].since_ms for key in kind.forms) for kind in kinds]
-        lately = sum(self._now_ms - reported_ms < FLOOD_MS for reported_ms in self._reported_ms.values())
-        quiet_ms, longest_ms = FLOOD_GATHER_MS if len(kinds) + lately > FLOOD_KINDS else GATHER_MS
         # The earlier part of an import may yet show that a kind is old.
-        active_ms = max([*came_ms, *self._backfilled_ms.values()])
-        return min(active_ms + quiet_ms, min(came_ms) + longest_ms)
+        return self._reports.due_ms(came_ms, max(self._backfilled_ms.values(), default=0), self._now_ms)
 
-    async def _report(self, tables: Tables, kinds: Sequence[MessageKind]) -> None:
+    async def _report(self, tables: Tables, ready: Sequence[MessageKind]) -> None:
         """Make the notifications of some kinds, all in one round, so that a destination can send them as one."""
+        kinds = self._reports.worth_reporting(ready)
         # A summary has room for only some, and an error matters more than chatter.
-        kinds = sorted(kinds, key=lambda kind: not templates.names_trouble(kind.template))
+        kinds.sort(key=lambda kind: not templates.names_trouble(kind.template))
         examples: list[Message | None] = []
         for kind in kinds[:NAMED_KINDS]:
             matches = self._matches_of(kind)
             examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
-        for kind, example in zip(kinds, examples, strict=False):
-            matches = self._matches_of(kind)
-            if not (matches and example):  # the texts of erased messages must not be sent
+        for kind, example in itertools.zip_longest(kinds, examples):
+            # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
+            if example and (matches := self._matches_of(kind)):
+                self._name(kind, matches, example)
+            else:
                 self._count_unnamed(kind)
-                continue
-            self.state.closing.append(self._named(kind, matches, example))
-            self._reported_ms[kind.forms[0]] = self._now_ms
-            for key in kind.forms:
-                self._make_known(key)
-            if self.rule.cooldown_ms:
-                group = self._group(kind.group)
-                group.fired_ms = self._now_ms
-                group.add_sources(matches.ids)
-        for kind in kinds[NAMED_KINDS:]:
-            self._count_unnamed(kind)
-        if self._unnamed:
-            self.state.closing.append(self._notification(self._unnamed, self._unnamed_kinds))
-        self._unnamed, self._unnamed_kinds = None, 0
+        self._make_known(key for kind in ready for key in kind.forms)
+        if self._counted.unnamed:
+            self.state.closing.append(self._notification(self._counted.unnamed, self._counted.unnamed_kinds))
+        self._counted = StoredKinds()
 
-    def _named(self, kind: MessageKind, matches: MatchRange, example: Message) -> Notification:
-        fields = fields_of(example.fields)
-        words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(fields)}"
-        texts = {PATTERN: masking.shown(kind.template, words), TEMPLATE: masking.spelled(kind.template)}
-        if cause := cause_of(example.msg, fields):
-            texts[CAUSE] = cause
-        return replace(
+    def _name(self, kind: MessageKind, matches: MatchRange, example: Message) -> None:
+        """Make the notification of one kind, and start the cooldown of its group."""
+        texts = _texts(kind, example)
+        notification = replace(
             self._notification(matches._replace(ids=(example.id,)), 1),
             group=kind.group,
             sources=tuple(dict.fromkeys((example.id, *matches.ids)))[:SOURCES] if kind.group else (),
             values=tuple(texts.items()),
             text_sources=tuple((name, example.id) for name in texts),
         )
+        self.state.closing.append(notification)
+        self._reports.add(kind, self._now_ms)
+        if self.rule.cooldown_ms:
+            group = self._group(kind.group)
+            group.fired_ms = self._now_ms
+            group.add_sources(matches.ids)
+
+    def _count_unnamed(self, kind: MessageKind) -> None:
+        """Count a kind for the next summary, and make it known."""
+        if matches := self._matches_of(kind):
+            self._counted.unnamed = _joined(self._counted.unnamed, matches)
+            self._counted.unnamed_kinds += 1
+        self._make_known(kind.forms)
 
     def _notification(self, matches: MatchRange, kinds: int) -> Notification:
         """Its id depends only on the first message, so a successor that makes it again gives it the same one."""
@@ -316,6 +307,17 @@ class NewKinds(Condition):
             to_ms=matches.to_ms,
             new_kinds=kinds,
         )
+
+
+def _texts(kind: MessageKind, example: Message) -> dict[str, str]:
+    """What a notification says of a kind. The link needs a pattern of the Patterns view, which has no cause."""
+    template, _ = masking.split_cause(kind.template)
+    fields = fields_of(example.fields)
+    words = f"{unwrapped(example.msg)[0][: masking.READ_CHARACTERS]} {masking.error_of(fields)}"
+    texts = {PATTERN: masking.shown(template, words), TEMPLATE: masking.spelled(template)}
+    if cause := cause_of(example.msg, fields):
+        texts[CAUSE] = cause
+    return texts
 
 
 def _key(values: Group) -> GroupForm:

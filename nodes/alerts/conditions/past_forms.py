@@ -11,21 +11,48 @@ SHORTEST_SLICE_MS, LONGEST_SLICE_MS = 1_000, 86_400_000
 SLICE_S = 1.0  # a slice should take about this long, because the tables of other rules may wait for it
 SLICE_ROWS = 20_000  # a slice with more forms is divided
 GROWTH = 4  # by which a slice is longer or shorter than the one before
+HELD_ROUNDS = 2  # the Match of the first round after a table may have begun before it
 
 
 class PastForms:
-    """Goes through a range of time, the newest slice first, because that has most of the forms that will recur."""
+    """Goes through a range of time, the newest slice first, because that has most of the forms that will recur.
+
+    A table goes by the records' own times, so it also has the late ones that arrive while it is read. These are news,
+    not the past. So its rows are held until `Match` has caught up with it, and the caller can tell them apart.
+
+    Attributes:
+        rows: those that were read. The caller removes them when it has taken them in.
+    """
 
     def __init__(self, from_ms: int, to_ms: int) -> None:
         self._from_ms, self._to_ms = max(from_ms, 0), to_ms
         self._slice_ms = FIRST_SLICE_MS
+        self.rows: list[FormRow] = []
+        self._held_rounds = 0
 
     @property
     def is_read(self) -> bool:
-        return self._to_ms <= self._from_ms
+        """True if all rows have been taken."""
+        return self._to_ms <= self._from_ms and not self.rows
 
-    async def next_slice(self, tables: Tables, rule: Rule) -> list[FormRow]:
-        """The forms of the next slice, or none if it must be divided. After an error, it may be called again."""
+    @property
+    def is_held(self) -> bool:
+        return self._held_rounds > 0
+
+    def count_round(self) -> None:
+        """A further Match has reached the end of the log."""
+        self._held_rounds = max(self._held_rounds - 1, 0)
+
+    async def read(self, tables: Tables, rule: Rule) -> None:
+        """Read for about a second. After an error, it may be called again."""
+        began_s = loop_time()
+        while self._to_ms > self._from_ms and loop_time() - began_s < SLICE_S:
+            if rows := await self._next_slice(tables, rule):
+                self.rows += rows
+                self._held_rounds = HELD_ROUNDS
+
+    async def _next_slice(self, tables: Tables, rule: Rule) -> list[FormRow]:
+        """The forms of the next slice, or none if it must be divided."""
         begin_ms, began_s = max(self._to_ms - self._slice_ms, self._from_ms), loop_time()
         can_divide = self._slice_ms > SHORTEST_SLICE_MS
         try:

@@ -2,6 +2,7 @@
 
 from common.protocol.alert_rules import Rule
 from common.protocol.notifications import CAUSE, FLOOD_KINDS, PATTERN, Notification
+from common.query import masking
 
 
 def flood_of(rule: Rule | None) -> int:
@@ -23,5 +24,4 @@ def text_of(notification: Notification, name: str) -> str:
 def entry(notification: Notification) -> str:
     """A kind in a summary: its pattern, and its cause unless the pattern has that; "" if it is only counted."""
     pattern, cause = text_of(notification, PATTERN), text_of(notification, CAUSE)
-    error_type = cause.partition(":")[0]
-    return pattern if error_type in pattern else f"{pattern} (cause: {cause})"
+    return pattern if masking.form_of(cause) in masking.form_of(pattern) else f"{pattern} (cause: {cause})"

@@ -39,6 +39,13 @@ Caused by: java.io.IOException: Broken pipe
         ("Error: a\n    at f (a.js:1:2) {\n  [cause]: Error: b\n      at g (b.js:1:2)\n}", {}, "Error: b"),
         ("A.Error: a ---> B.Error: b ---> C.Error: c\n   at D.E()", {}, "C.Error: c"),
         ("panic: nil map\n\ngoroutine 1 [running]:\nmain.f()", {}, "panic: nil map"),
+        ("http: panic serving 10.0.0.1:80: nil map\ngoroutine 1 [running]:", {}, "nil map"),
+        ("failed\na.SqlException: duplicate\n  Detail: id=1\n\tat a.B.c(B.java:1)", {}, "a.SqlException: duplicate"),
+        (
+            "failed",
+            {"err.stack": "Error: a\n    at f (a.js:1:2)\ncaused by: Error: b\n    at g (b.js:1:2)"},
+            "Error: b",
+        ),
         ("two\nlines", {"stack": 3}, ""),
     ],
 )

@@ -7,7 +7,11 @@ from asyncio import sleep
 import pytest
 
 from common.protocol.content import Message
-from nodes.alerts.conditions import new_kinds
+from common.query import masking
+from common.query.reducers.known_kinds import GroupForm, MessageKind
+from nodes.alerts.conditions import kind_memory, new_kinds
+from nodes.alerts.conditions.kind_reports import RecentReports
+from nodes.alerts.conditions.tables import Tables
 from tests.support.alert_world import HOSTS, AlertWorld, new_id, now_ms
 from tests.support.virtual_time import in_virtual_time
 
@@ -91,6 +95,66 @@ async def test_names_are_one_kind_but_another_trouble_is_not(pause_s, expected):
         assert [*expected, "boom for user deadlock today"] == told(world)
 
 
+@in_virtual_time
+async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_trace_is():
+    def post(cause):
+        world.post("boom", stack_trace=f"{cause}\n\tat a.B.c(B.java:1)")
+        world.post(f"boom: fetch failed\n    at f (a.js:1:2)\n  [cause]: {cause}")
+
+    async with AlertWorld() as world:
+        post("IOError: disk 1 is full")
+        await sleep(0.1)
+        world.define("r", "boom", new="1h")
+        post("IOError: disk 22 is full")
+        post("TypeError: x is null")
+        await sleep(5)
+
+        values = [dict(content.notification.values) for content in world.receivers.received["ops"]]
+        assert ["boom", "boom: fetch failed"] == sorted(value["template"] for value in values)
+        assert {"TypeError: x is null"} == {value["cause"] for value in values}
+
+
+@pytest.mark.parametrize(
+    ("rounds", "expected"),
+    [
+        (["no mail for ann,no mail for bob,no mail for cyd"], ["no mail for <*>"]),
+        (["removing ftp", "removing echo", "removing time", "removing rsync"], ["removing ftp", "removing echo"]),
+        (
+            ["ran job (0 a),ran job (0)", "ran job b:0", "ran job failed"],
+            ["ran job (<*> a)", "ran job (<*>)", "ran job failed"],
+        ),
+        (["invalid key,invalid date", "invalid user"], ["invalid date", "invalid key", "invalid user"]),
+    ],
+)
+def test_the_variants_of_a_text_are_reported_at_most_twice(rounds, expected):
+    reports, templates = RecentReports(DAY_MS), []
+    for forms in rounds:
+        kinds = [MessageKind(form, [GroupForm((), form)]) for form in sorted(forms.split(","))]
+        for kind in reports.worth_reporting(kinds):
+            reports.add(kind, 0)
+            templates.append(masking.shown(kind.template))
+
+    assert expected == templates
+
+
+@in_virtual_time
+async def test_a_late_record_that_arrives_while_the_past_is_read_is_new(monkeypatch):
+    async def forms(*arguments, read=Tables.forms):
+        post_all(world, late, age_ms=60_000)
+        late.clear()
+        return await read(*arguments)
+
+    late = [*NAMES, "boom"]
+    monkeypatch.setattr(Tables, "forms", forms)
+    async with AlertWorld() as world:
+        for log in world.logs.values():
+            log.step = 1  # so that Match needs several rounds for them
+        world.define("r", "boom", new="1h")
+        await sleep(6)
+
+        assert ["boom"] == told(world)
+
+
 @pytest.mark.slow
 @in_virtual_time
 async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_reported():
@@ -112,7 +176,7 @@ async def test_an_import_reports_nothing_but_teaches_and_a_late_record_is_report
 @pytest.mark.slow
 @in_virtual_time
 async def test_a_restart_neither_repeats_nor_loses_a_kind(monkeypatch, digests):
-    monkeypatch.setattr(new_kinds, "STORED_DIGESTS", digests)
+    monkeypatch.setattr(kind_memory, "STORED_DIGESTS", digests)
     async with AlertWorld() as world:
         world.define("r", "boom", new="1d", cooldown="30s")
         world.post("boom: told")
@@ -187,7 +251,7 @@ async def test_after_an_upgrade_that_changes_the_forms_the_log_tells_what_is_old
         world.post("boom", time_ms=now_ms() - HOUR_MS)
         with monkeypatch.context() as earlier:
             earlier.setattr(new_kinds, "VERSION", "0.0.1")
-            earlier.setattr(new_kinds, "digest", lambda _form: "masked otherwise")
+            earlier.setattr(kind_memory, "digest", lambda _form: "masked otherwise")
             world.define("r", "boom", new="1d")
             await sleep(4)
         await restart(world)

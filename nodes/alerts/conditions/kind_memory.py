@@ -1,0 +1,52 @@
+"""What a rule for new kinds knows of the forms that have occurred, from the log and from its predecessor.
+
+The forms are read from the log whenever the condition starts. The state adds only digests of them, because the log
+cannot tell what retention has removed, nor whether a late record arrived before the stored position. If the state has
+the digests of all forms, they alone decide which ones have occurred, and the log only supplies their texts.
+"""
+
+import heapq
+from operator import itemgetter
+
+from common.query.reducers.known_kinds import FormRow, GroupForm, KnownKinds
+from nodes.alerts.conditions.state import MatchRange, digest
+
+STORED_DIGESTS = 2_000  # limit on the digests in a state, which is stored every minute
+
+
+class KindMemory(KnownKinds):
+    """The known forms, with the times by digest that a predecessor has stored."""
+
+    def __init__(self, duration_ms: int, digests: dict[str, int], *, has_all_digests: bool) -> None:
+        super().__init__(duration_ms)
+        self.has_all_digests = has_all_digests
+        self._inherited = dict(digests)  # those whose forms it has not seen yet
+
+    def recognise(self, key: GroupForm) -> None:
+        """Make a form known if the predecessor knew it."""
+        if self._inherited and (last_ms := self._inherited.pop(digest(key), 0)):
+            self.add(key, last_ms)
+
+    def learn(self, row: FormRow, arrived: MatchRange | None) -> None:
+        """Take in a form of the past, without the late messages of that form that have `arrived` since the start."""
+        self.recognise(row.key)
+        if self.has_all_digests:
+            return
+        if not arrived or row.last_ms < arrived.from_ms:
+            self.add(row.key, row.last_ms)
+        elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:
+            self.add(row.key, row.first_ms)
+
+    def expire(self, before_ms: int) -> None:
+        super().expire(before_ms)
+        self._inherited = {key: last_ms for key, last_ms in self._inherited.items() if last_ms >= before_ms}
+
+    @property
+    def fits_in_state(self) -> bool:
+        return len(self._inherited) + len(self.last_ms) <= STORED_DIGESTS
+
+    def digests(self) -> dict[str, int]:
+        """The times to store. Retention removes the oldest forms first, so their digests are needed most."""
+        oldest = heapq.nsmallest(STORED_DIGESTS, self.last_ms.items(), key=itemgetter(1))
+        digests = [*self._inherited.items(), *((digest(key), last_ms) for key, last_ms in oldest)]
+        return dict(heapq.nsmallest(STORED_DIGESTS, digests, key=itemgetter(1)))

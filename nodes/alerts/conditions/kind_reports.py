@@ -1,0 +1,90 @@
+"""When new kinds are reported, and which of them share a report. Pure."""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from common.protocol.notifications import FLOOD_KINDS
+from common.query import masking
+from common.query.reducers import templates
+from common.query.reducers.known_kinds import GroupForm, MessageKind
+
+GATHER_MS = (2_000, 15_000)  # new kinds wait until none has come for the first time, but at most for the second
+FLOOD_GATHER_MS = (10_000, 120_000)  # the same, if there were more than FLOOD_KINDS within FLOOD_MS
+FLOOD_MS = 300_000
+REPORTED_MS = 3_600_000  # for so long, a reported form keeps further variants of it from being reported
+REPORTED_VARIANTS = 2  # of one text; a third one shows that a word varies, although Patterns waits for a fourth
+STEM_WORDS = 2  # that variants with different punctuation must have in common
+
+
+class RecentReports:
+    """The kinds that people were told of a short while ago."""
+
+    def __init__(self, duration_ms: int) -> None:
+        self._kept_ms = min(duration_ms, REPORTED_MS)
+        self._reports: list[tuple[int, list[GroupForm]]] = []
+
+    def add(self, kind: MessageKind, now_ms: int) -> None:
+        self._reports.append((now_ms, kind.forms[:REPORTED_VARIANTS]))
+
+    def expire(self, now_ms: int) -> None:
+        self._reports = [(at_ms, forms) for at_ms, forms in self._reports if now_ms - at_ms < self._kept_ms]
+
+    def due_ms(self, came_ms: Sequence[int], active_ms: int, now_ms: int) -> int:
+        """When to report the kinds that came at some times. Until `active_ms`, something else has delayed them."""
+        lately = sum(now_ms - at_ms < FLOOD_MS for at_ms, _ in self._reports)
+        quiet_ms, longest_ms = FLOOD_GATHER_MS if len(came_ms) + lately > FLOOD_KINDS else GATHER_MS
+        return min(max(*came_ms, active_ms) + quiet_ms, min(came_ms) + longest_ms)
+
+    def worth_reporting(self, kinds: Sequence[MessageKind]) -> list[MessageKind]:
+        """The kinds in their order, with the variants of one text as one kind, unless it was just reported twice."""
+        singles = {kind.forms[0] for kind in kinds if len(kind.forms) == 1}
+        reported = {key for _, forms in self._reports for key in forms} - singles
+        places = {kind.forms[0]: place for place, kind in enumerate(kinds)}
+        result = [kind for kind in kinds if len(kind.forms) > 1]
+        for template, members in _variants(singles | reported):
+            unreported = sorted(singles.intersection(members), key=places.__getitem__)
+            plain = [key for key in unreported if not templates.adds_trouble(key.form, template)]
+            result += (MessageKind(key.form, [key]) for key in set(unreported).difference(plain))
+            if plain and len(members) - len(unreported) < REPORTED_VARIANTS:
+                result.append(MessageKind(template, plain))
+        result.sort(key=lambda kind: places[kind.forms[0]])
+        return [*self._without_rewordings(result)]
+
+    def _without_rewordings(self, kinds: Iterable[MessageKind]) -> Iterator[MessageKind]:
+        """Leave out a third form with nearly the same words. If their punctuation differs, they have no template."""
+        reports = Counter(stem for _, forms in self._reports for stem in _stems(forms[0]))
+        for kind in kinds:
+            stems = _stems(kind.forms[0])
+            if all(reports[stem] < REPORTED_VARIANTS for stem in stems):
+                reports.update(stems)
+                yield kind
+
+
+def _variants(keys: Iterable[GroupForm]) -> Iterator[tuple[str, Collection[GroupForm]]]:
+    """Templates with their forms. They are merged a little more readily than in the Patterns view."""
+    alike = defaultdict(list)
+    for group, form in keys:
+        alike[group, _fixed_share(form)].append(form)
+    for (group, share), forms in alike.items():
+        for template, members in templates.merged(forms, fewest=REPORTED_VARIANTS + 1, fixed_share=share):
+            yield template, [GroupForm(group, form) for form in members]
+
+
+def _fixed_share(form: str) -> float:
+    """One of two words may vary, as in "removing ftp". But "invalid token" and "invalid date" are different errors."""
+    is_pair = len(_words(form)) == 2  # noqa: PLR2004
+    return 0.5 if is_pair and not templates.names_trouble(form) else templates.FIXED_SHARE
+
+
+def _stems(key: GroupForm) -> set[int]:
+    """Hashes of a form's group and its set of words: whole, and without each word that names no trouble."""
+    words = set(_words(key.form))
+    whole = hash(key.group) + sum(map(hash, words))  # a sum, so that leaving out a word is one step
+    stems = {whole} if len(words) >= STEM_WORDS else set()
+    if len(words) > STEM_WORDS:
+        stems.update(whole - hash(word) for word in words if not templates.names_trouble(word))
+    return stems
+
+
+def _words(form: str) -> list[str]:
+    return [word for word in masking.split(form)[1::2] if word != masking.VALUE]
