@@ -24,7 +24,8 @@ STACK_FIELDS = (  # where structured loggers put a stack trace
 
 # Python prints the cause first, and each error below its frames. In a group of errors, "| " precedes each line.
 _PYTHON = lazy_regex(
-    r'(?m)^(?P<margin>(?: ++\| )?)  File "[^\n]*+\n(?:(?P=margin) [^\n]*+\n)*+(?P=margin)(?!ExceptionGroup)(\w[^\n]*+)'
+    r'(?m)^(?P<margin>(?: ++\| )?)  File "[^\n]*+\n(?:(?P=margin) [^\n]*+\n)*+'
+    r"(?:(?P=margin)(?!ExceptionGroup)(?P<error>\w[^\n]*+))?"  # optional, so that a truncated trace is read only once
 )
 # Java, Node.js, pino and .NET print the cause last. An indented "Caused by" belongs to a suppressed error.
 _CHAINED = lazy_regex(r"(?m)(?:^[Cc]aused by: |^[ \t]*+\[cause\]: |---> )(.+?)(?= ---> |$)")
@@ -49,8 +50,9 @@ def cause_in_trace(trace: str) -> str:
 
 
 def _cause_in(trace: str) -> str:
-    if raised := _PYTHON.search(trace):
-        return raised[2]
+    for frames in _PYTHON.finditer(trace):
+        if frames["error"]:
+            return frames["error"]
     if causes := _CHAINED.findall(trace):
         return str(causes[-1])
     if frame := _FRAME.search(trace):

@@ -46,6 +46,7 @@ Caused by: java.io.IOException: Broken pipe
             {"err.stack": "Error: a\n    at f (a.js:1:2)\ncaused by: Error: b\n    at g (b.js:1:2)"},
             "Error: b",
         ),
+        pytest.param('  File "\n' * 7_000, {}, "", id="truncated"),
         ("two\nlines", {"stack": 3}, ""),
     ],
 )
