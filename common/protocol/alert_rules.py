@@ -12,7 +12,7 @@ TOPIC = "_alerts"
 MOST_RULES = 1_000
 RULE_NAME = "[A-Za-z0-9][A-Za-z0-9._-]{0,63}"
 LATE_MS = 86_400_000  # a late record recounts its window if that has ended at most this long ago
-WATCH_LOOKBACK_MS = 2 * 86_400_000  # limit on the part of its duration that a new absence rule reads, in all groups
+WATCH_LOOKBACK_MS = 35 * 86_400_000  # limit on how far a new absence rule reads back; enough for monthly jobs
 WATCH_GRACE_MS = 300_000  # a new absence rule reads this much more, and waits up to this long before it fires
 OVERDUE_LOOKBACK_MS = 7 * 86_400_000  # how far beyond its duration the last match of a stopped sender is looked for
 

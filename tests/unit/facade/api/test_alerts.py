@@ -455,7 +455,7 @@ ABSENCE = {"query": "alive", "notify": "ops", "absent": "26h", "by": "host"}
 
 
 def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(api, monkeypatch):
-    beat(api, well=1, slow=25, dead=72, last_week=190, forgotten=200)
+    beat(api, well=1, slow=25, dead=72, last_week=190, forgotten=200, quarterly=1_000)
 
     def survey(**members):
         return api("POST", "/a/preview", ABSENCE | members).json["senders"]
@@ -463,7 +463,8 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
     daily, weekly = survey(), survey(absent="7d")
     assert daily["complete"]
     assert (["slow", "well"], ["dead", "last_week"]) == (hosts_in(daily["watched"]), hosts_in(daily["stopped"]))
-    assert (["dead"], ["last_week", "forgotten"]) == (hosts_in(weekly["unwatched"]), hosts_in(weekly["stopped"]))
+    assert ["dead", "slow", "well"] == hosts_in(weekly["watched"])
+    assert ["quarterly"] == hosts_in(survey(absent="100d")["unwatched"])
     assert 0 == survey(topic="audit")["stopped"]["count"]
 
     monkeypatch.setattr(senders, "LISTED_GROUPS", 1)
