@@ -58,7 +58,9 @@ log = structlog.get_logger()
 LOOPBACK = "127.0.0.1"
 HIGHEST_FIRST_PORT = hostport.HIGHEST_PORT - max(OFFSETS)
 NAME_CHARACTERS = 58  # of a host name; an address on the wire has at most 64
-PROCESSES = 4  # the registry, the messages node, the logging node and the facade
+# They stop in the reverse order, so the messages node can still store the state of the alert rules.
+START_ORDER = ("registry", "logging", "messages", "facade")
+PROCESSES = len(START_ORDER)
 CHECK_S = 0.2  # interval at which the processes and the roster are checked
 QUIET_CHECK_S = 1.0  # the same on a single host whose processes run; a signal or the end of one is noticed at once
 HAND_OVER_S = 60.0  # how long a removed host waits until another one has all its messages
@@ -166,7 +168,8 @@ def main(
         data_folder.remember(path, folder, os.environ)
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
-            supervisor = Supervisor({spec.name: spec.arguments for spec in cluster.specs}, environ, forks)
+            specs = sorted(cluster.specs, key=lambda spec: START_ORDER.index(spec.name.partition("-")[0]))
+            supervisor = Supervisor({spec.name: spec.arguments for spec in specs}, environ, forks)
             _run(cluster, supervisor, NotifyRelay(settings, folder, path), key)
 
 
