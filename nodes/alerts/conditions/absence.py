@@ -40,7 +40,7 @@ from nodes.alerts.conditions.tracing import Row
 RECENT_MS = 300_000  # a successor finds the groups of this much of the log with one table
 STORED_GROUPS = 100  # this many groups are always stored, so that small rules need no table after a takeover
 TOLERANCE_MS = 5_000  # a sender's lag may vary by this much, or by a tenth of the rule's time if that is less
-ALIVE_MS = 60_000  # a state is stored this often, or ten times in the rule's time, to tell when an outage began
+ALIVE_MS = (10_000, 60_000)  # bounds of the interval at which a short rule is stored, to tell when an outage began
 STRANGERS = 10_000  # limit on the groups that have only been sighted
 
 
@@ -112,7 +112,7 @@ class Absence(Condition):
                 self._fire(group, read_ms)
             else:
                 is_counting = True
-        self.must_store |= is_counting and read_ms - self._stored_ms >= max(ALIVE_MS, self.rule.absent_ms // 10)
+        self.must_store |= is_counting and read_ms - self._stored_ms >= self._alive_ms
 
     def shift_clock(self, step_ms: int) -> None:
         self._step_ms += step_ms
@@ -172,6 +172,12 @@ class Absence(Condition):
     @property
     def _tolerance_ms(self) -> int:
         return min(self.rule.absent_ms // 10, TOLERANCE_MS)
+
+    @property
+    def _alive_ms(self) -> int:
+        """A crash can put off an absence by this long, because the outage counts from the last stored state."""
+        least_ms, most_ms = ALIVE_MS
+        return max(min(self.rule.absent_ms, most_ms), least_ms, self.rule.absent_ms // 10)
 
     def _deadline_ms(self, group: GroupState) -> int:
         """When a watched group begins to fire."""

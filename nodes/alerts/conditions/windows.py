@@ -132,9 +132,7 @@ class Windows(Condition):
     def needs_query(self) -> bool:
         if not self._has_advanced:
             return False
-        return (
-            self.may_fire or self._has_ended_bursts or bool(self._stale.late(self.state.checked_ms, self._settled_ms))
-        )
+        return self.may_fire or self._has_ended_bursts or bool(self._stale.late(self._late_until_ms, self._settled_ms))
 
     async def query(self, tables: Tables) -> None:
         await self._follow_spellings(tables)
@@ -152,7 +150,7 @@ class Windows(Condition):
         self._has_caught_up = self.state.checked_ms >= self._closed_ms
         if self._has_caught_up:
             await self._check_open(tables)
-        late_steps, following_ms = self._stale.next_late(self.state.checked_ms, self._settled_ms, QUERIED_STEPS)
+        late_steps, following_ms = self._stale.next_late(self._late_until_ms, self._settled_ms, QUERIED_STEPS)
         for step_ms in late_steps:
             await self._check(tables, step_ms)
         self._stale.forget_causes(self.state.checked_ms)
@@ -231,6 +229,17 @@ class Windows(Condition):
         return self._step_at(self._settled_ms - self._filling_ms)
 
     @property
+    def _late_until_ms(self) -> int:
+        """The stale steps before this time can be evaluated again. An outage of ours may have left any half filled."""
+        is_waiting = self.needs_full_windows and self._read_ms < self._resumed_ms and not self._is_last
+        return 0 if is_waiting else self.state.checked_ms
+
+    @property
+    def _is_last(self) -> bool:
+        """True if the rule was changed, so this condition only finishes its queries."""
+        return self._end_ms < ids.HIGHEST_MS
+
+    @property
     def _filling_ms(self) -> int:
         """For how long after its end a window is not evaluated."""
         if not self._empty_rows:
@@ -288,8 +297,9 @@ class Windows(Condition):
 
     def _may_recur(self, group: GroupState) -> bool:
         """True if a late burst should wait for a moment. As an event, it would page beside its own continuation."""
-        is_last = self._end_ms < ids.HIGHEST_MS
-        return not is_last and self._lateness.may_recur(self._sender_of(group.group), group.since_ms, self._read_ms)
+        return not self._is_last and self._lateness.may_recur(
+            self._sender_of(group.group), group.since_ms, self._read_ms
+        )
 
     # Evaluation
 

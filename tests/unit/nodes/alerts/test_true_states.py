@@ -270,6 +270,35 @@ async def test_a_late_shipper_does_not_make_a_new_rule_report_the_past_of_other_
         assert {"late": ["firing"]} == changes(world)
 
 
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_late_window_that_an_outage_of_ours_has_left_half_filled_waits_for_the_rest():
+    async with AlertWorld() as world:
+        world.define("r", "| stats count() as n by host | where n<12", window="10s")
+        await serve(world, 22, 200, {"db": 300_000})
+        for host in HOSTS:
+            await world.stop(host)
+        await sleep(40)
+        world.power_on()
+        await sleep(25)
+
+        assert not world.told("r")
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_a_short_crash_of_ours_hides_a_dead_host_only_briefly():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="10s", by="host")
+        await world.beat(["db"], 48, every_s=4)
+        world.power_off()
+        await sleep(2)
+        world.power_on()
+        await sleep(25)
+
+        assert {"db": ["firing"]} == world.told("r")
+
+
 @in_virtual_time
 async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
     async with AlertWorld() as world:
