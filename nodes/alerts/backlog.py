@@ -1,6 +1,7 @@
 """The deliveries of one rule that wait for one destination: their order, and how they are gathered. No I/O."""
 
 import itertools
+import math
 import secrets
 import sys
 from collections import deque
@@ -27,6 +28,7 @@ class QueuedDelivery(Struct, eq=False):
         turn_s: when it was queued, or when its retry is due. The earliest turn goes first.
         held_s: until when it waits for its commit.
         is_unsent: no evaluator has attempted it, so another delivery may take over its count.
+        has_failed: a request with only this delivery has failed, and the cause may be its message.
         is_refused: the destination has refused this particular delivery, so later ones may overtake it.
         shares_pause: its retries take turns with those of all refused messages, in one pause.
         may_overtake: the delivery before it keeps failing for an unknown cause, so this one gets one attempt.
@@ -39,6 +41,7 @@ class QueuedDelivery(Struct, eq=False):
     turn_s: float
     held_s: float = 0.0
     is_unsent: bool = False
+    has_failed: bool = False
     is_refused: bool = False
     shares_pause: bool = False
     may_overtake: bool = False
@@ -60,16 +63,23 @@ class QueuedDelivery(Struct, eq=False):
         """Only deliveries with the same key share a summary."""
         return self.max_batch, self.delivery.by, self.delivery.delivered_to, self.is_new_kind
 
+    def doubt_refusal(self) -> None:
+        """Note that its message may not be to blame. A state then keeps its place, as an overtaken one is given up."""
+        if self.delivery.is_state:
+            self.is_refused = False
+
 
 class RuleBacklog:
     """The pending deliveries by the id of their notification, and by subject in the order in which they were made.
 
     Attributes:
-        has_retried_refused: the last attempt was at a delivery that had been refused before.
+        refused_s: when one of them was last refused.
+        probe_sequence: the sequence of the last one that was sent as a probe.
     """
 
     def __init__(self) -> None:
-        self.has_retried_refused = False
+        self.refused_s = -math.inf
+        self.probe_sequence = 0
         self.waiting: dict[str, QueuedDelivery] = {}
         self.subjects: dict[Subject, list[QueuedDelivery]] = {}
         self._ranked = deque[QueuedDelivery]()
@@ -95,10 +105,12 @@ class RuleBacklog:
             self.subjects.setdefault(waiting.delivery.subject, []).append(waiting)
 
     def reset_backoff(self, now_s: float) -> None:
-        """End the back-off and the bisection of all deliveries."""
+        """End the back-off and the bisection of all deliveries, and restore their order."""
+        self.probe_sequence = 0
         for waiting in self.waiting.values():
             waiting.turn_s = min(waiting.turn_s, now_s)
             waiting.max_batch, waiting.may_overtake = sys.maxsize, False
+            waiting.doubt_refusal()
 
     def allow_overtaking(self, failed: QueuedDelivery, now_s: float) -> None:
         """Give the next delivery of a group one attempt now. Its result tells an outage from a refused message."""
@@ -115,9 +127,21 @@ class RuleBacklog:
                     yield waiting
                 is_first &= waiting.is_refused
 
-    def rank(self, waiting: QueuedDelivery) -> tuple[bool, float, int]:
-        """The lowest rank goes first. Refused deliveries get at most every second attempt while others are due."""
-        return waiting.is_refused and self.has_retried_refused, waiting.turn_s, waiting.delivery.sequence
+    def rank(self, waiting: QueuedDelivery) -> tuple[float, int]:
+        """The lowest rank goes first: the earliest turn, except for the untried deliveries that a probe has passed.
+
+        Those go from the probe backwards, because the refused ones were at the other end of the queue.
+        """
+        sequence = waiting.delivery.sequence
+        if sequence < self.probe_sequence and not waiting.has_failed:
+            return -math.inf, -sequence
+        return waiting.turn_s, sequence
+
+    def probe_rank(self, waiting: QueuedDelivery) -> tuple[bool, bool, float, float]:
+        """The lowest rank is the least like what was refused: another message, group and rule, and the newest."""
+        has_group_failed = self.subjects[waiting.delivery.subject][0].has_failed
+        order = waiting.turn_s if waiting.has_failed else -waiting.delivery.sequence  # retries take turns
+        return waiting.has_failed, has_group_failed, self.refused_s, order
 
     def remember_order(self, ranked: Sequence[QueuedDelivery]) -> None:
         """Remember the deliveries that follow the first one.

@@ -48,7 +48,7 @@ class DeliveryQueue:
         self._limits = courier.limits(destination)
         self._backlogs: dict[str, RuleBacklog] = defaultdict(RuleBacklog)  # by rule, in the order of their turns
         self._pause = DestinationPause()
-        self._outage = ""  # the error of the last request, if any other message would have got it too
+        self._outage = ""  # why the last request has failed, if that holds up all messages
         self._revision: object = None  # of the destination, at the last request
         self._bucket = TokenBucket()
         self._is_closed = False
@@ -121,11 +121,14 @@ class DeliveryQueue:
             if (wait_s := self._wait_s()) > 0:
                 await self._sleep(min(wait_s, POLL_S))
                 continue
-            if due := self._next_turn():
+            # What was accepted before is the best probe, and open alerts must not expire behind refused messages.
+            if self._pause.needs_probe and await self._resend():
+                continue
+            due = self._next_probe() if self._pause.needs_probe else self._next_turn()
+            if due:
                 await self._attempt(self._summarised(due))
-            if self._wait_s() <= 0 and (firing := self.resending.next_batch(self._limits, loop_time())):
-                await self._resend(firing)
-            elif not due:
+            has_resent = self._wait_s() <= 0 and await self._resend()
+            if not (due or has_resent):
                 await self._sleep(POLL_S)
 
     def _resume(self) -> None:
@@ -158,11 +161,10 @@ class DeliveryQueue:
 
     def _next_turn(self) -> list[QueuedDelivery]:
         """The due deliveries of the first rule that has any, in their order. That rule then goes last."""
-        now_s = loop_time() + 0.001  # a timer may end slightly early
         for rule, backlog in list(self._backlogs.items()):
-            due = [*self._due(backlog.next_ranked(), now_s)]
+            due = [*self._due(backlog.next_ranked())]
             if not due:
-                due = sorted(self._due(backlog.heads(), now_s), key=backlog.rank)
+                due = sorted(self._due(backlog.heads()), key=backlog.rank)
                 backlog.remember_order(due if self._limits.batch == 1 else [])
             if due:
                 self._backlogs[rule] = self._backlogs.pop(rule)
@@ -171,7 +173,18 @@ class DeliveryQueue:
                 del self._backlogs[rule]
         return []
 
-    def _due(self, candidates: Iterable[QueuedDelivery], now_s: float) -> Iterator[QueuedDelivery]:
+    def _next_probe(self) -> list[QueuedDelivery]:
+        """The one due delivery of any rule that is the most likely to be accepted after a run of refusals."""
+        due = [(backlog, waiting) for backlog in self._backlogs.values() for waiting in self._due(backlog.heads())]
+        if not due:
+            return []
+        backlog, probe = min(due, key=lambda pair: RuleBacklog.probe_rank(*pair))
+        backlog.probe_sequence = probe.delivery.sequence
+        backlog.remember_order([])
+        return [probe]
+
+    def _due(self, candidates: Iterable[QueuedDelivery]) -> Iterator[QueuedDelivery]:
+        now_s = loop_time() + 0.001  # a timer may end slightly early
         for waiting in candidates:
             if waiting.due_s > now_s or (waiting.shares_pause and self._pause.retries_until_s > now_s):
                 continue
@@ -240,7 +253,6 @@ class DeliveryQueue:
         """Make one request with as many of the messages as fit, and record its outcome."""
         first = dispatches[0].settled[0]
         backlog = self._backlogs[first.delivery.notification.rule]
-        backlog.has_retried_refused = first.is_refused
         messages = [*map(self._message, dispatches)]
         try:
             dispatches = dispatches[: self._courier.fitting(messages)]
@@ -312,37 +324,34 @@ class DeliveryQueue:
         first = batch[0]
         if not first.delivery.attempts:
             self._warn("a delivery failed, and will be retried", first.delivery, str(error))
-        if error.scope is FailureScope.UNKNOWN:
-            # Only a failure of one more message points to the destination. One bad message must not slow the others.
-            is_another = len(batch) == 1 and not first.delivery.attempts
-            self._pause.begin(error, self._limits, loop_time(), grows=is_another)
-        if error.scope in (FailureScope.MESSAGE, FailureScope.UNKNOWN) and len(batch) > 1:
-            for waiting in batch:  # bisect the summary to find what is refused
+        self._pause_after(error, is_new=len(batch) == 1 and not first.has_failed)
+        is_bisected = len(batch) > 1 and error.scope in (FailureScope.MESSAGE, FailureScope.UNKNOWN)
+        for waiting in batch:
+            if is_bisected:  # to find what is refused
                 waiting.max_batch = len(batch) // 2
                 waiting.failed_s = None
-            return
-        for waiting in batch:
-            self._schedule_retry(waiting, error, len(batch))
-        if error.scope is FailureScope.DESTINATION:
-            self._note_outage(error)
-            return
-        if error.scope is not FailureScope.RECIPIENT:
-            self._pause.hold_retries(error, loop_time())
-            # A single internal error is usually over at once, so its retry does not queue behind bad messages.
-            first.shares_pause = error.scope is FailureScope.MESSAGE or first.delivery.attempts > 1
-        for waiting in batch:
-            self._count_as_tried(waiting, error)
+            else:
+                self._schedule_retry(waiting, error, len(batch))
+                self._count_as_tried(waiting, str(error))
 
-    def _note_outage(self, error: DeliveryError) -> None:
-        """Pause. The failure counts for all that waits, because few deliveries get an attempt of their own."""
-        self._pause.begin(error, self._limits, loop_time(), grows=True)
-        self._outage = str(error)[:REASON_CHARACTERS]
-        self.resending.hurry()  # it may come back without its alerts
+    def _pause_after(self, error: DeliveryError, *, is_new: bool) -> None:
+        """Pause. If the destination is to blame, that counts for all that waits, because few get an attempt."""
+        self._pause.note_failure(error, self._limits, loop_time(), is_new=is_new)
+        if error.scope is FailureScope.DESTINATION:
+            self._outage = str(error)[:REASON_CHARACTERS]
+            self.resending.hurry()  # it may come back without its alerts
+        elif self._pause.needs_probe:  # the reason may quote a message, which the readers of other rules must not see
+            self._outage = f"its last {self._pause.failures:,} requests were refused; send a test to check it"
+        else:
+            return
         for waiting in self._waiting():
             if self._is_withheld(waiting):
                 waiting.failed_s = None
+            elif waiting.has_failed and self._pause.needs_probe:
+                waiting.doubt_refusal()
+                self._count_as_tried(waiting, waiting.delivery.error)
             else:
-                self._count_as_tried(waiting, error)
+                self._count_as_tried(waiting, self._outage)
 
     def _schedule_retry(self, waiting: QueuedDelivery, error: DeliveryError, batch: int) -> None:
         """Set the turn of a delivery whose request had `batch` messages, and whether later ones may overtake it."""
@@ -355,18 +364,24 @@ class DeliveryQueue:
             self._ledger.record(delivery)
         if error.scope is FailureScope.DESTINATION:
             return
+        backlog = self._backlogs[delivery.notification.rule]
+        backlog.refused_s = now_s
+        # A single internal error is usually over at once, so its retry does not queue behind bad messages.
+        waiting.shares_pause = waiting.has_failed or error.scope is not FailureScope.UNKNOWN
+        waiting.has_failed = True
         waiting.max_batch = batch
         if self._is_paged(delivery):  # its next attempt tells of the later states anyway
             return
-        # An overtaken state is given up, so a state counts as refused only if that is certain.
-        waiting.is_refused = error.scope is not FailureScope.UNKNOWN or not delivery.is_state
+        waiting.is_refused = True
+        if error.scope is FailureScope.UNKNOWN or self._pause.needs_probe:
+            waiting.doubt_refusal()
         if not waiting.is_refused and delivery.attempts >= OVERTAKE_ATTEMPTS:
-            self._backlogs[delivery.notification.rule].allow_overtaking(waiting, now_s)
+            backlog.allow_overtaking(waiting, now_s)
 
-    def _count_as_tried(self, waiting: QueuedDelivery, error: DeliveryError) -> None:
+    def _count_as_tried(self, waiting: QueuedDelivery, reason: str) -> None:
         """Add the time since its last failure to a delivery, and give it up when its time is over."""
         delivery, now_s = waiting.delivery, loop_time()
-        delivery.error = str(error)[:REASON_CHARACTERS]
+        delivery.error = reason[:REASON_CHARACTERS]
         if waiting.failed_s is not None:
             delivery.tried_s += now_s - waiting.failed_s
         waiting.failed_s = now_s
@@ -389,7 +404,11 @@ class DeliveryQueue:
         is_ending = bool(self._never_muted(told.subject))
         return not (has_ended or is_ending) and self._courier.is_routed(told)
 
-    async def _resend(self, firing: Sequence[StoredDelivery]) -> None:
+    async def _resend(self) -> bool:
+        """Make the next request that keeps alerts open. Returns False if none is due."""
+        firing = self.resending.next_batch(self._limits, loop_time())
+        if not firing:
+            return False
         rule = firing[0].notification.rule
         try:
             firing = firing[: self._courier.fitting(firing)]
@@ -399,11 +418,9 @@ class DeliveryQueue:
             await self._request(firing)
         except DeliveryError as error:
             self.resending.errors[rule] = str(error)
-            if error.scope is FailureScope.DESTINATION:
-                self._note_outage(error)
-            elif error.scope is FailureScope.UNKNOWN:
-                self._pause.begin(error, self._limits, loop_time(), grows=True)
+            self._pause_after(error, is_new=True)
         self.resending.advance(rule, len(firing))
+        return True
 
 
 @contextlib.contextmanager

@@ -1,42 +1,59 @@
-"""The pause of a destination that fails. No I/O."""
+"""The pause of a destination that fails. No I/O.
+
+One refusal says something about its message, and a run of them about the destination. So every failure holds up the
+retries of refused messages, but what it does to all other requests depends on its scope:
+
+    scope         other requests wait             the pause doubles
+    destination   always                          always
+    unknown       always                          with each further message that fails
+    message       after RUN failures in a row     with each further message that fails
+    recipient     never, because the others have got the message
+"""
 
 from common.backoff import Backoff
 from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import DeliveryLimits
 
 BACKOFF = Backoff(1.0, 30.0)  # of a destination, unless its service asks for more, and of one refused delivery
+RUN = 10  # even if every second message is bad, so many in a row are rare
+PROBE_STRIKES = 3  # one or two bad messages make a pause too short to change what is sent after it
 
 
 class DestinationPause:
-    """One pause for all rules of a destination. It doubles with each failure, until a request succeeds.
+    """One pause for all rules of a destination. It grows until a request succeeds.
 
     Attributes:
+        failures: the requests that have failed in a row.
         until_s: no request begins before this time of the monotonic clock.
-        failures: how many have lengthened it.
-        retries_until_s: the same for the messages that it has refused. New ones do not wait for that, because nothing
-            tells a destination that refuses everything from one that has had only bad messages.
+        retries_until_s: no refused message is retried before this time.
+        needs_probe: refusals have caused it, so the next request must tell bad messages from a broken destination.
     """
 
     def __init__(self) -> None:
-        self.until_s = 0.0
-        self.failures = 0
-        self.retries_until_s = 0.0
-        self._refusals = 0
-
-    def begin(self, error: DeliveryError, limits: DeliveryLimits, now_s: float, *, grows: bool) -> None:
-        """Pause after a failure. A time that the response asks for replaces the general rule of its service."""
-        if grows:
-            self.failures += 1
-        backoff = BACKOFF
-        if error.scope is FailureScope.DESTINATION and not error.retry_after_s:
-            backoff = limits.pauses.get(error.status, BACKOFF)
-        self.until_s = now_s + max(error.retry_after_s, backoff.pause_s(max(self.failures, 1)))
-
-    def hold_retries(self, error: DeliveryError, now_s: float) -> None:
-        """After a message was refused, pause the retries of all such messages."""
-        self._refusals += 1
-        self.retries_until_s = now_s + max(error.retry_after_s, BACKOFF.pause_s(self._refusals))
+        self.end()
 
     def end(self) -> None:
-        self.until_s = self.retries_until_s = 0.0
-        self.failures = self._refusals = 0
+        self.failures = 0
+        self.until_s = 0.0
+        self.retries_until_s = 0.0
+        self.needs_probe = False
+        self._strikes = 0  # the failures that count against the destination
+
+    def note_failure(self, error: DeliveryError, limits: DeliveryLimits, now_s: float, *, is_new: bool) -> None:
+        """Pause after a failed request. `is_new` says that it had a single message, which had not failed before."""
+        self.failures += 1
+        self.retries_until_s = now_s + BACKOFF.pause_s(self.failures)
+        self.needs_probe = False
+        is_outage = error.scope is FailureScope.DESTINATION
+        if error.scope is FailureScope.RECIPIENT:
+            self._strikes = 0
+            return
+        if is_outage or is_new:
+            self._strikes += 1
+        if error.scope is FailureScope.MESSAGE and self.failures < RUN and not error.retry_after_s:
+            return
+        backoff = BACKOFF
+        if is_outage and not error.retry_after_s:  # a time in the response replaces the general rule of its service
+            backoff = limits.pauses.get(error.status, BACKOFF)
+        self.until_s = now_s + max(error.retry_after_s, backoff.pause_s(max(self._strikes, 1)))
+        self.needs_probe = not is_outage and self._strikes >= PROBE_STRIKES

@@ -69,16 +69,18 @@ def request(
         connection.sock = sock = attempt.connect(host, port, tls)
         connection.request(method, target, body, headers, preload_content=False, decode_content=False)
         with contextlib.closing(connection.getresponse()) as response:
+            date_s = _date_s(response.headers.get("Date", ""))
             if HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
-                return Response(response.status, date_ms=int(1_000 * _date_s(response.headers.get("Date", ""))))
+                return Response(response.status, date_ms=int(1_000 * date_s))
             answer = b""
             with contextlib.suppress(OSError, HTTPError):  # the status alone must do then
                 sock.settimeout(REASON_S)
                 answer = response.read(REASON_BYTES)
-            return _refusal(response.status, response.headers.get("Retry-After", ""), answer.decode(errors="replace"))
+            retry_after = response.headers.get("Retry-After", "")
+            return _refusal(response.status, retry_after, answer.decode(errors="replace"), date_s or time.time())
 
 
-def _refusal(status: int, retry_after: str, body: str) -> Response:
+def _refusal(status: int, retry_after: str, body: str, now_s: float) -> Response:
     try:
         document = json.loads(body)
         reason = "; ".join(_reasons(document))
@@ -92,7 +94,7 @@ def _refusal(status: int, retry_after: str, body: str) -> Response:
         text += "; redirects are not followed, so configure the final URL"
     elif reason.strip():
         text += f": {reason.strip()}"
-    return Response(status, text, min(max(0.0, _wait_s(retry_after)), LONGEST_WAIT_S))
+    return Response(status, text, min(max(0.0, _wait_s(retry_after, now_s)), LONGEST_WAIT_S))
 
 
 def _reasons(document: object) -> Iterator[str]:
@@ -107,12 +109,15 @@ def _reasons(document: object) -> Iterator[str]:
             yield str(document)
 
 
-def _wait_s(retry_after: str) -> float:
-    """The seconds that a Retry-After header asks for, as a number or a date; negative if it is neither."""
+def _wait_s(retry_after: str, now_s: float) -> float:
+    """The seconds that a Retry-After header asks for, as a number or a date; negative if it is neither.
+
+    A date is by the server's clock, so `now_s` should be too.
+    """
     try:
         return float(retry_after)
     except ValueError:
-        return _date_s(retry_after) - time.time()
+        return _date_s(retry_after) - now_s
 
 
 def _date_s(header: str) -> float:

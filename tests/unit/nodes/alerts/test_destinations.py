@@ -515,6 +515,12 @@ def test_only_2xx_is_a_delivery(receiver, status, retry_after, wait_s):
     assert (wait_s, 1) == (error.retry_after_s, len(receiver.requests))
 
 
+def test_a_date_in_retry_after_is_by_the_clock_of_the_server(receiver):
+    receiver.status, receiver.headers = 429, {"Date": formatdate(1_000), "Retry-After": formatdate(1_040)}
+
+    assert failure_of(destinations_of({"kind": "slack", "url": receiver.url})).retry_after_s == 40
+
+
 def test_a_response_is_neither_read_nor_logged(receiver, caplog):
     """An endless body is not awaited, and a malformed header does not put the URL into the log."""
     receiver.headers = {"Content-Length": "999999999999", "no header": "x"}

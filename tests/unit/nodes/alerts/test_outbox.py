@@ -262,7 +262,7 @@ async def test_a_changed_destination_does_not_inherit_the_pause_of_the_old_one()
 
 @pytest.mark.parametrize(
     ("kind", "status", "attempts"),
-    [("webhook", 503, 7), ("webhook", 500, 7), ("ntfy", 429, 3), ("discord", 404, 1)],
+    [("webhook", 503, 7), ("webhook", 500, 7), ("webhook", 400, 12), ("ntfy", 429, 3), ("discord", 404, 1)],
 )
 @in_virtual_time
 async def test_a_destination_that_refuses_everything_gets_one_growing_pause(kind, status, attempts):
@@ -312,7 +312,7 @@ async def test_one_message_that_always_gets_an_internal_error_does_not_lengthen_
     assert heard(world) == [("b", "firing")]
 
 
-@pytest.mark.parametrize(("scope", "groups"), [(FailureScope.MESSAGE, 20), (FailureScope.UNKNOWN, 3)])
+@pytest.mark.parametrize(("scope", "groups"), [(FailureScope.MESSAGE, 3), (FailureScope.UNKNOWN, 3)])
 @in_virtual_time
 async def test_refused_messages_are_retried_in_one_pause_which_does_not_hold_a_new_one(scope, groups):
     world = world_with_rule()
@@ -328,6 +328,96 @@ async def test_refused_messages_are_retried_in_one_pause_which_does_not_hold_a_n
         await sleep(5)
 
     assert len(heard(world)) == groups + 1
+
+
+def refuse_bad(world, scope):
+    world.receivers.refusal = lambda made: made.group[0].startswith("bad") and DeliveryError("no", 0, scope)
+
+
+@pytest.mark.parametrize(("kind", "status"), [("telegram", 400), ("pagerduty", 413), ("alertmanager", 422)])
+@in_virtual_time
+async def test_a_run_of_refusals_pauses_new_notifications_too(kind, status):
+    world = world_with_rule()
+    world.receivers.pace = SERVICES[kind].limits
+    refuse_bad(world, SERVICES[kind].scope_of(status, ""))
+    async with term(world) as outbox:
+        for second in range(0, 66, 2):
+            if second == 36:
+                world.receivers.attempts.clear()
+            notify(world, outbox, [f"bad{second % 5}"])
+            await sleep(2)
+
+        assert 1 <= len(world.receivers.attempts["ops"]) <= 2
+        assert report(outbox).error == "ops: no"
+
+
+@pytest.mark.parametrize("scope", [FailureScope.MESSAGE, FailureScope.UNKNOWN])
+@in_virtual_time
+async def test_good_messages_behind_a_run_of_bad_ones_wait_for_one_pause(scope):
+    world = world_with_rule()
+    refuse_bad(world, scope)
+    async with term(world) as outbox:
+        notify(world, outbox, [f"bad{number}" for number in range(50)])
+        await sleep(40)
+        notify(world, outbox, "abc")
+        notify(world, outbox, ["bad0"])
+        await sleep(31)
+
+    assert len(heard(world)) == 3
+
+
+@pytest.mark.parametrize(("hosts", "revision"), [(1, "a new secret"), (6, None)])
+@in_virtual_time
+async def test_a_destination_that_has_refused_everything_gets_each_state_in_order(hosts, revision):
+    world = world_with_rule(**ABSENT)
+    world.receivers.refusal = lambda _: DeliveryError("no", 0, FailureScope.MESSAGE)
+    async with term(world) as outbox:
+        notify(world, outbox, range(hosts))
+        notify(world, outbox, range(hosts), "resolved")
+        await sleep(10)
+        world.receivers.refusal = lambda _: None
+        world.receivers.revision = lambda _name: revision
+        await sleep(25)
+
+        assert report(outbox).failed == 0
+    assert [occasion for host, occasion in heard(world) if host == "0"] == ["firing", "resolved"]
+
+
+@in_virtual_time
+async def test_a_trickle_of_refused_messages_delays_no_good_one():
+    world = world_with_rule()
+    refuse_bad(world, FailureScope.MESSAGE)
+    async with term(world) as outbox:
+        for number in range(15):
+            notify(world, outbox, [f"bad{number}", number])
+            await sleep(2)
+            assert len(heard(world)) == number + 1
+
+
+@in_virtual_time
+async def test_open_alerts_are_sent_again_during_a_run_of_refusals():
+    world = world_with_rule(**ABSENT)
+    world.receivers.pace = SERVICES["alertmanager"].limits
+    refuse_bad(world, FailureScope.MESSAGE)
+    async with term(world) as outbox:
+        notify(world, outbox, "a")
+        await sleep(2)
+        notify(world, outbox, [f"bad{number}" for number in range(50)])
+        world.receivers.received.clear()
+        await sleep(95)
+
+    assert heard(world) == [("a", "firing")]
+
+
+@in_virtual_time
+async def test_a_refusal_that_asks_for_a_pause_holds_new_messages():
+    world = world_with_rule()
+    world.receivers.refusal = lambda _: DeliveryError("no", 20, FailureScope.MESSAGE)
+    async with term(world) as outbox:
+        notify(world, outbox, "ab")
+        await sleep(19)
+
+    assert len(world.receivers.attempts["ops"]) == 1
 
 
 @in_virtual_time
