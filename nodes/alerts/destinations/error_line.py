@@ -50,9 +50,10 @@ def _without_preamble(line: str) -> str:
         line = split_prefix(line)[0]
     line = without_timestamp(line).strip()
     preamble = _PREAMBLE.match(line)
-    if preamble and preamble.end() > PREAMBLE_CHARACTERS:
-        return line[preamble.end() :]
-    return line
+    if not preamble or preamble.end() <= PREAMBLE_CHARACTERS:
+        return line
+    text = line[preamble.end() :]
+    return text if any(map(str.isalpha, text)) else line  # else the words were among what looks like a preamble
 
 
 def _error_field(fields: dict[str, object]) -> str:

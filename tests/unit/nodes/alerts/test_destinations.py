@@ -366,6 +366,7 @@ def test_a_headline_has_the_error_only_while_there_is_one(content, start):
         ("a.Wrapper: failed\n\tat a.b(C.java:1)\nCaused by: a.Root: full", "a.Wrapper: failed: a.Root: full"),
         ("2027-01-15T07:59:59Z ERROR 123 --- [nio-8080-exec-7] c.e.billing.Payments   : declined", "declined"),
         ("[Fri Jan 15 07:59:59.1 2027] [proxy:error] [pid 12:tid 14] [client 10.0.0.9:512] AH1: no", "AH1: no"),
+        ("ERROR [worker-17] [card was declined] 402", "ERROR [worker-17] [card was declined] 402"),
         ("2027-01-15T07:59:59Z backup failed: disk full", "backup failed: disk full"),
     ],
 )
