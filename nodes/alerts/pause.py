@@ -6,7 +6,7 @@ retries of refused messages, but what it does to all other requests depends on i
     scope         other requests wait             the pause doubles
     destination   always                          always
     unknown       always                          with each further message that fails
-    message       after RUN failures in a row     with each further message that fails
+    message       after RUN failures in a row     from then on, likewise
     recipient     never, because the others have got the message
 """
 
@@ -15,7 +15,7 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import DeliveryLimits
 
 BACKOFF = Backoff(1.0, 30.0)  # of a destination, unless its service asks for more, and of one refused delivery
-RUN = 10  # even if every second message is bad, so many in a row are rare
+RUN = 6  # a trickle of bad messages rarely has so many in a row, and the first pauses are short
 PROBE_STRIKES = 3  # one or two bad messages make a pause too short to change what is sent after it
 
 
@@ -51,6 +51,7 @@ class DestinationPause:
         if is_outage or is_new:
             self._strikes += 1
         if error.scope is FailureScope.MESSAGE and self.failures < RUN and not error.retry_after_s:
+            self._strikes = 0  # so the pause after a run begins with its shortest step
             return
         backoff = BACKOFF
         if is_outage and not error.retry_after_s:  # a time in the response replaces the general rule of its service

@@ -334,6 +334,7 @@ def refuse_bad(world, scope):
     world.receivers.refusal = lambda made: made.group[0].startswith("bad") and DeliveryError("no", 0, scope)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "status"), [("telegram", 400), ("pagerduty", 413), ("alertmanager", 422)])
 @in_virtual_time
 async def test_a_run_of_refusals_pauses_new_notifications_too(kind, status):
