@@ -66,6 +66,7 @@ def phase_of(group: GroupState) -> BurstPhase:
 def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: BurstEvent) -> None:
     """Note a window in which the group fires. `event` is FIRES or FIRED."""
     is_known = spans.contains(group.bursts, window.steps[0])
+    is_known |= event is BurstEvent.FIRED and _fills_gap(group, rule, window.steps)
     group.bursts = spans.joined([*group.bursts, window.steps])
     if len(group.bursts) > REMEMBERED_BURSTS:  # a flapping group keeps the start of its episode, for a long `for`
         group.bursts = episodes.episodes(group.bursts, rule.for_ms)[-REMEMBERED_BURSTS:]
@@ -130,6 +131,16 @@ def _continues_burst(group: GroupState, rule: Rule, steps: Span) -> bool:
         return True
     adjoining = steps[0] - rule.for_ms - 1, steps[1] + rule.for_ms + 1
     return spans.overlaps(group.unfinished, adjoining)
+
+
+def _fills_gap(group: GroupState, rule: Rule, steps: Span) -> bool:
+    """True if these steps are in the middle of a finished burst, because their window has waited for late records."""
+    if phase_of(group) is not BurstPhase.QUIET or _reports_each_window(rule):
+        return False
+    return any(
+        episode[0] < steps[0] < episode[1] and episodes.has_lasted(episode, rule.step_ms, rule.for_ms)
+        for episode in episodes.episodes(group.bursts, rule.for_ms or rule.reach_ms)
+    )
 
 
 def _reports_each_window(rule: Rule) -> bool:

@@ -96,7 +96,8 @@ class RuleNotifier:
             end = replace(self._made(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
             if not self._knows_all_firing and (not group.ending or self._is_known(end.id)):
                 return  # a predecessor has got further, and `last` may be about a later burst
-            if not group.ending:  # as after a restore; the group's own id would be that of an earlier end
+            if not group.ending or group.ending.to_ms <= last.from_ms:
+                # The state is older than `last`, as after a restore, so the id may be that of an earlier end.
                 end = replace(end, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
             yield self._unique(end)
         group.ending, group.told_as = None, ()

@@ -300,6 +300,22 @@ async def test_a_short_crash_of_ours_hides_a_dead_host_only_briefly():
 
 
 @in_virtual_time
+async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_reported():
+    query, options = WINDOWS["rate"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        for status in (500, 200, 500, 200):
+            world.post_from("db", "GET", status=status)
+            await sleep(10)
+        await sleep(15)
+        world.receivers.received.clear()
+        world.post_from("db", "GET", count=5, status=500, age_ms=42_000)
+        await sleep(45)
+
+        assert not world.told("r")
+
+
+@in_virtual_time
 async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
     async with AlertWorld() as world:
         world.define("r", "backup", absent="4m")
