@@ -1,24 +1,25 @@
 """`python -m tests.simulation.alerts FIRST COUNT`: runs seeds, and prints their violations."""
 
-import asyncio
 import sys
 
 import click
-from structlog.testing import capture_logs
 
+from tests.simulation.alerts.faults import DISRUPTIVE, OTHERS
 from tests.simulation.alerts.run import run
-from tests.support.virtual_time import VirtualLoop
+
+FAULTS = {fault.__name__: fault for fault in (*DISRUPTIVE, *OTHERS)}
 
 
 @click.command()
 @click.argument("first", type=int)
 @click.argument("count", type=int)
-def main(first, count):
+@click.option("--round", "rounds", multiple=True, help="The faults of a round instead of random ones: mute,upgrade")
+def main(first, count, rounds):
     """Exit with 1 if a seed fails."""
+    rounds = [[FAULTS[name] for name in names.split(",") if name] for names in rounds]
     failed = 0
     for seed in range(first, first + count):
-        with asyncio.Runner(loop_factory=VirtualLoop) as runner, capture_logs():
-            violations = runner.run(run(seed))
+        violations = run(seed, rounds)
         failed += bool(violations)
         for violation in violations:
             click.echo(f"seed {seed}: {violation}")

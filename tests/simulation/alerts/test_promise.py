@@ -1,18 +1,21 @@
-"""One seed of `python -m tests.simulation.alerts`, with faults grouped so that none excuses what another must show."""
+"""Seeds of `python -m tests.simulation.alerts`, with faults grouped so that none excuses what another must show."""
+
+import pytest
 
 from tests.simulation.alerts import faults
 from tests.simulation.alerts.run import run
-from tests.support.virtual_time import in_virtual_time
 
-ROUNDS = (
-    (faults.outage, faults.slow_receiver),
-    (faults.mute, faults.wrong_clock, faults.full_disk),
-    (faults.edit, faults.takeover, faults.refusing_receiver),
-    (faults.split,),
-    (faults.restore, faults.wrong_clocks),
-)
+ROUNDS = {
+    "operations": [(faults.power_cut, faults.backfill), (faults.upgrade, faults.mute, faults.edit, faults.erasure)],
+    "receivers": [(faults.outage, faults.slow_receiver), (faults.takeover, faults.refusing_receiver)],
+    "hosts": [
+        (faults.dead_receiver, faults.wrong_clock, faults.full_disk),
+        (faults.split,),
+        (faults.restore, faults.wrong_clocks),
+    ],
+}
 
 
-@in_virtual_time
-async def test_the_receiver_ends_up_knowing_every_match_and_the_state_of_every_group():
-    assert [] == await run(seed=0, rounds=ROUNDS)
+@pytest.mark.parametrize(("seed", "name"), [*enumerate(ROUNDS)])
+def test_the_receivers_end_up_with_the_true_state_and_one_page_for_each_incident(seed, name):
+    assert [] == run(seed, ROUNDS[name])
