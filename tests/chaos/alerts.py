@@ -70,7 +70,7 @@ class Site:
     def data(self, number):
         return ("--data", str(self.folder / f"host{number}"))
 
-    def start(self, *numbers):
+    def start(self, *numbers, checkout=ROOT):
         """Start hosts, and wait until all three are in sync."""
         for number in numbers:
             within = self.network.within(self.ips[number]) if self.network else ()
@@ -79,7 +79,7 @@ class Site:
             self.running[number] = Foreground(
                 [*within, sys.executable, "-m", "scripts.cli", *serve, *self.data(number)],
                 self.folder / f"{self._starts}-host{number}.log",
-                cwd=ROOT,
+                cwd=checkout,
                 env=os.environ | {"THREEFOLD_CONFIG": str(self.config)},
             )
         wait_until_in_sync(*self.facades.values())
