@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from common import episodes
 from common.protocol.notifications import LabelSet
 from nodes.alerts.conditions import absence, base, signs_of_life
+from nodes.alerts.conditions.kind_memory import KindMemory
 from nodes.alerts.conditions.lateness import Lateness
-from nodes.alerts.conditions.new_kinds import NewKinds
 from nodes.alerts.conditions.windows import Windows
 from nodes.alerts.courier import Courier
 from nodes.alerts.delivery_queue import DeliveryQueue
@@ -72,8 +72,8 @@ async def _unchanged(_respell, *_arguments):
     pass
 
 
-@mutant("a rule for new kinds does not learn the past", NewKinds, "_learn_row")
-def _without_a_past(_learn_row, *_arguments):
+@mutant("a rule for new kinds does not learn the past", KindMemory, "learn")
+def _without_a_past(_learn, *_arguments):
     pass
 
 

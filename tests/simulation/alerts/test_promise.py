@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.simulation.alerts import faults
+from tests.simulation.alerts import faults, mutants
 from tests.simulation.alerts.run import run
 
 ROUNDS = {
@@ -19,3 +19,9 @@ ROUNDS = {
 @pytest.mark.parametrize(("seed", "name"), [*enumerate(ROUNDS)])
 def test_the_receivers_end_up_with_the_true_state_and_one_page_for_each_incident(seed, name):
     assert [] == run(seed, ROUNDS[name])
+
+
+def test_each_planted_fault_still_has_its_place_in_the_product():
+    for planted in mutants.MUTANTS.values():
+        planted.start()
+        planted.stop()
