@@ -72,10 +72,12 @@ class RuleNotifier:
         is_ending = bool(group.unfinished) and not group.is_firing  # its start and its end then go out together
         if group.has_news and not (group.fired_ms or is_ending):
             news = _news(self._state, rule, group, now_ms)
-            group.has_news, group.count, group.ids = False, 0, ()
+            group.clear_news()
             group.fired_ms = now_ms if rule.cooldown_ms else 0
             if not self._is_known(news.id):
                 yield (last := news)
+        if last and group.ending and rule.kind is RuleKind.ABOVE:
+            group.clear_news()  # the end counts the windows that a cooldown has held, and must not wait for them
         if group.is_firing:
             if self._is_settled:
                 yield from self._of_firing(group, last)

@@ -106,6 +106,9 @@ class GroupState(Struct, array_like=True):
         self.event = digest(self.event if self.has_news else "", began_ms, self.group)
         self.gather(matches)
 
+    def clear_news(self) -> None:
+        self.has_news, self.count, self.ids = False, 0, ()
+
     def add_sources(self, ids: tuple[str, ...]) -> None:
         if self.group:
             self.sources = tuple(dict.fromkeys((*self.sources, *ids)))[-SOURCES:]

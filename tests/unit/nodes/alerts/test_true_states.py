@@ -456,3 +456,13 @@ def test_the_uptime_of_a_node_restarts_when_it_was_frozen_or_not_ready():
         seen.append(uptime.seconds())
 
     assert [2, 4, 0, 2, 0, 2] == seen
+
+
+@in_virtual_time
+async def test_a_cooldown_does_not_hold_the_end_of_a_burst_of_several_windows():
+    async with AlertWorld() as world:
+        world.define("r", "status=500", above=2, by="host", window="10s", cooldown="1h")
+        await serve(world, 16, 500, {"web": 0})
+        await sleep(30)
+
+        assert world.told("r") == {"web": ["firing", "resolved"]}
