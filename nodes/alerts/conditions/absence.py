@@ -295,7 +295,9 @@ class Absence(Condition):
 
     def _take_row(self, group: GroupState, row: Row) -> None:
         checked_ms = self.state.checked_ms
-        if row.last_ms > group.dated_ms:
+        # A clock that was ahead has left matches in the future. They are older than the last one that has arrived.
+        is_ahead = bool(group.dated_ms) and row.last_ms + group.lag_ms > checked_ms + ids.AHEAD_MS
+        if row.last_ms > group.dated_ms and not is_ahead:
             group.dated_ms = row.last_ms
             arrived_ms = row.last_ms + group.lag_ms
             if self.entry.made_ms <= checked_ms:  # a sender with a wrong clock gets time to show that it is alive

@@ -316,6 +316,22 @@ async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_repo
 
 
 @in_virtual_time
+async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
+    async with AlertWorld() as world:
+        world.define("r", "alive", absent="8s", by="host")
+        await world.beat(["db", "dead"], 2)
+        for host, ahead_ms in (("db", HOUR_MS), ("dead", 2 * HOUR_MS)):
+            world.post_from(host, "alive", age_ms=-ahead_ms)
+        await sleep(2)
+        await world.beat(["db"], 2)
+        await sleep(12)
+        world.define("r", "alive -host=other", absent="8s", by="host")
+        await sleep(4)
+
+        assert {"db": ["firing"], "dead": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
 async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
     async with AlertWorld() as world:
         world.define("r", "backup", absent="4m")
