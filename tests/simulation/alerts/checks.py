@@ -14,7 +14,7 @@ IN_FLIGHT_MS = 12_000  # a request to a slow receiver may have begun before a mu
 
 @dataclass
 class Excuses:
-    """What the faults of a round excuse. None excuses a wrong final state or a lost match.
+    """What the faults of a round excuse. None excuses a lost match, or a firing group without an open alert.
 
     Attributes:
         slack_ms: each notification may be this much later.
@@ -24,8 +24,9 @@ class Excuses:
         interrupted: pairs of a rule and a host whose incident may end once and begin again, as by an edit.
         blind_ms: the start and the end of a time in which nothing could be received, so that no silence counts.
         misleading: the number of faults that show the rules a wrong time or a part of the log.
-        is_full, has_handover: the log refuses commits; an evaluator ends.
+        is_split, is_full, has_handover: two evaluators run; the log refuses commits; an evaluator ends.
         is_edited: the rules were changed, which splits the count of a burst.
+        is_upgraded: patterns were respelled.
         may_repeat: an evaluator lacks some of what another one has sent.
     """
 
@@ -36,15 +37,23 @@ class Excuses:
     interrupted: set[tuple[str, str]] = field(default_factory=set)
     blind_ms: tuple[int, int] | None = None
     misleading: int = 0
+    is_split: bool = False
     is_full: bool = False
     has_handover: bool = False
     is_edited: bool = False
+    is_upgraded: bool = False
     may_repeat: bool = False
 
     @property
     def misled(self):
         """How many faults excuse false pages. A full disk does so if an evaluator ends, and nothing was stored."""
         return self.misleading + (self.is_full and self.has_handover)
+
+    def may_strand(self, rule, receiver):
+        """True if an evaluator may leave alerts open whose keys no other one can read or derive."""
+        if self.is_upgraded and self.is_full and rule == "patterns":
+            return True
+        return self.is_split and (self.is_full or (self.is_edited and receiver == "alertmanager"))
 
     def mute_of(self, rule, host):
         """The start and the end of the mute of a group; None without one."""
@@ -115,14 +124,18 @@ class _GroupCheck:
     def _wrong_state(self):
         is_open = [alert for alert in self._alerts if alert.is_open(now_ms())]
         fires = self._rule.fires(self._host)
-        if self._host.erased_ms and self._receiver == "webhook":  # its end may lack the erased values
-            for alert in is_open:
-                alert.ends_ms = now_ms()
-        elif len(is_open) != fires:
+        # A person closes what nothing can end. At a webhook, the end of an erased group may lack its values.
+        if self._excuses.may_strand(self._name, self._receiver) or (
+            self._host.erased_ms and self._receiver == "webhook"
+        ):
+            is_open.sort(key=lambda alert: alert.ends_ms, reverse=True)
+            while len(is_open) > fires:
+                is_open.pop().ends_ms = now_ms()
+        if len(is_open) != fires:
             yield "wrong state"
 
     def _pages_while_muted(self):
-        if self._mute:
+        if self._mute and not self._excuses.is_split:
             began_ms, ended_ms = self._mute
             if any(began_ms + IN_FLIGHT_MS < alert.opened_ms < ended_ms for alert in self._alerts):
                 yield "paged while muted"

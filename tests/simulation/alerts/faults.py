@@ -141,6 +141,7 @@ async def restore(trial, chance):
 async def split(trial, chance):
     """The first evaluator is cut off from the senders, but not from the receivers."""
     trial.excuses.misleading += 1
+    trial.excuses.is_split = True
     trial.world.split(HOSTS[0])
     await _a_while(chance)
     trial.world.split()
@@ -184,7 +185,7 @@ async def upgrade(trial, chance):
     """The evaluators stop in order. Their successors find what 0.4.0 stores, and spell patterns differently."""
     world = trial.world
     trial.excuses.slack_ms += TAKEOVER_MS
-    trial.excuses.has_handover = True
+    trial.excuses.has_handover = trial.excuses.is_upgraded = True
     trial.excuses.interrupted.add(("rate", "cdn"))  # 0.4.0 has not learnt how long its next batch takes
     await sleep(chance.uniform(20, 90))
     for host in HOSTS:

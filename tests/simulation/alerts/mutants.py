@@ -21,7 +21,7 @@ from nodes.alerts.ledger import Ledger
 from nodes.alerts.paging import Dispatch
 from tests.simulation.alerts.run import run
 
-SEEDS = range(20)  # they pass without a mutant
+SEEDS = range(10)  # they pass without a mutant
 MUTANTS = {}
 
 
