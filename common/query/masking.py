@@ -104,8 +104,8 @@ def with_error(form: str, error: str) -> str:
 
 
 def with_cause(form: str, cause: str) -> str:
-    """The form of a message, followed by that of the root cause in its stack trace if it lacks that."""
-    return form if cause in form else f"{form}{_BEFORE_CAUSE}{cause}"
+    """The form of a message, followed by that of the root cause in its stack trace, if it has one."""
+    return f"{form}{_BEFORE_CAUSE}{cause}" if cause else form
 
 
 def split_cause(template: str) -> tuple[str, str]:

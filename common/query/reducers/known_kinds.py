@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from common.query import dimensions
+from common.query import dimensions, masking
 from common.query.expressions import Aggregate, Dimension, Value
 from common.query.plan import Plan
 from common.query.reducers import templates
@@ -26,6 +26,8 @@ TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that en
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
 
 _Group = tuple[str | None, ...]
+_Scope = tuple[_Group, str]
+_Family = tuple[_Scope, str]
 
 
 class GroupForm(NamedTuple):
@@ -35,9 +37,16 @@ class GroupForm(NamedTuple):
     form: str
 
     @property
-    def family(self) -> tuple[_Group, str]:
+    def scope(self) -> _Scope:
+        """Its group, and the class of its cause, such as "nosuchkey". That is no word that varies within a kind."""
+        _, cause = masking.split_cause(self.form)
+        name = cause.partition(":")[0].strip()
+        return self.group, "" if " " in name else name
+
+    @property
+    def family(self) -> _Family:
         """Only the forms of one family can be of the same kind."""
-        return self.group, templates.punctuation(self.form)
+        return self.scope, templates.punctuation(self.form)
 
 
 class MessageKind(NamedTuple):
@@ -87,8 +96,8 @@ class KnownKinds:
         self.last_ms: dict[GroupForm, int] = {}
         self.lost_ms = 0
         self._duration_ms = duration_ms
-        self._families: dict[tuple[_Group, str], dict[GroupForm, None]] = {}  # in the order of their addition
-        self._added: dict[tuple[_Group, str], int] = {}  # to each family, since it was thinned
+        self._families: dict[_Family, dict[GroupForm, None]] = {}  # in the order of their addition
+        self._added: dict[_Family, int] = {}  # to each family, since it was thinned
 
     def has(self, key: GroupForm, time_ms: int) -> bool:
         """True if a form has occurred within the duration before a time, or after that time."""

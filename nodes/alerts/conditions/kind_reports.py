@@ -63,9 +63,9 @@ class RecentReports:
 def _variants(keys: Iterable[GroupForm]) -> Iterator[tuple[str, Collection[GroupForm]]]:
     """Templates with their forms. They are merged a little more readily than in the Patterns view."""
     alike = defaultdict(list)
-    for group, form in keys:
-        alike[group, _fixed_share(form)].append(form)
-    for (group, share), forms in alike.items():
+    for key in keys:
+        alike[key.scope, _fixed_share(key.form)].append(key.form)
+    for ((group, _), share), forms in alike.items():
         for template, members in templates.merged(forms, fewest=REPORTED_VARIANTS + 1, fixed_share=share):
             yield template, [GroupForm(group, form) for form in members]
 
@@ -77,9 +77,9 @@ def _fixed_share(form: str) -> float:
 
 
 def _stems(key: GroupForm) -> set[int]:
-    """Hashes of a form's group and its set of words: whole, and without each word that names no trouble."""
+    """Hashes of a form's scope and its set of words: whole, and without each word that names no trouble."""
     words = set(_words(key.form))
-    whole = hash(key.group) + sum(map(hash, words))  # a sum, so that leaving out a word is one step
+    whole = hash(key.scope) + sum(map(hash, words))  # a sum, so that leaving out a word is one step
     stems = {whole} if len(words) >= STEM_WORDS else set()
     if len(words) > STEM_WORDS:
         stems.update(whole - hash(word) for word in words if not templates.names_trouble(word))

@@ -114,6 +114,22 @@ async def test_one_text_with_another_cause_is_another_kind_wherever_its_stack_tr
         assert {"TypeError: x is null"} == {value["cause"] for value in values}
 
 
+@in_virtual_time
+async def test_the_class_of_a_cause_is_no_word_that_varies():
+    def post(*classes):
+        post_all(world, [f'boom in a job\n  File "a.py", line 1, in f\n    g()\n{name}: no' for name in classes])
+
+    async with AlertWorld() as world:
+        post("CartEmpty", "NoSuchKey", "OutOfStock", "StopIteration")
+        await sleep(0.1)
+        world.define("r", "boom", new="1h")
+        post("PoolClosed", "Locked", "TooLarge")
+        await sleep(5)
+
+        causes = [dict(content.notification.values)["cause"] for content in world.receivers.received["ops"]]
+        assert ["Locked: no", "PoolClosed: no", "TooLarge: no"] == sorted(causes)
+
+
 @pytest.mark.parametrize(
     ("rounds", "expected"),
     [
