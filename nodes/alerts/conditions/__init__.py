@@ -2,7 +2,9 @@
 
 from msgspec.structs import replace
 
+from common import ids
 from common.protocol.alert_rules import Rule, RuleEntry, RuleKind
+from nodes.alerts.conditions import spans
 from nodes.alerts.conditions.absence import Absence
 from nodes.alerts.conditions.any_match import AnyMatch
 from nodes.alerts.conditions.base import Condition
@@ -35,14 +37,15 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
     if state.condition != (current := condition_id(entry, rule)):
         is_alike = (state.kind, state.by) == (rule.kind, rule.by)
         kept = state.groups if is_alike else []
-        front = state.windows.front if is_alike else None
+        windows = state.windows if is_alike else replace(state.windows, stale=[], front=None, filling=[])
+        unfilled = spans.without(windows.stale, (state.checked_ms, ids.HIGHEST_MS))  # late windows that still wait
         state = ConditionState(
             kind=rule.kind,
             by=rule.by,
             topics=rule.topics,
             condition=current,
             groups=[_carried_over(group, same_topics=state.topics == rule.topics) for group in kept],
-            windows=replace(state.windows, stale=[], read_ms=0, front=front, filling=[]),
+            windows=replace(windows, stale=unfilled, read_ms=0),
             closing=closing_notifications(state, rule, start_ms),
             is_edited=bool(state.condition),
             has_dropped=bool(state.condition),

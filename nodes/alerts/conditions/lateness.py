@@ -8,7 +8,7 @@ are hours late may be an import, so they count only briefly, unless more follow 
 | --- | --- |
 | the front of a group's newest matches | every burst |
 | a front of *stragglers*, which arrive behind newer matches | the bursts that it has reached, and may continue |
-| stragglers of the last minutes, while they keep coming | every burst, because a shipper's delay may vary |
+| recent stragglers, while equally late ones keep coming | every burst, because a shipper's delay may vary |
 
 So a second and slower shipper keeps its own incident open, but neither it nor an import holds up the end of another.
 """
@@ -78,14 +78,36 @@ class _Front:
 
 
 @dataclass(slots=True)
+class _Stragglers:
+    """Stragglers that are about equally late. Further ones are expected until `until_ms`."""
+
+    late_ms: int = 0
+    at_ms: int = 0
+    until_ms: int = 0
+
+    def add(self, late_ms: int, arrived_ms: int) -> None:
+        pause_ms = arrived_ms - self.at_ms
+        if pause_ms and arrived_ms >= self.until_ms:
+            self.late_ms = 0
+        if 0 < pause_ms <= LONGEST_BATCH_MS:  # they have come twice, so more may follow after a similar pause
+            self.until_ms = max(self.until_ms, arrived_ms + max(pause_ms * 3 // 2, MEMORY_MS))
+        self.late_ms = max(self.late_ms, late_ms)
+        self.at_ms = arrived_ms
+
+
+@dataclass(slots=True)
 class _Sender:
-    """What is known of the lateness of one group. `slower` has the fronts of its stragglers by `_band`."""
+    """What is known of the lateness of one group.
+
+    Attributes:
+        slower: the fronts of its stragglers, by `_band`.
+        stragglers: by the power of two of their lateness. A busy group always has slightly late ones, and these must
+            not keep a very late one in memory.
+    """
 
     front: _Front = field(default_factory=_Front)
     slower: dict[int, _Front] = field(default_factory=dict)
-    straggle_ms: int = 0
-    straggle_at_ms: int = 0
-    straggle_until_ms: int = 0
+    stragglers: dict[int, _Stragglers] = field(default_factory=dict)
 
     def add(self, own: Span, arrived_ms: int, window_ms: int) -> _Front:
         """Take in some matches, and return the front to which they belong."""
@@ -106,18 +128,12 @@ class _Sender:
 
     def recent_ms(self, now_ms: int) -> int:
         """The lateness that holds for all windows."""
-        return max(self.front.lateness_ms(now_ms), self.straggle_ms if now_ms < self.straggle_until_ms else 0)
+        expected = (stragglers.late_ms for stragglers in self.stragglers.values() if now_ms < stragglers.until_ms)
+        return max([self.front.lateness_ms(now_ms), *expected])
 
     def _add_straggler(self, late_ms: int, arrived_ms: int) -> None:
-        if late_ms > max(self.front.late_ms, 0) + LONGEST_BATCH_MS:
-            return
-        pause_ms = arrived_ms - self.straggle_at_ms
-        if pause_ms and arrived_ms >= self.straggle_until_ms:
-            self.straggle_ms = 0
-        if 0 < pause_ms <= LONGEST_BATCH_MS:  # they have come twice, so more may follow after a similar pause
-            self.straggle_until_ms = max(self.straggle_until_ms, arrived_ms + max(pause_ms * 3 // 2, MEMORY_MS))
-        self.straggle_ms = max(self.straggle_ms, late_ms)
-        self.straggle_at_ms = arrived_ms
+        if 0 < late_ms <= max(self.front.late_ms, 0) + LONGEST_BATCH_MS:
+            self.stragglers.setdefault(late_ms.bit_length(), _Stragglers()).add(late_ms, arrived_ms)
 
 
 class Lateness:

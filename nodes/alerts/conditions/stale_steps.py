@@ -18,12 +18,13 @@ class StaleSteps:
     def __init__(self, stored: list[Span], step_ms: int, reach_ms: int) -> None:
         self._step_ms = step_ms
         self._reach_ms = reach_ms
-        self._steps = stored
+        # A change of the rule may have changed the length of a step.
+        self._steps = spans.joined((from_ms - from_ms % step_ms, to_ms + -to_ms % step_ms) for from_ms, to_ms in stored)
         self._added: list[Span] = []  # kept apart, because a query under way may lack their matches
         self._cursor_ms = 0  # the pass over the late steps goes on here
         self._fronts: dict[int, tuple[int, int]] = {}  # by step: the own time of its newest match, and its arrival
         self._causes: dict[Group, Span] = {}  # the range of steps that each group has made stale; () stands for all
-        for steps in stored:
+        for steps in self._steps:
             self.note_cause((), steps)
 
     @property
@@ -70,9 +71,6 @@ class StaleSteps:
     def filling_times(self) -> list[int]:
         """What a successor passes to `note_filling`."""
         return [own_ms for own_ms, _ in self._fronts.values()]
-
-    def stop_waiting(self) -> None:
-        self._fronts = {}
 
     def late(self, before_ms: int, now_ms: int) -> list[Span]:
         """The steps before a time whose windows have had time to fill."""

@@ -111,7 +111,6 @@ class Windows(Condition):
         if is_last:
             self._read_ms = max(read_ms, self.state.checked_ms)
             self._end_ms = max(self._read_ms, self._newest_ms) + 1
-            self._stale.stop_waiting()
         if self._has_waiting_bursts and self._is_up_to_date:
             self._end_bursts()
 
@@ -231,7 +230,7 @@ class Windows(Condition):
     @property
     def _late_until_ms(self) -> int:
         """The stale steps before this time can be evaluated again. An outage of ours may have left any half filled."""
-        is_waiting = self.needs_full_windows and self._read_ms < self._resumed_ms and not self._is_last
+        is_waiting = self.needs_full_windows and self._read_ms < self._resumed_ms
         return 0 if is_waiting else self.state.checked_ms
 
     @property
@@ -262,6 +261,8 @@ class Windows(Condition):
         """Go on from a time about which nothing is known. The window before it tells which groups still fire."""
         step_ms = self.rule.step_ms
         open_ms = self._step_at(time_ms - self._filling_ms)
+        if self.needs_full_windows and self.state.is_edited:  # take over the windows for which the old rule has waited
+            open_ms = self._step_at(time_ms - self._settle_ms - self._filling_ms)
         if self.needs_full_windows and time_ms < self._resumed_ms:  # the rule was changed while it waited for shippers
             open_ms = min(open_ms, self._step_at(self._paused_ms))
         self.state.checked_ms = open_ms - step_ms if self.groups or self.state.is_edited else open_ms
@@ -290,10 +291,14 @@ class Windows(Condition):
         deciding = end_ms, self._step_at(end_ms + self.rule.for_ms) + self.rule.step_ms
         if deciding[1] > self.state.checked_ms or self._read_ms < self._resumed_ms:
             return False
-        wait_ms = max(self.rule.delay_ms, self._lateness.wait_ms(self._sender_of(group), end_ms, self._read_ms))
+        wait_ms = self._wait_ms(group, end_ms)
         if not wait_ms:
             return True
         return deciding[1] + wait_ms <= self._settled_ms and not spans.overlaps(self._stale.all, deciding)
+
+    def _wait_ms(self, group: Group, end_ms: int) -> int:
+        """For how long after their end the windows that follow a burst may get records."""
+        return max(self.rule.delay_ms, self._lateness.wait_ms(self._sender_of(group), end_ms, self._read_ms))
 
     def _may_recur(self, group: GroupState) -> bool:
         """True if a late burst should wait for a moment. As an event, it would page beside its own continuation."""
@@ -348,7 +353,9 @@ class Windows(Condition):
             # A late record must not bring up the bursts of other groups, such as those from before the rule was made.
             if is_late and not self._stale.concerns(self._sender_of(values), steps):
                 continue
-            if row.last_ms <= retired_ms.get(values, -1):
+            # A group fires until its retirement is applied, because it would otherwise resolve.
+            is_firing = values in self.groups and self.groups[values].is_firing
+            if row.last_ms <= retired_ms.get(values, -1) and not is_firing:
                 continue
             event = BurstEvent.FIRED if self._is_over(values, steps[1]) else BurstEvent.FIRES
             window = FiringWindow(steps, self._windows_of(steps), row)
@@ -415,21 +422,31 @@ class Windows(Condition):
         step_ms = self.rule.step_ms
         closed = self.state.checked_ms, self.state.checked_ms + step_ms
         last_ms = closed[0] if self.needs_full_windows else closed[1]
-        # A group whose records are late, or that flaps, fires because of an earlier window.
-        deciding = {min(self._step_at(group.since_ms - 1), last_ms) for group in self._firing()}
-        covered: set[Group] = set()
-        for start_ms in sorted({*deciding, closed[0], last_ms}) if deciding else ():
+        deciding = {min(start_ms, last_ms) for group in self._firing() for start_ms in self._deciding_steps(group)}
+        uncovered = {group.group for group in self._firing()}
+        for start_ms in sorted({*deciding, closed[0], last_ms}, reverse=True):
+            if not uncovered:
+                break
             steps = start_ms, start_ms + step_ms
-            for values in await self._rows_or_warning(tables, steps):
-                if (group := self.groups.get(values)) and group.is_firing:
+            for values in uncovered.intersection(await self._rows_or_warning(tables, steps)):
+                uncovered.remove(values)
+                if group := self.groups.get(values):  # it may have been erased meanwhile
                     bursts.keep_firing(group, steps)
-                    covered.add(values)
         for values, group in [*self.groups.items()]:
             if not group.is_firing:
                 # With its earlier bursts, `for` goes on counting, and a late record does not report them again.
                 bursts.remove_window(group, (closed[1], ids.HIGHEST_MS))
-            elif values not in covered:
+            elif values in uncovered:
                 del self.groups[values]
         self._stale.begin_query()
         self._stale.remove(closed)
         self.state.checked_ms, self.state.is_edited, self.must_store = closed[1], False, True
+
+    def _deciding_steps(self, group: GroupState) -> range:
+        """The latest step in which a group has fired, and a sample of the earlier ones that keep it firing."""
+        step_ms, back_ms = self.rule.step_ms, self.rule.for_ms
+        if self._wait_ms(group.group, group.since_ms):  # its latest windows may be half filled
+            back_ms += self.rule.window_ms
+        latest_ms = self._step_at(group.since_ms - 1)
+        stride_ms = step_ms * (back_ms // (step_ms * QUERIED_STEPS) + 1)
+        return range(latest_ms, latest_ms - back_ms - 1, -stride_ms)

@@ -123,6 +123,19 @@ def test_the_next_batch_of_five_minutes_is_waited_for(age_ms, takes_s):
     assert lateness.wait_ms((), end_ms, START_MS + 299_000) > age_ms + 300_000
 
 
+@pytest.mark.parametrize(("recurs", "waits"), [(False, False), (True, True)])
+def test_slightly_late_matches_neither_keep_nor_displace_a_very_late_one(recurs, waits):
+    lateness = Lateness(10_000, 1_000)
+    for second in range(200):
+        at_ms = START_MS + 1_000 * second
+        ages_ms = [0, 1_500]
+        if second == 10 or (recurs and second % 60 == 30):
+            ages_ms.append(600_000)
+        lateness.add([((), (at_ms - age_ms, at_ms - age_ms)) for age_ms in ages_ms], (at_ms, at_ms))
+
+    assert waits == (lateness.wait_ms((), at_ms, at_ms) > 10_000)
+
+
 def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
     rule = Rule(
         name="r",
@@ -255,6 +268,48 @@ async def test_an_edit_neither_restarts_the_time_of_an_episode_nor_lets_a_late_r
         await serve(world, 14, 500, {"lasting": 0})
 
         assert {"over": ["firing", "resolved"], "lasting": ["firing"]} == world.told("r")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("age_ms", "options"), [(0, {"every": "2s", "lasting": "10s"}), (300_000, {})], ids=str)
+@in_virtual_time
+async def test_a_raised_threshold_keeps_a_group_whose_last_window_is_half_filled(age_ms, options):
+    async with AlertWorld() as world:
+        world.define("r", "GET", above=3, window="10s", **options)
+        await serve(world, 22, 500, {"db": age_ms})
+        await sleep(10)
+        world.define("r", "GET", above=15, window="10s", **options)
+        await sleep(2)
+
+        assert {"": ["firing"]} == changes(world)
+
+
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_edit_leaves_a_half_filled_late_window_to_the_new_rule():
+    async with AlertWorld() as world:
+        world.define("r", "| stats count() as n by host | where n<12", window="10s")
+        await serve(world, 22, 200, {"stops": 300_000})
+        await sleep(1)
+        world.define("r", "| stats count() as n by host | where n<11", window="10s")
+        await sleep(2)
+        assert not world.told("r")
+        await sleep(12)
+
+        assert "firing" == changes(world)["stops"][0]
+
+
+@in_virtual_time
+async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
+    query, options = WINDOWS["rate"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await serve(world, 10, 500, {"db": 0}, batch_s=10)
+        await sleep(0.5)
+        world.define("r", f"-host=other {query}", **options)
+        await sleep(4)
+
+        assert {"db": ["firing"]} == changes(world)
 
 
 @pytest.mark.parametrize("kind", WINDOWS)
