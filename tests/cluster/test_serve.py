@@ -4,13 +4,17 @@ import ipaddress
 import json
 import os
 import random
+import re
 import shutil
+import signal
 import sys
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from common import hostport
+from common.cluster.roster import ports_of
 from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT, gone
 from tests.support.commands import threefold
@@ -57,6 +61,21 @@ def site(tmp_path):
         host.kill()
 
 
+def listener(processes, address):
+    """The process that listens at an address."""
+    (found,) = (
+        process
+        for process in processes
+        if any(connection.laddr == hostport.split(address) for connection in process.net_connections())
+    )
+    return found
+
+
+def has_pending_sigterm(process):
+    (pending,) = re.findall(r"ShdPnd:\s+(\w+)", Path(f"/proc/{process.pid}/status").read_text())
+    return int(pending, 16) & 1 << (signal.SIGTERM - 1)
+
+
 def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_path):
     """Its logs are merged, one copy is no alarm, and SIGTERM ends everything with 0. Relative files are found."""
     (tmp_path / "hook").write_text("http://127.0.0.1:9/hook")
@@ -87,8 +106,14 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
         ended = site.run(*arguments)
         assert (1, True) == (ended.returncode, reason in ended.stderr), ended.stderr
 
-    running = host.descendants()
-    assert 0 == host.stop()
+    running, ports = host.descendants(), ports_of(address)
+    messages_node, logging_node = listener(running, ports.messages), listener(running, ports.node)
+    messages_node.suspend()  # it stores the state of the alert rules when it stops, so the logging node must wait
+    host.process.terminate()
+    eventually(lambda: has_pending_sigterm(messages_node))
+    assert not gone(logging_node)
+    messages_node.resume()
+    assert 0 == host.wait()
     assert all(map(gone, running))
 
     data = ("--data", str(tmp_path / "data" / "serve"))
