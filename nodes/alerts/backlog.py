@@ -64,7 +64,7 @@ class QueuedDelivery(Struct, eq=False):
         return self.max_batch, self.delivery.by, self.delivery.delivered_to, self.is_new_kind
 
     def doubt_refusal(self) -> None:
-        """Note that its message may not be to blame. A state then keeps its place, as an overtaken one is given up."""
+        """Note that its message may not be to blame. A state must then not be overtaken, which would give it up."""
         if self.delivery.is_state:
             self.is_refused = False
 
@@ -109,7 +109,8 @@ class RuleBacklog:
         self.probe_sequence = 0
         for waiting in self.waiting.values():
             waiting.turn_s = min(waiting.turn_s, now_s)
-            waiting.max_batch, waiting.may_overtake = sys.maxsize, False
+            waiting.max_batch = sys.maxsize
+            waiting.may_overtake = False
             waiting.doubt_refusal()
 
     def allow_overtaking(self, failed: QueuedDelivery, now_s: float) -> None:
@@ -193,7 +194,7 @@ class RuleBacklog:
 
 
 def until_first_end(queued: Sequence[QueuedDelivery]) -> Sequence[QueuedDelivery]:
-    """The waiting states of a group up to the first one that ends it; none if none does."""
+    """The waiting states of a group up to and including the first end; empty if there is no end."""
     for number, waiting in enumerate(queued, 1):
         if not waiting.delivery.is_firing:
             return queued[:number]
@@ -214,7 +215,7 @@ def merged(old: Notification, new: Notification) -> Notification:
 
 
 def _needless(last: QueuedDelivery, new: StoredDelivery, *, is_muted: bool) -> list[StoredDelivery]:
-    """Those of the last waiting delivery of a group and of its new one that need not be sent."""
+    """Which of two deliveries need not be sent: the last one that waits for a group, and its new one."""
     last_occasion = last.delivery.notification.occasion
     if new.notification.occasion is Occasion.REMINDER and last_occasion.is_firing and not last.is_refused:
         return [new]

@@ -1,4 +1,10 @@
-"""The queue of one destination: fair turns, mutes, its rate limit and pause, summaries and retries."""
+"""The queue of one destination: fair turns, mutes, its rate limit and pause, summaries and retries.
+
+`run` waits until the rate limit and the pause (`pause.py`) allow a request. It takes the due deliveries of the rule
+whose turn it is (`backlog.py`), and turns them into the messages of one request; for a pager, a message is the present
+state of a group (`paging.py`). A success settles their deliveries, and a failure schedules retries. Between these
+requests, it repeats the open alerts for a destination that would let them expire (`resending.py`).
+"""
 
 import asyncio
 import contextlib
@@ -49,7 +55,7 @@ class DeliveryQueue:
         self._backlogs: dict[str, RuleBacklog] = defaultdict(RuleBacklog)  # by rule, in the order of their turns
         self._pause = DestinationPause()
         self._outage = ""  # why the last request has failed, if that holds up all messages
-        self._revision: object = None  # of the destination, at the last request
+        self._revision: object = None  # of the destination's table and files, at the last request
         self._bucket = TokenBucket()
         self._is_closed = False
         self._wake = Notifier()
@@ -113,8 +119,8 @@ class DeliveryQueue:
     async def run(self) -> None:
         settings = None
         while not self._is_closed:
-            is_repaired = self._pause.failures > 0 and self._revision != self._courier.revision(self._destination)
-            if is_repaired or settings != self._courier.settings(self._destination):
+            may_be_repaired = self._pause.failures > 0 and self._revision != self._courier.revision(self._destination)
+            if may_be_repaired or settings != self._courier.settings(self._destination):
                 settings = self._courier.settings(self._destination)
                 self._resume()
             self._limits = self._courier.limits(self._destination)
@@ -189,7 +195,7 @@ class DeliveryQueue:
             if waiting.due_s > now_s or (waiting.shares_pause and self._pause.retries_until_s > now_s):
                 continue
             if self._is_paged(waiting.delivery) and self._queued(waiting.delivery.subject)[-1].held_s > now_s:
-                continue  # the message would tell of that last state
+                continue  # the message would include the group's last state, which waits for its commit
             if self._is_withheld(waiting):
                 waiting.failed_s = None
             else:
@@ -231,13 +237,13 @@ class DeliveryQueue:
         delivery, subject = waiting.delivery, waiting.delivery.subject
         if not delivery.is_state:
             return event_of(waiting)
-        queued = self._never_muted(subject) if self._courier.is_muted(delivery) else ()
-        dispatch = present_state(
-            queued or self._queued(subject), is_open=self._ledger.is_open(self._destination, subject)
-        )
+        queued = self._queued(subject)
+        if self._courier.is_muted(delivery):
+            queued = self._never_muted(subject) or queued
+        dispatch = present_state(queued, is_open=self._ledger.is_open(self._destination, subject))
         if not delivery.had_values or dispatch.source.is_firing:
             return dispatch
-        if delivery.alert_key in reopened:
+        if delivery.alert_key in reopened:  # the erased group fires again, and this end would close its new alert
             return dispatch._replace(notification=None)
         return with_erased_values(dispatch) if self._limits.is_keyed_by_values else dispatch
 
@@ -271,7 +277,7 @@ class DeliveryQueue:
         source = dispatch.source
         if self._limits.is_keyed_by_values and source.is_state:
             with contextlib.suppress(DeliveryError):  # without a rule, the request fails for the same reason
-                self._ledger.fix_labels(source, self._courier.rule(source))
+                self._ledger.pin_labels(source, self._courier.rule(source))
         return replace(source, notification=dispatch.notification or source.notification)
 
     async def _request(self, deliveries: Sequence[StoredDelivery]) -> str:
@@ -285,15 +291,17 @@ class DeliveryQueue:
         return warning
 
     def _settle(self, dispatch: Dispatch, warning: str) -> None:
-        is_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
+        """Finish the deliveries of an accepted message, and queue the expiry of an event for a past burst."""
+        is_past_burst = dispatch.notification and dispatch.notification.is_over and dispatch.source.is_firing
         settled = dispatch.settled
-        if is_burst and not settled[-1].delivery.is_firing and self._may_be_announced(dispatch.source):
-            settled = settled[:-1]  # the end is sent too
+        if is_past_burst and not settled[-1].delivery.is_firing and self._may_be_announced(dispatch.source):
+            settled = settled[:-1]  # the end stays queued, to close the group's own alert
         for waiting in settled:
             self._confirm(waiting.delivery, warning)
         if dispatch.source.notification.occasion is Occasion.UNWATCHED:
-            self.resending.hurry()  # after an edit from `host` to `@host`, the new group has had the same labels
-        if is_burst and self._limits.is_pager and not self._limits.resend_s:
+            # After an edit from `host` to `@host`, this end has also closed a new group with the same labels.
+            self.resending.hurry()
+        if is_past_burst and self._limits.is_pager and not self._limits.resend_s:
             expiry = expiry_of(dispatch, self._now_ms())
             expiry.sequence = self._ledger.next_sequence()
             with contextlib.suppress(DeliveryError):  # the rule may be removed before the expiry is sent
@@ -335,7 +343,7 @@ class DeliveryQueue:
                 self._count_as_tried(waiting, str(error))
 
     def _pause_after(self, error: DeliveryError, *, is_new: bool) -> None:
-        """Pause. If the destination is to blame, that counts for all that waits, because few get an attempt."""
+        """Pause the destination. If it is to blame, all waiting deliveries count as tried, as few get an attempt."""
         self._pause.note_failure(error, self._limits, loop_time(), is_new=is_new)
         if error.scope is FailureScope.DESTINATION:
             self._outage = str(error)[:REASON_CHARACTERS]
@@ -353,8 +361,8 @@ class DeliveryQueue:
             else:
                 self._count_as_tried(waiting, self._outage)
 
-    def _schedule_retry(self, waiting: QueuedDelivery, error: DeliveryError, batch: int) -> None:
-        """Set the turn of a delivery whose request had `batch` messages, and whether later ones may overtake it."""
+    def _schedule_retry(self, waiting: QueuedDelivery, error: DeliveryError, batch_size: int) -> None:
+        """Set the turn of a delivery whose request has failed, and whether later ones may overtake it."""
         delivery, now_s = waiting.delivery, loop_time()
         delivery.attempts += 1
         waiting.turn_s = now_s + BACKOFF.pause_s(delivery.attempts)
@@ -369,7 +377,7 @@ class DeliveryQueue:
         # A single internal error is usually over at once, so its retry does not queue behind bad messages.
         waiting.shares_pause = waiting.has_failed or error.scope is not FailureScope.UNKNOWN
         waiting.has_failed = True
-        waiting.max_batch = batch
+        waiting.max_batch = batch_size
         if self._is_paged(delivery):  # its next attempt tells of the later states anyway
             return
         waiting.is_refused = True
@@ -413,7 +421,7 @@ class DeliveryQueue:
         try:
             firing = firing[: self._courier.fitting(firing)]
             for delivery in firing:
-                self._ledger.fix_labels(delivery, self._courier.rule(delivery))
+                self._ledger.pin_labels(delivery, self._courier.rule(delivery))
                 self._ledger.note_resent(delivery)
             await self._request(firing)
         except DeliveryError as error:

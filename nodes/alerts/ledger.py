@@ -72,7 +72,10 @@ class Ledger:
         self._note_told(delivery)
 
     def note_resent(self, delivery: StoredDelivery) -> None:
-        """It may have overridden an end from the other side of a split. That is not worth a commit each minute."""
+        """Renew the receipt of a re-sent firing, which may have overridden an end from the other side of a split.
+
+        The receipt is not stored, because that would take a commit each minute.
+        """
         delivery.receipt = Receipt(self.next_sequence(), self._sender, self._seen)
 
     def give_up(self, delivery: StoredDelivery, now_ms: int) -> None:
@@ -82,7 +85,7 @@ class Ledger:
         self.record(delivery)
         self._note_told(delivery)
 
-    def fix_labels(self, delivery: StoredDelivery, rule: Rule) -> None:
+    def pin_labels(self, delivery: StoredDelivery, rule: Rule) -> None:
         """Before a state is sent, give it the labels of the open alert of its group, or else those of the rule."""
         told = self.told[delivery.destination].get(delivery.subject)
         opened = told.label_sets if told and told.is_firing else ()
@@ -122,7 +125,7 @@ class Ledger:
         return any(delivery.is_firing for delivery in self._last_heard(destination, subject))
 
     def reopened(self, destination: str, deliveries: Sequence[StoredDelivery]) -> set[str]:
-        """The keys of the alerts that a destination was told to open after the erased ones among some deliveries.
+        """The keys of the alerts that were opened at a destination after the oldest erased one of `deliveries`.
 
         An erased group that has new messages is another subject, but its alert has the same key.
         """
@@ -157,7 +160,9 @@ class Ledger:
         for subject, latest in list(self.latest.items()):
             states = [latest, *(heard for destination in self.told for heard in self._last_heard(destination, subject))]
             is_open = any(state.is_firing and state.origin not in removed for state in states)
-            if is_open or subject in (pending if subject.alert_key else listed):
+            # The key of an erased group is dropped as soon as its end is sent, even if a history lists it.
+            is_needed = subject in (pending if subject.alert_key else listed)
+            if is_open or is_needed:
                 kept |= {state.key: self.find(state) or state for state in states}
             else:
                 self._drop(subject)

@@ -1,7 +1,7 @@
 """What a pager is told of a group whose notifications have waited. Pure.
 
-A pager keeps one alert for each group, so it needs the present state, and not the way there. One message therefore
-settles several deliveries. They stay unchanged in the ledger until the pager has accepted it.
+A pager keeps one alert for each group, so it needs the present state, and not the changes before it. One message
+therefore settles several deliveries. They stay unchanged in the ledger until the pager has accepted it.
 
     the alert is   the last delivery is   the message is          it settles
     any            a firing               that firing             all
@@ -109,6 +109,7 @@ def expiry_of(event: Dispatch, now_ms: int) -> StoredDelivery:
 
 
 def _fires_now(last: StoredDelivery) -> bool:
+    """True if the last delivery of a group is a firing that has neither ended nor been erased."""
     return last.is_firing and not (last.notification.is_over or last.had_values)
 
 

@@ -3,11 +3,11 @@
 One refusal says something about its message, and a run of them about the destination. So every failure holds up the
 retries of refused messages, but what it does to all other requests depends on its scope:
 
-    scope         other requests wait             the pause doubles
-    destination   always                          always
-    unknown       always                          with each further message that fails
-    message       after RUN failures in a row     from then on, likewise
-    recipient     never, because the others have got the message
+    scope         other requests wait          their pause doubles
+    destination   always                       with each failure
+    unknown       always                       with each further message that fails
+    message       after a run of failures      with each further message that fails
+    recipient     never, because the other recipients have got the message
 """
 
 from common.backoff import Backoff
@@ -15,7 +15,7 @@ from common.errors import DeliveryError, FailureScope
 from nodes.alerts.destinations import DeliveryLimits
 
 BACKOFF = Backoff(1.0, 30.0)  # of a destination, unless its service asks for more, and of one refused delivery
-RUN = 6  # a trickle of bad messages rarely has so many in a row, and the first pauses are short
+RUN_FAILURES = 6  # so many in a row are a run; occasional bad messages rarely reach that
 PROBE_STRIKES = 3  # one or two bad messages make a pause too short to change what is sent after it
 
 
@@ -26,7 +26,7 @@ class DestinationPause:
         failures: the requests that have failed in a row.
         until_s: no request begins before this time of the monotonic clock.
         retries_until_s: no refused message is retried before this time.
-        needs_probe: refusals have caused it, so the next request must tell bad messages from a broken destination.
+        needs_probe: refusals have caused the pause, so the next request must show whether the destination is broken.
     """
 
     def __init__(self) -> None:
@@ -40,7 +40,10 @@ class DestinationPause:
         self._strikes = 0  # the failures that count against the destination
 
     def note_failure(self, error: DeliveryError, limits: DeliveryLimits, now_s: float, *, is_new: bool) -> None:
-        """Pause after a failed request. `is_new` says that it had a single message, which had not failed before."""
+        """Pause after a failed request.
+
+        `is_new` says that the request had a single message, which had not failed before.
+        """
         self.failures += 1
         self.retries_until_s = now_s + BACKOFF.pause_s(self.failures)
         self.needs_probe = False
@@ -50,7 +53,7 @@ class DestinationPause:
             return
         if is_outage or is_new:
             self._strikes += 1
-        if error.scope is FailureScope.MESSAGE and self.failures < RUN and not error.retry_after_s:
+        if error.scope is FailureScope.MESSAGE and self.failures < RUN_FAILURES and not error.retry_after_s:
             self._strikes = 0  # so the pause after a run begins with its shortest step
             return
         backoff = BACKOFF

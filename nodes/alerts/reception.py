@@ -9,15 +9,15 @@ from common.errors import PeerError, UnavailableError
 from common.protocol.messages import Ping, State, Status
 from common.rpc.client import expected
 
-PAUSE_S = 3.0  # after so long without a round, the logging nodes may all have been away
-ASK_S = 1.0  # timeout of one node
+UNWATCHED_S = 3.0  # after so long without a round, the logging nodes may all have been away
+PING_S = 1.0  # timeout of one node
 
 
 class Reception:
     """Asks the logging nodes for their uptime, but only when the evaluator has not been watching them.
 
     Attributes:
-        since_s: by the event loop's time, when the logging node that has served longest began to.
+        since_s: the earliest start among the logging nodes that serve now, by the event loop's time.
     """
 
     def __init__(self, discovery: Discovery) -> None:
@@ -28,19 +28,19 @@ class Reception:
     async def update(self) -> None:
         """Call it in each round that has read the log; raises UnavailableError."""
         began_s = loop_time()
-        if began_s - self._updated_s > PAUSE_S:
+        if began_s - self._updated_s > UNWATCHED_S:
             addresses = await self._discovery.addresses(LOGGING)
-            starts = [
-                start_s for start_s in await asyncio.gather(*map(self._start_s, addresses)) if start_s is not None
-            ]
+            answers = await asyncio.gather(*map(self._start_s, addresses))
+            starts = [start_s for start_s in answers if start_s is not None]
             if not starts:
                 raise UnavailableError(LOGGING, "no logging node answers a ping")
             self.since_s = min(starts)
         self._updated_s = began_s
 
     async def _start_s(self, address: str) -> float | None:
+        """When a logging node began to serve; None if it does not serve."""
         try:
-            status = expected(address, await self._discovery.transport.call(address, Ping(), timeout_s=ASK_S), Status)
+            status = expected(address, await self._discovery.transport.call(address, Ping(), timeout_s=PING_S), Status)
         except PeerError:
             return None
         if status.state is not State.READY:

@@ -20,7 +20,7 @@ from common.query.stages.math import Math
 from common.query.stages.stats import Stats
 
 MOST_FORMS = 20_000  # limit on the forms that are remembered
-KEPT_SHARE = 0.9  # of them stay when the limit is reached, the most recent ones
+KEPT_SHARE = 0.9  # the share of MOST_FORMS that stays when the limit is reached; the oldest forms are dropped
 COMPARED_FORMS = 1_000  # limit on the known forms of one punctuation that are merged at once, which bounds the time
 TEMPLATE_FORMS = 50  # forms that are enough to stand for a template, so that endless names fill no memory
 THINNING_FORMS = 250  # further forms of one punctuation after which those beyond TEMPLATE_FORMS are dropped
@@ -38,7 +38,7 @@ class GroupForm(NamedTuple):
 
     @property
     def scope(self) -> _Scope:
-        """Its group, and the class of its cause, such as "nosuchkey". That is no word that varies within a kind."""
+        """Its group, and the class of its cause, such as "nosuchkey". Forms of different scopes are never merged."""
         _, cause = masking.split_cause(self.form)
         name = cause.partition(":")[0].strip()
         return self.group, "" if " " in name else name
@@ -152,6 +152,7 @@ class KnownKinds:
             yield MessageKind(template, unseen)
 
     def _thin(self, keys: Iterable[GroupForm]) -> None:
+        """Keep only the latest TEMPLATE_FORMS of each template, and the forms that name a trouble of their own."""
         for template, members in _merged(keys):
             plain = [key for key in members if not templates.adds_trouble(key.form, template)]
             plain.sort(key=self.last_ms.__getitem__, reverse=True)

@@ -39,11 +39,15 @@ class BoundedTables:
     ) -> None:
         self.paced = client.scheduler.paced
         self.caveats = Caveats()
-        self._client, self._rule, self._timing, self._must_end = client, rule, timing, must_end
-        self._deadline_s, self._rows_left = time.monotonic() + limit_s, most_rows
+        self._client = client
+        self._rule = rule
+        self._timing = timing
+        self._must_end = must_end
+        self._deadline_s = time.monotonic() + limit_s
+        self._rows_left = most_rows
 
     def rows(self, plan: Plan, from_ms: int, to_ms: int) -> list[list[Any]]:
-        """The rows for a range without its end; raises ExhaustedError."""
+        """The rows for a range, its end excluded; raises ExhaustedError."""
         if self._is_over():
             raise ExhaustedError
         request = Tabulate(

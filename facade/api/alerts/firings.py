@@ -86,6 +86,7 @@ def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Itera
     for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), for_ms):
         if not has_lasted((from_ms, to_ms), step_ms, for_ms):
             continue
+        # The episode fires in the first step with which it has lasted, and shows the values of that step's burst.
         burst = next(burst for burst in unread if has_lasted((from_ms, burst.to_ms), step_ms, for_ms))
         steps = range(burst.from_ms, burst.to_ms, step_ms)
         begin_ms = next(step for step in steps if has_lasted((from_ms, step + step_ms), step_ms, for_ms))

@@ -162,7 +162,7 @@ def retire(services: Services, request: falcon.Request, response: falcon.Respons
     """Stop watching one group until it has a new match."""
     body = json_body.decode(request, RetireRequest, '{"group": {"host": "web-1"}}')
     entry, rule, stored = _find(services, request, name)
-    if rule.kind in (RuleKind.ANY, RuleKind.NEW):
+    if not rule.kind.has_state:
         raise RequestError(
             "a rule for any match or new kinds watches no groups between matches; mute the group, or change the query"
         )

@@ -72,7 +72,7 @@ class Stopped(NamedTuple):
 
 
 class _LastMatches(NamedTuple):
-    """The time of the last match of each group. The search has come back to `from_ms`."""
+    """The time of the last match of each group. The log was searched back to `from_ms`."""
 
     last_ms: dict[Group, int]
     from_ms: int
@@ -85,7 +85,11 @@ class Senders:
     def __init__(
         self, client: Client, rule: Rule, watch: WatchFacts, timing: Timing, must_end: Callable[[], bool]
     ) -> None:
-        self._client, self._rule, self._watch, self._timing, self._must_end = client, rule, watch, timing, must_end
+        self._client = client
+        self._rule = rule
+        self._watch = watch
+        self._timing = timing
+        self._must_end = must_end
         self._now_ms = ids.now_ms()
         self._allowed_ms = rule.absent_ms + rule.delay_ms
         self._due_ms = self._now_ms - self._allowed_ms  # a group without a match since then is overdue
@@ -128,6 +132,7 @@ class Senders:
         return AlertSenderList(len(last_ms), groups)
 
     def _stopped_groups(self) -> Stopped:
+        """The groups that had a match before the time that the rule watches, and none since."""
         watch = self._watch
         until_ms = min(watched_since_ms(self._rule, watch.start_ms), self._due_ms)
         before = self._search(watch.start_ms - self._allowed_ms - OVERDUE_LOOKBACK_MS, until_ms, None)
@@ -158,7 +163,7 @@ class Senders:
         )
 
     def _overdue_warning(self) -> str:
-        """For a rule without `by`, until it has had the time to fire."""
+        """The warning of a rule without `by` whose job has stopped, until the rule has had the time to fire."""
         start_ms = self._watch.start_ms
         if self._watch.firing or start_ms < self._due_ms - WATCH_GRACE_MS:
             return ""
@@ -173,7 +178,7 @@ class Senders:
         return ""
 
     def _search(self, from_ms: int, to_ms: int, wanted: Set[Group] | None) -> _LastMatches:
-        """Go back through a range without its end. It stops early once it has found all `wanted` groups."""
+        """Search a range backwards, its end excluded. It stops early once it has found all `wanted` groups."""
         tables = BoundedTables(
             self._client, self._rule, self._timing, self._must_end, limit_s=SEARCH_S, most_rows=MOST_ROWS
         )

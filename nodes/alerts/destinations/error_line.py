@@ -38,7 +38,7 @@ def error_line(message: Message) -> str:
     cause = cause_of(message.msg, fields) or _error_field(fields)
     if cause and (record or not line or line.startswith("Traceback")):
         return cause
-    if cause in first:
+    if cause in first:  # also if there is no cause
         return line
     if len(line) > LEAD_CHARACTERS:
         line = line[:LEAD_CHARACTERS].rstrip() + "…"

@@ -6,7 +6,7 @@ from common.query import masking
 
 
 def flood_of(rule: Rule | None) -> int:
-    """The most new kinds that go one by one. Those that a cooldown has held back must come together."""
+    """How many new kinds may be sent one by one; more are a summary. A cooldown allows only one notification."""
     return 1 if rule and rule.cooldown_ms else FLOOD_KINDS
 
 

@@ -16,7 +16,7 @@ from nodes.alerts.destinations.rendering import LINE_BYTES, NAME_BYTES, Layout, 
 ALERTS_PATH = "/api/v2/alerts"
 LIFETIME_MS = 900_000  # of an alert that is not sent again; outlasts a takeover, group_wait and group_interval
 SKEW_MS = 30_000  # an end is dated back by this, because Alertmanager ignores one that is in its future
-LATE_MS = 5_000  # a firing that has waited for longer does not wait for group_wait too
+PROMPT_MS = 5_000  # a firing that has waited for longer does not wait for group_wait too
 GROUP_WAIT_MS = 60_000  # such a firing is dated back by at least this; Alertmanager's default is 30 s
 PAGERDUTY = Layout(90_000)  # an event may have 512 KB
 
@@ -25,18 +25,22 @@ def alertmanager(envelope: Envelope) -> Post:
     """A batch of alerts.
 
     A firing that has waited may be about to end, and Alertmanager drops an alert that ends within `group_wait`. So it
-    is dated back, which pages at once. In a batch such copies follow all alerts, so that the page names every group.
+    is dated back, which pages at once. A batch first has every alert with the present time, and then the backdated
+    copies, so that the page names every group.
     """
     contents = envelope.contents
     is_summary = bool(contents[0].notification.new_kinds)  # a flood of new kinds is one alert
     batches = [contents] if is_summary else [[content] for content in contents]
     alerts = [alert for batch in batches for alert in _alerts(batch, envelope)]
-    late = [
+    backdated = [
         alert | {"startsAt": ids.text_of_ms(envelope.now_ms - max(content.waited_ms, GROUP_WAIT_MS))}
         for content in filter(_is_late_firing, contents)
         for alert in _alerts([content], envelope)
     ]
-    alerts = late if late and len(contents) == 1 else alerts + late
+    if backdated and len(contents) == 1:
+        alerts = backdated
+    else:
+        alerts += backdated
     parts = urlsplit(envelope.url)
     path = parts.path.rstrip("/").removesuffix(ALERTS_PATH) + ALERTS_PATH
     return Post(parts._replace(path=path).geturl(), msgspec.json.encode(alerts))
@@ -79,7 +83,7 @@ def pagerduty_fitting(contents: Contents) -> int:
 
 
 def _is_late_firing(content: NotificationContent) -> bool:
-    return content.waited_ms > LATE_MS and not (content.is_event or content.is_past_burst or content.has_ended)
+    return content.waited_ms > PROMPT_MS and not (content.is_event or content.is_past_burst or content.has_ended)
 
 
 def _alerts(contents: Contents, envelope: Envelope) -> Iterator[dict[str, object]]:

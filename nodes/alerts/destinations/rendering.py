@@ -89,7 +89,8 @@ class Layout(NamedTuple):
         if len(contents) == 1 or not named:
             texts = ((name, new_kinds.text_of(whole.notification, name)) for name in (CAUSE, PATTERN))
             lines = [f"{name.capitalize()}: {plain(text, FACT_BYTES, self.escapes)}" for name, text in texts if text]
-            lines[:0] = self._samples(whole, room - sum(len(f"{line}\n".encode()) for line in lines))
+            room -= sum(len(f"{line}\n".encode()) for line in lines)
+            lines = [*self._samples(whole, room), *lines]
         else:
             lines = [self._kind_entry(content) for content in named]
             lines = lines[: count_within(room - NAME_BYTES, (len(f"{line}\n".encode()) for line in lines))]
@@ -227,9 +228,9 @@ def _header(text: str) -> str:
 def _error(content: NotificationContent) -> str:
     """What the first message says; "" if that need not be an error."""
     notification = content.notification
-    if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED) or not (
-        notification.occasion.is_firing and content.lines
-    ):
+    if notification.kind in (RuleKind.ABSENT, RuleKind.COMPUTED):
+        return ""
+    if not (notification.occasion.is_firing and content.lines):
         return ""
     return plain(error_line(content.lines[0]), ERROR_BYTES)
 

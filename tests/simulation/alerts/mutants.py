@@ -77,8 +77,8 @@ def _without_a_past(_learn, *_arguments):
     pass
 
 
-@mutant("an edit changes the labels of an open alert", Ledger, "fix_labels")
-def _with_new_labels(_fix_labels, _ledger, delivery, rule):
+@mutant("an edit changes the labels of an open alert", Ledger, "pin_labels")
+def _with_new_labels(_pin_labels, _ledger, delivery, rule):
     delivery.label_sets = (LabelSet(rule.severity, rule.labels),)
 
 
