@@ -300,8 +300,10 @@ class Absence(Condition):
         if row.last_ms > group.dated_ms and not is_ahead:
             group.dated_ms = row.last_ms
             arrived_ms = row.last_ms + group.lag_ms
-            if self.entry.made_ms <= checked_ms:  # a sender with a wrong clock gets time to show that it is alive
-                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, self.entry.made_ms) - self.rule.absent_ms)
+            is_newly_covered = self.state.is_edited and not group.since_ms
+            covered_ms = checked_ms if is_newly_covered else self.entry.made_ms
+            if covered_ms <= checked_ms:  # a sender with a wrong clock gets time to show that it is alive
+                arrived_ms = max(arrived_ms, first_absence_ms(self.rule, covered_ms) - self.rule.absent_ms)
             group.since_ms = max(group.since_ms, min(arrived_ms, checked_ms))
         group.add_sources(row.ids)
 

@@ -468,6 +468,17 @@ async def test_a_sender_whose_clock_is_set_back_stays_alive():
 
 
 @in_virtual_time
+async def test_a_late_sender_that_an_edit_adds_gets_time_to_show_that_it_is_alive():
+    async with AlertWorld() as world:
+        world.define("r", "GET -host=late", absent="8s", by="host")
+        await serve(world, 10, 200, {"web": 0, "late": 60_000})
+        world.define("r", "GET", absent="8s", by="host")
+        await serve(world, 10, 200, {"web": 0, "late": 60_000})
+
+        assert not world.told("r")
+
+
+@in_virtual_time
 async def test_an_absence_follows_the_present_duration_of_its_rule():
     async with AlertWorld() as world:
         for absent, seconds in [("4s", 8), ("20s", 6)]:
