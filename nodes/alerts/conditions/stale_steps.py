@@ -10,6 +10,7 @@ from nodes.alerts.conditions.spans import Span
 from nodes.alerts.conditions.state import GROUPS
 
 FILLING_MS = 30_000  # a late window is taken to be full when it has had no newer match for this long
+CAUSE_RANGES = 16  # limit on the ranges of stale steps that are kept apart for one group
 
 
 class StaleSteps:
@@ -23,7 +24,7 @@ class StaleSteps:
         self._added: list[Span] = []  # kept apart, because a query under way may lack their matches
         self._cursor_ms = 0  # the pass over the late steps goes on here
         self._fronts: dict[int, tuple[int, int]] = {}  # by step: the own time of its newest match, and its arrival
-        self._causes: dict[Group, Span] = {}  # the range of steps that each group has made stale; () stands for all
+        self._causes: dict[Group, list[Span]] = {}  # the steps that each group has made stale; () stands for all
         for steps in self._steps:
             self.note_cause((), steps)
 
@@ -38,18 +39,18 @@ class StaleSteps:
         """The matches of a group in these steps have changed."""
         if group not in self._causes and len(self._causes) >= GROUPS:
             group = ()
-        from_ms, to_ms = self._causes.get(group, steps)
-        self._causes[group] = min(from_ms, steps[0]), max(to_ms, steps[1])
+        ranges = spans.joined([*self._causes.get(group, ()), steps])
+        self._causes[group] = ranges if len(ranges) <= CAUSE_RANGES else [(ranges[0][0], ranges[-1][1])]
 
     def concerns(self, group: Group, steps: Span) -> bool:
         """False if these steps are stale only because of other groups."""
-        return spans.overlaps((self._causes[key] for key in (group, ()) if key in self._causes), steps)
+        return any(spans.overlaps(self._causes.get(key, ()), steps) for key in (group, ()))
 
     def forget_causes(self, before_ms: int) -> None:
         """Drop the causes before a time, as far as their steps are no longer stale."""
         before_ms = min([before_ms, *(from_ms for from_ms, _ in self.all)])
-        causes = self._causes.items()
-        self._causes = {group: (max(span[0], before_ms), span[1]) for group, span in causes if span[1] > before_ms}
+        causes = ((group, spans.without(ranges, (0, before_ms))) for group, ranges in self._causes.items())
+        self._causes = {group: ranges for group, ranges in causes if ranges}
 
     def begin_query(self) -> list[Span]:
         """Returns `all`. A step that is added after this call stays stale in spite of `remove`."""
