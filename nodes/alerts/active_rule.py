@@ -192,7 +192,7 @@ class ActiveRule:
             self.stop_query()
             changed_ms = min(max(ids.time_ms(entry.revision or entry.version), self.condition.state.checked_ms), now_ms)
             self.condition = condition_of(entry, rule, self.condition.whole_state(), changed_ms)
-        self.condition.entry, self.condition.rule = entry, rule
+        self.condition.amend(entry, rule)
 
     def fail(self) -> float:
         """Count a failed attempt, and return the time of the next one."""

@@ -56,6 +56,7 @@ def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: 
 
 
 def _carried_over(group: GroupState, *, same_topics: bool) -> GroupState:
+    """What an edited rule keeps of a group until the log has told whether it still covers it."""
     return GroupState(
         group.group,
         is_firing=group.is_firing,

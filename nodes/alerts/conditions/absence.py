@@ -11,9 +11,9 @@ Each group has the time at which its silence began, `since_ms`, and goes through
 | firing | a sign of life | watched, which resolves it |
 | firing | the rule gets a time that has not passed yet | watched, which resolves it |
 
-`signs_of_life.py` tells these from the matches of an import. A sign of life counts when it arrives. That is between two
-calls of `advance`, which are far apart if nobody has evaluated the rule. Within these bounds it is the match's own time
-plus the lag of its sender, so a backlog shows its gaps.
+`signs_of_life.py` tells signs of life from the matches of an import. One counts when it arrives. That is between two
+calls of `advance`, which are far apart if nobody has evaluated the rule. Within these bounds, the arrival is taken to
+be the match's own time plus the lag of its sender, so a backlog shows its gaps.
 
 A table query tells when each group last had a match. A successor asks again, so a state needs only the groups that the
 last minutes of the log do not account for: those that have been silent for longer, and those with a wrong clock.
@@ -40,7 +40,7 @@ from nodes.alerts.conditions.tracing import Row
 RECENT_MS = 300_000  # a successor finds the groups of this much of the log with one table
 STORED_GROUPS = 100  # this many groups are always stored, so that small rules need no table after a takeover
 TOLERANCE_MS = 5_000  # a sender's lag may vary by this much, or by a tenth of the rule's time if that is less
-ALIVE_MS = (10_000, 60_000)  # bounds of the interval at which a short rule is stored, to tell when an outage began
+STORE_INTERVAL_MS = (10_000, 60_000)  # bounds for a short rule; its stored time tells when an outage began
 STRANGERS = 10_000  # limit on the groups that have only been sighted
 
 
@@ -66,7 +66,7 @@ class Absence(Condition):
         self._arrivals: dict[Group, _Arrivals] = {}  # since the last `advance`
         self._strangers: dict[Group, GroupState] = {}  # not watched, but they have a sighting; the oldest first
         self._has_advanced = False
-        self._step_ms = 0  # of the clock since the last `advance`; a query before that needs the earlier times
+        self._jump_ms = 0  # of the clock since the last `advance`; a query before that needs the earlier times
         self._grace_ms = 0  # after an outage, no silence counts from before this time, which may be in the future
         self._stored_ms = self.state.checked_ms
         self.state.is_edited |= not (state.checked_ms or state.groups)  # a new rule asks the log too
@@ -90,21 +90,24 @@ class Absence(Condition):
                     self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self._allowed_ms)
 
     def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
-        if self.needs_query:
+        if self.needs_query:  # the log has yet to tell which groups are watched
             return
         self._follow_clock(read_ms, is_last=is_last)
         read_ms = max(read_ms, self.state.checked_ms)
-        reading = ArrivalSpan(self.state.checked_ms, read_ms, self._allowed_ms, self._tolerance_ms)
+        arrival_span = ArrivalSpan(self.state.checked_ms, read_ms, self._allowed_ms, self._tolerance_ms)
         if serving_ms > self.state.checked_ms:
             self._skip_outage(min(serving_ms, read_ms))
         arrived, self._arrivals = self._arrivals, {}
         for values, arrivals in arrived.items():
-            self._arrive(values, arrivals, reading)
+            self._arrive(values, arrivals, arrival_span)
         if self.state.is_waiting and len(self.groups) > 1:  # the groups take over from ()
-            self.state.is_waiting = self._group(()).is_firing = False
-        self.state.checked_ms, self._has_advanced = read_ms, True
+            self.state.is_waiting = False
+            self._group(()).is_firing = False
+        self.state.checked_ms = read_ms
+        self._has_advanced = True
 
-        due_ms, is_counting = read_ms - self._allowed_ms, False
+        due_ms = read_ms - self._allowed_ms
+        is_counting = False  # some group may yet fire, so a successor must know when an outage began
         for group in filter(self.remembers, self.groups.values()):
             if group.is_firing:
                 group.is_firing = group.since_ms <= due_ms  # the rule's time may have been made longer
@@ -112,10 +115,11 @@ class Absence(Condition):
                 self._fire(group, read_ms)
             else:
                 is_counting = True
-        self.must_store |= is_counting and read_ms - self._stored_ms >= self._alive_ms
+        if is_counting and read_ms - self._stored_ms >= self._store_interval_ms:
+            self.must_store = True
 
-    def shift_clock(self, step_ms: int) -> None:
-        self._step_ms += step_ms
+    def shift_clock(self, jump_ms: int) -> None:
+        self._jump_ms += jump_ms
 
     @property
     def needs_query(self) -> bool:
@@ -174,9 +178,9 @@ class Absence(Condition):
         return min(self.rule.absent_ms // 10, TOLERANCE_MS)
 
     @property
-    def _alive_ms(self) -> int:
+    def _store_interval_ms(self) -> int:
         """A crash can put off an absence by this long, because the outage counts from the last stored state."""
-        least_ms, most_ms = ALIVE_MS
+        least_ms, most_ms = STORE_INTERVAL_MS
         return max(min(self.rule.absent_ms, most_ms), least_ms, self.rule.absent_ms // 10)
 
     def _deadline_ms(self, group: GroupState) -> int:
@@ -195,6 +199,7 @@ class Absence(Condition):
         return groups < GROUPS
 
     def _wait_for_groups(self) -> None:
+        """Without any group, let () stand for the whole rule, so that it fires if nothing ever matches."""
         if not self.groups:
             self._group(()).since_ms = self.state.checked_ms
         self.state.is_waiting = [*self.groups] == [()]
@@ -203,18 +208,18 @@ class Absence(Condition):
 
     def _follow_clock(self, read_ms: int, *, is_last: bool) -> None:
         """When the clock was set, no time has passed for the senders, so all times move with it."""
-        step_ms, self._step_ms = self._step_ms, 0
+        jump_ms, self._jump_ms = self._jump_ms, 0
         if not is_last:
-            step_ms = min(step_ms, read_ms - self.state.checked_ms)  # the state may be from a clock that was ahead
-        if not step_ms:
+            jump_ms = min(jump_ms, read_ms - self.state.checked_ms)  # the state may be from a clock that was ahead
+        if not jump_ms:
             return
-        self.state.checked_ms += step_ms
+        self.state.checked_ms += jump_ms
         self.must_store = True
         self._grace_ms = 0
         self._strangers.clear()
         for group in self.groups.values():
-            group.since_ms += step_ms
-            group.lag_ms += step_ms
+            group.since_ms += jump_ms
+            group.lag_ms += jump_ms
             group.sighting = None
 
     def _skip_outage(self, serving_ms: int) -> None:
@@ -229,10 +234,10 @@ class Absence(Condition):
 
     # Matches
 
-    def _arrive(self, values: Group, arrivals: _Arrivals, reading: ArrivalSpan) -> None:
+    def _arrive(self, values: Group, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Take in the new matches of a group."""
         group = self.groups.get(values) or self._strangers.pop(values, None) or GroupState(values)
-        runs = live_runs(group, arrivals.runs, reading)
+        runs = live_runs(group, arrivals.runs, arrival_span)
         if values not in self.groups:
             if not runs:
                 self._keep_stranger(group)
@@ -241,22 +246,24 @@ class Absence(Condition):
                 return
             self.groups[values] = group
         if runs:
-            self._revive(group, _Arrivals(runs, arrivals.messages, arrivals.ids), reading)
+            self._revive(group, _Arrivals(runs, arrivals.messages, arrivals.ids), arrival_span)
 
     def _keep_stranger(self, group: GroupState) -> None:
         self._strangers[group.group] = group
         if len(self._strangers) > STRANGERS:
             del self._strangers[next(iter(self._strangers))]
 
-    def _revive(self, group: GroupState, arrivals: _Arrivals, reading: ArrivalSpan) -> None:
+    def _revive(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
         """Take in signs of life, and find the gaps before and between them."""
-        newest_ms, earlier_lag_ms = arrivals.runs[-1][1], group.lag_ms
-        if not reading.is_on_time(newest_ms + group.lag_ms):
+        newest_ms = arrivals.runs[-1][1]
+        earlier_lag_ms = group.lag_ms
+        if not arrival_span.is_on_time(newest_ms + group.lag_ms):  # the lag of its sender has changed
             self.must_store |= not (group.lag_ms and self._has_advanced)  # or each restart would put off the absence
-            group.lag_ms = 0 if reading.is_on_time(newest_ms) else reading.to_ms - newest_ms
+            group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
         for run in arrivals.runs:
-            lag_ms = earlier_lag_ms if reading.is_on_time(run[1] + earlier_lag_ms) else group.lag_ms
-            first_ms, last_ms = (min(max(own_ms + lag_ms, self.state.checked_ms), reading.to_ms) for own_ms in run)
+            # A run from before that change has arrived with the earlier lag.
+            lag_ms = earlier_lag_ms if arrival_span.is_on_time(run[1] + earlier_lag_ms) else group.lag_ms
+            first_ms, last_ms = (min(max(own_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms) for own_ms in run)
             is_after_gap = bool(group.since_ms) and first_ms > self._deadline_ms(group)
             if is_after_gap and not group.is_firing:
                 self._fire(group, first_ms)
@@ -294,6 +301,7 @@ class Absence(Condition):
                 self._take_row(self._group(()), rows[()])
 
     def _take_row(self, group: GroupState, row: Row) -> None:
+        """Count the silence of a group from its last match in the log, unless it has shown a later sign of life."""
         checked_ms = self.state.checked_ms
         # A clock that was ahead has left matches in the future. They are older than the last one that has arrived.
         is_ahead = bool(group.dated_ms) and row.last_ms + group.lag_ms > checked_ms + ids.AHEAD_MS
@@ -316,7 +324,7 @@ class Absence(Condition):
         for group in groups:
             if group.group in rows:
                 self._take_row(group, rows[group.group])
-            elif not group.group:
+            elif not group.group:  # it stands for the whole rule, which has matches if any group has
                 group.is_firing &= not rows
             elif not group.sources or await tables.has_message(self.rule, group.sources[-1]):
                 self.groups.pop(group.group, None)

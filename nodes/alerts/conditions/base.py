@@ -36,16 +36,22 @@ class Condition(abc.ABC):
     """
 
     def __init__(self, entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> None:
-        self.entry, self.rule = entry, rule
+        self.entry = entry
+        self.rule = rule
         self.groups = {group.group: group for group in state.groups}
         self.state = replace(state, groups=[], checked_ms=state.checked_ms or start_ms)
-        if not (self.groups and has_derived_groups(rule)):
+        if not (self.groups and has_derived_groups(rule)):  # no stored group can have an old spelling
             self.state.release = VERSION
         self.retirements: Mapping[Group, Retirement] = {}
         self.warning = ""
         self.caveats = Caveats()
         self.observed_ms = start_ms
         self.must_store = False
+
+    def amend(self, entry: RuleEntry, rule: Rule) -> None:
+        """Go on with an edited rule that has the same `condition_id`."""
+        self.entry = entry
+        self.rule = rule
 
     @abc.abstractmethod
     def watch(self, position: str) -> Watch:
@@ -64,7 +70,7 @@ class Condition(abc.ABC):
     def recheck(self) -> None:  # noqa: B027
         """Some matches were erased, so a group may have no more reason to fire."""
 
-    def shift_clock(self, step_ms: int) -> None:  # noqa: B027
+    def shift_clock(self, jump_ms: int) -> None:  # noqa: B027
         """The evaluator's clock was set forward or back."""
 
     @property
@@ -123,7 +129,8 @@ class Condition(abc.ABC):
     async def _follow_spellings(self, tables: Tables) -> None:
         if self._has_old_spellings:
             await respell(self.groups, self.rule, tables, self.state.checked_ms)
-            self.state.release, self.must_store = VERSION, True
+            self.state.release = VERSION
+            self.must_store = True
 
     def _group(self, values: Group) -> GroupState:
         if values not in self.groups:

@@ -34,7 +34,7 @@ class BurstEvent(enum.Enum):
     FIRES = enum.auto()  # a window fires, and the burst may go on
     FIRED = enum.auto()  # a window is found to fire when its burst is already over
     TIME_IS_UP = enum.auto()  # the windows after the burst have had time to fill, and none fires
-    COUNTED = enum.auto()
+    COUNTED = enum.auto()  # the matches of the ended burst have been counted
 
 
 TRANSITIONS = {
@@ -66,7 +66,8 @@ def phase_of(group: GroupState) -> BurstPhase:
 def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: BurstEvent) -> None:
     """Note a window in which the group fires. `event` is FIRES or FIRED."""
     is_known = spans.contains(group.bursts, window.steps[0])
-    is_known |= event is BurstEvent.FIRED and _fills_gap(group, rule, window.steps)
+    if event is BurstEvent.FIRED and _fills_gap(group, rule, window.steps):  # the burst around it was reported
+        is_known = True
     group.bursts = spans.joined([*group.bursts, window.steps])
     if len(group.bursts) > REMEMBERED_BURSTS:  # a flapping group keeps the start of its episode, for a long `for`
         group.bursts = episodes.episodes(group.bursts, rule.for_ms)[-REMEMBERED_BURSTS:]
@@ -78,7 +79,7 @@ def add_window(group: GroupState, rule: Rule, window: FiringWindow, event: Burst
 
     steps = window.steps
     is_continued = _continues_burst(group, rule, steps)
-    if rule.for_ms and not is_continued:
+    if rule.for_ms and not is_continued:  # the whole episode of this window is announced, once it has lasted
         steps = next(episode for episode in episodes.episodes(group.bursts, rule.for_ms) if episode[1] >= steps[1])
         if not episodes.has_lasted(steps, rule.step_ms, rule.for_ms):
             return
@@ -149,6 +150,7 @@ def _reports_each_window(rule: Rule) -> bool:
 
 
 def _extend(group: GroupState, steps: Span, window: FiringWindow) -> None:
+    """Add steps to the announced burst, or begin one with them."""
     if phase_of(group) is BurstPhase.QUIET or steps[1] >= group.since_ms:
         group.since_ms = steps[1]
         _show(group, window)

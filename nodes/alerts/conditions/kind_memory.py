@@ -32,9 +32,9 @@ class KindMemory(KnownKinds):
         self.recognise(row.key)
         if self.has_all_digests:
             return
-        if not arrived or row.last_ms < arrived.from_ms:
+        if not arrived or row.last_ms < arrived.from_ms:  # the row has none of those
             self.add(row.key, row.last_ms)
-        elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:
+        elif row.first_ms < arrived.from_ms or row.messages > arrived.messages:  # it has others besides
             self.add(row.key, row.first_ms)
 
     def expire(self, before_ms: int) -> None:

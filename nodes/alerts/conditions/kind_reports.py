@@ -8,12 +8,12 @@ from common.query import masking
 from common.query.reducers import templates
 from common.query.reducers.known_kinds import GroupForm, MessageKind
 
-GATHER_MS = (2_000, 15_000)  # new kinds wait until none has come for the first time, but at most for the second
+GATHER_MS = (2_000, 15_000)  # the time without a further new kind that ends their wait, and the longest wait
 FLOOD_GATHER_MS = (10_000, 120_000)  # the same, if there were more than FLOOD_KINDS within FLOOD_MS
 FLOOD_MS = 300_000
 REPORTED_MS = 3_600_000  # for so long, a reported form keeps further variants of it from being reported
 REPORTED_VARIANTS = 2  # of one text; a third one shows that a word varies, although Patterns waits for a fourth
-STEM_WORDS = 2  # that variants with different punctuation must have in common
+STEM_WORDS = 2  # variants with different punctuation must have so many words in common
 
 
 class RecentReports:
@@ -30,13 +30,17 @@ class RecentReports:
         self._reports = [(at_ms, forms) for at_ms, forms in self._reports if now_ms - at_ms < self._kept_ms]
 
     def due_ms(self, came_ms: Sequence[int], active_ms: int, now_ms: int) -> int:
-        """When to report the kinds that came at some times. Until `active_ms`, something else has delayed them."""
+        """When to report the kinds that came at the times `came_ms`. A backfill at `active_ms` delays them too."""
         lately = sum(now_ms - at_ms < FLOOD_MS for at_ms, _ in self._reports)
         quiet_ms, longest_ms = FLOOD_GATHER_MS if len(came_ms) + lately > FLOOD_KINDS else GATHER_MS
         return min(max(*came_ms, active_ms) + quiet_ms, min(came_ms) + longest_ms)
 
     def worth_reporting(self, kinds: Sequence[MessageKind]) -> list[MessageKind]:
-        """The kinds in their order, with the variants of one text as one kind, unless it was just reported twice."""
+        """The kinds to report, in their order.
+
+        Single forms that are variants of one text become one kind, which is left out if that text was just reported
+        twice. A variant that names a trouble of its own stays a kind.
+        """
         singles = {kind.forms[0] for kind in kinds if len(kind.forms) == 1}
         reported = {key for _, forms in self._reports for key in forms} - singles
         places = {kind.forms[0]: place for place, kind in enumerate(kinds)}

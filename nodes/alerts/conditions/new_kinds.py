@@ -46,7 +46,7 @@ CANDIDATES = 2_000  # limit on the forms that wait; further kinds are only count
 IMPORT_MS = 60_000  # late records that arrive within this time of a backfill of their group are part of it ...
 LIVE_MS = 600_000  # ... unless they are at most this old
 RELEARN_MS = 30_000  # a successor that has all digests reports after this time, even if it is still reading the log
-ROWS_AT_ONCE = 250  # of the past are taken in before other work may run
+ROWS_AT_ONCE = 250  # so many rows of the past are taken in before other work may run
 TOO_MANY_KINDS = f"it remembers only {MOST_FORMS:,} forms of messages, so it may repeat a kind; narrow its query or by"
 
 
@@ -62,11 +62,12 @@ class NewKinds(Condition):
         self._known = KindMemory(rule.new_ms, stored.last_ms, has_all_digests=has_all_digests)
         self._past = PastForms(self._oldest_ms, self.state.checked_ms)
         self._reports = RecentReports(rule.new_ms)
+        # The kinds that the next summary only counts
         self._counted = StoredKinds(unnamed=stored.unnamed, unnamed_kinds=stored.unnamed_kinds)
         self._backfilled_ms: dict[Group, int] = {}  # when a backfill of each group last arrived
         self._now_ms = self._started_ms = 0  # until the first Match
         self._due_ms: float = 0  # when the candidates must be judged next
-        self._is_last = False
+        self._is_last = False  # the rule was changed, so the candidates are reported at once
 
     def watch(self, position: str) -> Watch:
         rule = self.rule
@@ -81,7 +82,7 @@ class NewKinds(Condition):
             # A time in the future would hide the kind for longer than the duration.
             first_ms, last_ms = min(tally.first_ms, self._now_ms), min(tally.last_ms, self._now_ms)
             self._known.recognise(key)
-            if first_ms < self.state.checked_ms - LATE_MS:
+            if first_ms < self.state.checked_ms - LATE_MS:  # a backfill
                 self._backfilled_ms[key.group] = self._now_ms
                 self._known.add(key, last_ms)
             elif self._known.has(key, first_ms):
@@ -98,9 +99,9 @@ class NewKinds(Condition):
         self.state.checked_ms = read_ms
         self._is_last = is_last
 
-    def shift_clock(self, step_ms: int) -> None:
+    def shift_clock(self, jump_ms: int) -> None:
         for candidate in self._candidates().values():
-            candidate.since_ms += step_ms
+            candidate.since_ms += jump_ms
         self._now_ms = self._started_ms = self._due_ms = 0
         self._reports = RecentReports(self.rule.new_ms)
 
@@ -157,6 +158,7 @@ class NewKinds(Condition):
 
     @property
     def _may_report(self) -> bool:
+        """True if it knows enough of the past to tell that a kind is new."""
         return self._past.is_read or (self._known.has_all_digests and self._now_ms - self._started_ms >= RELEARN_MS)
 
     def _set_time(self, time_ms: int) -> None:
@@ -198,7 +200,8 @@ class NewKinds(Condition):
         }
         self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
         self._reports.expire(now_ms)
-        kinds, room = [], CANDIDATES
+        kinds = []
+        room = CANDIDATES
         for kind in self._known.new_kinds(first_ms):
             if room <= 0:
                 self._count_unnamed(kind)

@@ -27,7 +27,7 @@ class MatchRange(NamedTuple):
 
 
 class Sighting(NamedTuple):
-    """Matches whose own time is far in the past, so that they may come from an import; see `signs_of_life.py`.
+    """Matches whose own time is far in the past, so that they may come from an import; see `pace.py`.
 
     Attributes:
         dated_ms: the own time of the newest one.
@@ -57,10 +57,12 @@ class GroupState(Struct, array_like=True):
         latest, values: the matches and the computed columns of its last window that fired.
         ending: the matches that its resolution reports.
         dated_ms, lag_ms: the own time of its last match, and by how much its matches arrive after their own times.
+            With windows, they are the StoredFront for which its burst waits.
         bursts: the steps whose windows have fired.
         unfinished: the announced steps that no `ending` has counted.
         held_until_ms: only release 0.4.0 uses it.
         text_sources: the messages that `values` quote.
+        sighting: for an absence, its old matches that are no sign of life yet.
         told_as: the values under which it began to fire, if an upgrade has changed them since.
         period_ms: the usual time between its signs of life; 0 if that is unknown.
     """
@@ -107,7 +109,9 @@ class GroupState(Struct, array_like=True):
         self.gather(matches)
 
     def clear_news(self) -> None:
-        self.has_news, self.count, self.ids = False, 0, ()
+        self.has_news = False
+        self.count = 0
+        self.ids = ()
 
     def add_sources(self, ids: tuple[str, ...]) -> None:
         if self.group:
@@ -115,7 +119,7 @@ class GroupState(Struct, array_like=True):
 
 
 class StoredFront(NamedTuple):
-    """The own time of a shipper's newest match, and how late its matches arrive; see `lateness.py`."""
+    """The own time of a shipper's newest match, and how late its matches arrive; see `fronts.py`."""
 
     newest_ms: int
     late_ms: int

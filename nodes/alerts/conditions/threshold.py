@@ -71,7 +71,7 @@ class Threshold(Windows):
 
     async def _rows(self, tables: Tables, window: Span) -> dict[Group, Row]:
         rows = await tables.counts(self.rule, window, self._above // 2)
-        if window[0] == self._windows_of(self._open_steps)[0]:
+        if window[0] == self._timing.windows_of(self._open_steps)[0]:
             self._counts = {group: row.messages for group, row in rows.items()}
         over = {
             group: self._with_lines(group, row, window) for group, row in rows.items() if row.messages > self._above

@@ -43,7 +43,7 @@ def _impatient(wait_ms, *arguments):
 
 @mutant("a window ignores the delay of its rule", Windows, "advance")
 def _without_delay(advance, windows, *arguments, **named):
-    windows.rule = replace(windows.rule, delay_ms=0)
+    windows.amend(windows.entry, replace(windows.rule, delay_ms=0))
     advance(windows, *arguments, **named)
 
 

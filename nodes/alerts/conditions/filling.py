@@ -1,0 +1,54 @@
+"""Tells which late windows are still receiving their matches. Pure.
+
+A computed value such as a rate may be wrong while only a part of its window has arrived. After a late match, its
+sender is taken to go on at the pace of the clock. So the windows that contain the match are *filling* until the sender
+can have reached their end, or until it has sent no newer match for FILLING_MS.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from nodes.alerts.conditions import spans
+from nodes.alerts.conditions.spans import Span
+
+FILLING_MS = 30_000  # a late window is taken to be full when it has had no newer match for this long
+
+
+class _NewestMatch(NamedTuple):
+    own_ms: int
+    arrived_ms: int
+
+
+class FillingWindows:
+    """The newest match of each step that has got one within FILLING_MS."""
+
+    def __init__(self, step_ms: int, reach_ms: int) -> None:
+        self._step_ms = step_ms
+        self._reach_ms = reach_ms
+        self._newest: dict[int, _NewestMatch] = {}  # by step
+
+    def add(self, own_times: Iterable[int], now_ms: int) -> None:
+        """Take in the own times of matches that have just arrived, and forget the steps that are full."""
+        for own_ms in own_times:
+            step_ms = own_ms - own_ms % self._step_ms
+            if own_ms > self._newest.get(step_ms, _NewestMatch(0, 0)).own_ms:
+                self._newest[step_ms] = _NewestMatch(own_ms, now_ms)
+        self._newest = {
+            step_ms: newest for step_ms, newest in self._newest.items() if 0 <= now_ms - newest.arrived_ms < FILLING_MS
+        }
+
+    @property
+    def own_times(self) -> list[int]:
+        """What a successor passes to `add`."""
+        return [newest.own_ms for newest in self._newest.values()]
+
+    def steps(self, now_ms: int) -> list[Span]:
+        """The steps whose windows are filling."""
+        filling = []
+        for step_ms, newest in self._newest.items():
+            reached_ms = newest.own_ms + (now_ms - newest.arrived_ms)
+            from_ms = reached_ms - reached_ms % self._step_ms
+            to_ms = step_ms + self._reach_ms  # later windows do not contain the match
+            if from_ms < to_ms:
+                filling.append((from_ms, to_ms))
+        return spans.joined(filling)

@@ -1,0 +1,176 @@
+"""Estimates from the matches of one group how far its shippers have come, and how late they are. Pure.
+
+A match is as late as its own time is before its arrival. A *front* is the progress of one shipper. A group has a main
+front, of its newest matches. Matches that arrive behind that are *stragglers*, and may be from a slower shipper.
+
+Records do not name their shipper, so these rules guess what the matches mean:
+
+| what is seen | what it is taken for | consequence |
+| --- | --- | --- |
+| matches of a range of time arrive together | a batch | its oldest match counts, because the next takes as long |
+| the lateness keeps falling | a large batch that is still arriving | the greatest lateness is kept |
+| matches stay less late for a while, or follow a gap | a shipper that has caught up | their lateness counts |
+| a late front jumps ahead | a second, faster shipper | the old front is kept as a slower one |
+| matches are later than any batch | an import | they count only briefly, unless more follow at our clock's pace |
+"""
+
+from dataclasses import dataclass, field, replace
+
+from nodes.alerts.conditions.pace import is_too_soon, keeps_pace
+from nodes.alerts.conditions.spans import Span
+from nodes.alerts.conditions.state import Sighting
+
+MEMORY_MS = 30_000  # the greatest lateness counts for this long, and then gives way to that of the next match
+LONGEST_BATCH_MS = 900_000  # a match that is this much later than the newest one belongs to a backlog or an import
+JITTER_MS = 2_000  # a smaller change of lateness means nothing
+
+
+@dataclass(slots=True)
+class Front:
+    """The progress of one shipper. `newest_ms` is by its clock, and the times that end in `_at_ms` are by ours.
+
+    Attributes:
+        newest_ms: the own time of its newest match.
+        late_ms: the greatest lateness of its recent matches.
+        late_at_ms: when `late_ms` was last set or confirmed.
+        least_late_ms: the least lateness since `late_ms` was set.
+        fed_at_ms: when its last matches arrived.
+        is_recurring: its matches have not all come at once, so more are expected.
+        sighting: its newest matches, while they may be an import.
+        is_steady: its matches are later than any batch, but have kept pace, so they are no import.
+    """
+
+    newest_ms: int = 0
+    late_ms: int = 0
+    late_at_ms: int = 0
+    least_late_ms: int = 0
+    fed_at_ms: int = 0
+    is_recurring: bool = False
+    sighting: Sighting | None = None
+    is_steady: bool = False
+
+    def add(self, own: Span, arrived_ms: int, window_ms: int) -> None:
+        """Take in the first and the last own time of some matches."""
+        first_ms, last_ms = own
+        oldest_ms = first_ms
+        if last_ms >= self.newest_ms:  # the front moves on, and only what it had not reached yet is this batch
+            oldest_ms = max(first_ms, self.newest_ms)
+        is_after_gap = first_ms - self.newest_ms > window_ms  # the earlier matches are part of no burst with these
+        self._note_lateness(arrived_ms - oldest_ms, arrived_ms, is_after_gap=is_after_gap)
+        # The next batch will not take as long as a backlog of hours.
+        self.late_ms = min(self.late_ms, arrived_ms - last_ms + LONGEST_BATCH_MS)
+        self.newest_ms = max(self.newest_ms, last_ms)
+        if arrived_ms != self.fed_at_ms:
+            self.is_recurring = arrived_ms - self.fed_at_ms <= LONGEST_BATCH_MS
+            self.fed_at_ms = arrived_ms
+
+    def check_pace(self, sighting: Sighting) -> None:
+        """Decide whether its newest matches may be an import. Call it once for each read of the log that has fed it."""
+        earlier = self.sighting
+        is_very_late = sighting.from_ms - sighting.dated_ms > LONGEST_BATCH_MS
+        if not is_very_late:
+            self.sighting = None
+            self.is_steady = False
+        elif self.is_steady or (earlier and keeps_pace(earlier, sighting)):
+            self.sighting = None
+            self.is_steady = True
+        elif not (earlier and is_too_soon(earlier, sighting)):
+            self.sighting = sighting
+
+    @property
+    def batch_ms(self) -> int:
+        """The time that its last batch covers, after which the next is due; 0 if that is too long for a batch."""
+        newest_late_ms = self.fed_at_ms - self.newest_ms
+        batch_ms = self.late_ms - newest_late_ms
+        return max(batch_ms, 0) if batch_ms < LONGEST_BATCH_MS else 0
+
+    def lateness_ms(self, now_ms: int) -> int:
+        """How late its next matches may be; 0 if it was an import, which has ended."""
+        is_overdue = now_ms - self.fed_at_ms > self.batch_ms + MEMORY_MS
+        return 0 if self.sighting and is_overdue else max(self.late_ms, 0)
+
+    def _note_lateness(self, late_ms: int, arrived_ms: int, *, is_after_gap: bool) -> None:
+        has_expired = arrived_ms - self.late_at_ms > MEMORY_MS
+        if late_ms >= self.late_ms or is_after_gap or has_expired:
+            self.late_ms = self.least_late_ms = late_ms
+            self.late_at_ms = arrived_ms
+        elif late_ms < self.least_late_ms - JITTER_MS:  # a large batch is still arriving, so its start must not expire
+            self.least_late_ms = late_ms
+            self.late_at_ms = arrived_ms
+
+
+@dataclass(slots=True)
+class _Stragglers:
+    """Stragglers that are about equally late.
+
+    Attributes:
+        late_ms: their greatest lateness.
+        arrived_ms: when the last one arrived.
+        expected_until_ms: further ones are expected until this time.
+    """
+
+    late_ms: int = 0
+    arrived_ms: int = 0
+    expected_until_ms: int = 0
+
+    def add(self, late_ms: int, arrived_ms: int) -> None:
+        pause_ms = arrived_ms - self.arrived_ms
+        if pause_ms and arrived_ms >= self.expected_until_ms:  # the earlier ones no longer count
+            self.late_ms = 0
+        if 0 < pause_ms <= LONGEST_BATCH_MS:  # they have come twice, so more may follow after a similar pause
+            expected_ms = max(pause_ms * 3 // 2, MEMORY_MS)
+            self.expected_until_ms = max(self.expected_until_ms, arrived_ms + expected_ms)
+        self.late_ms = max(self.late_ms, late_ms)
+        self.arrived_ms = arrived_ms
+
+
+@dataclass(slots=True)
+class GroupFronts:
+    """What is known of the lateness of one group.
+
+    Attributes:
+        main: the front of its newest matches.
+        slower: the fronts of its stragglers, by `_band`.
+        stragglers: by the power of two of their lateness. A busy group always has slightly late ones, and these must
+            not keep a very late one in memory.
+    """
+
+    main: Front = field(default_factory=Front)
+    slower: dict[int, Front] = field(default_factory=dict)
+    stragglers: dict[int, _Stragglers] = field(default_factory=dict)
+
+    def add(self, own: Span, arrived_ms: int, window_ms: int) -> Front:
+        """Take in the first and the last own time of some matches, and return the front to which they belong."""
+        first_ms, last_ms = own
+        front = self.main
+        is_late = front.late_ms > JITTER_MS
+        jumps_ahead = first_ms - front.newest_ms > min(window_ms, MEMORY_MS)
+        if last_ms < front.newest_ms:
+            self._add_straggler(arrived_ms - first_ms, arrived_ms)
+            front = self.slower.setdefault(_band(arrived_ms - last_ms), Front())
+        elif is_late and jumps_ahead:
+            # These matches may be from a faster shipper. A burst that has waited for the slow one goes on waiting.
+            self.keep_as_slower(front, is_recurring=front.is_recurring or front.fed_at_ms < arrived_ms)
+        front.add(own, arrived_ms, window_ms)
+        return front
+
+    def keep_as_slower(self, front: Front, *, is_recurring: bool) -> None:
+        """Keep a copy of a front among the slower ones, unless one that is about as late has come further."""
+        band = _band(front.late_ms - front.batch_ms)
+        if band not in self.slower or self.slower[band].newest_ms < front.newest_ms:
+            self.slower[band] = replace(front, is_recurring=is_recurring)
+
+    def recent_lateness_ms(self, now_ms: int) -> int:
+        """The lateness that holds for all windows: that of the main front, or of stragglers that keep coming."""
+        expected = (each.late_ms for each in self.stragglers.values() if now_ms < each.expected_until_ms)
+        return max([self.main.lateness_ms(now_ms), *expected])
+
+    def _add_straggler(self, late_ms: int, arrived_ms: int) -> None:
+        latest_ms = max(self.main.late_ms, 0) + LONGEST_BATCH_MS  # an import must not hold up the end of every burst
+        if 0 < late_ms <= latest_ms:
+            self.stragglers.setdefault(late_ms.bit_length(), _Stragglers()).add(late_ms, arrived_ms)
+
+
+def _band(late_ms: int) -> int:
+    """Stragglers are taken to be from one shipper if they are under 15 minutes late, under 30, under 60, and so on."""
+    return (max(late_ms, 0) // LONGEST_BATCH_MS).bit_length()

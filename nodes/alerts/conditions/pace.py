@@ -1,0 +1,33 @@
+"""Tells whether the times of very late matches advance at the pace of our clock. Pure.
+
+Those of a live sender do, however wrong its clock is or however slow its shipper. Those of an import run much faster,
+or in no order. It takes two sightings to tell. The arrival of each is known only as a range, between two reads.
+"""
+
+from nodes.alerts.conditions.state import Sighting
+
+PACE_MS = 2_000  # the pace of a sender's times is judged when they have advanced by this much
+APART_MS = 10_000  # arrivals that are further apart can always show a pace, however roughly they are known
+
+
+def keeps_pace(earlier: Sighting, later: Sighting) -> bool:
+    """True if the own times of two sightings are about as far apart as their arrivals."""
+    advanced_ms = later.dated_ms - earlier.dated_ms
+    if advanced_ms < PACE_MS or is_too_soon(earlier, later):
+        return False
+    least_elapsed_ms = later.from_ms - earlier.to_ms
+    most_elapsed_ms = later.to_ms - earlier.from_ms
+    slack_ms = advanced_ms // 4  # a shipper's delay varies
+    return least_elapsed_ms - slack_ms <= advanced_ms <= most_elapsed_ms + slack_ms
+
+
+def is_too_soon(earlier: Sighting, later: Sighting) -> bool:
+    """True if the later sighting is too near to show a pace, so the earlier one is kept."""
+    advanced_ms = later.dated_ms - earlier.dated_ms
+    least_elapsed_ms = later.from_ms - earlier.to_ms
+    # Rough arrivals would let a slow import pass for the pace of the clock. A lone heartbeat looks like no import.
+    uncertain_ms = (earlier.to_ms - earlier.from_ms) + (later.to_ms - later.from_ms)
+    needed_ms = 0 if earlier.is_lone else min(2 * uncertain_ms, APART_MS)
+    if least_elapsed_ms <= needed_ms:
+        return True
+    return 0 <= advanced_ms < PACE_MS and least_elapsed_ms < PACE_MS  # neither clock has moved enough
