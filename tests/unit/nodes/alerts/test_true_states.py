@@ -224,6 +224,7 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
         assert {"dying": ["firing"]} == world.told("hosts")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", WINDOWS)
 @in_virtual_time
 async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippers(kind):
@@ -240,6 +241,7 @@ async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippe
         assert {"db": ["firing"]} == changes(world)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_shippers_get_their_time_to_retry_also_if_the_rule_allows_less():
     async with AlertWorld() as world:
@@ -254,6 +256,7 @@ async def test_shippers_get_their_time_to_retry_also_if_the_rule_allows_less():
         assert {"dying": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_neither_restarts_the_time_of_an_episode_nor_lets_a_late_record_repeat_a_burst():
     query, options = WINDOWS["above"]
@@ -299,6 +302,7 @@ async def test_an_edit_leaves_a_half_filled_late_window_to_the_new_rule():
         assert "firing" == changes(world)["stops"][0]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
     query, options = WINDOWS["rate"]
@@ -312,6 +316,7 @@ async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
         assert {"db": ["firing"]} == changes(world)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", WINDOWS)
 @in_virtual_time
 async def test_a_late_shipper_does_not_make_a_new_rule_report_the_past_of_other_groups(kind):
@@ -354,6 +359,7 @@ async def test_a_short_crash_of_ours_hides_a_dead_host_only_briefly():
         assert {"db": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_reported():
     query, options = WINDOWS["rate"]
@@ -370,6 +376,7 @@ async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_repo
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
     async with AlertWorld() as world:
@@ -386,6 +393,7 @@ async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
         assert {"db": ["firing"], "dead": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_restarts_of_an_idle_cluster_do_not_put_off_a_long_absence_for_ever():
     async with AlertWorld() as world:
@@ -431,6 +439,7 @@ async def test_an_import_that_is_only_a_few_times_faster_than_the_clock_is_no_se
         assert {"web": ["firing"]} == world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_old_lines_just_before_the_deadline_do_not_put_off_an_absence_by_its_duration():
     async with AlertWorld() as world:
@@ -467,6 +476,7 @@ async def test_a_sender_whose_clock_is_set_back_stays_alive():
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_late_sender_that_an_edit_adds_gets_time_to_show_that_it_is_alive():
     async with AlertWorld() as world:
