@@ -83,6 +83,13 @@ def test_a_new_host_does_not_start_without_its_peers():
         Peers().client.enter(A, [B], None)
 
 
+def test_a_new_host_waits_for_the_cluster_id_of_a_peer_that_is_still_starting():
+    peers = Peers(B).with_id("")
+    peers.client = HostsClient(peers, "logs", clock=peers.clock, sleep=lambda _s: peers.with_id("theirs"))
+
+    assert "theirs" == peers.client.enter(A, [B], None).cluster_id
+
+
 def test_two_clusters_are_not_merged():
     """Neither by a data folder of the one and a peer of the other, nor by a peer of each."""
     peers = Peers(B)
