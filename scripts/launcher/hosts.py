@@ -89,11 +89,7 @@ class HostsClient:
             timeout_s = FOUND_S if can_start else JOIN_S
             log.info("looking for a running peer", peers=others, timeout_s=timeout_s)
             answers = self._poll(lambda: self._rosters(others, is_strict=True), timeout_s, until=True)
-        if not stored:
-            # A peer's registry answers before its logging node has the cluster id. Without that id, this host would
-            # draw one of its own, and the two would refuse each other for good.
-            self._poll(lambda: self._lack_id(answers), JOIN_S, until=False)
-        profiles = self.profiles(answers)
+        profiles = self.profiles(answers) if stored else self._profiles_with_id(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
         if stored and any(has_strayed_from(stored, journal_id, peer) for peer in running):
             stored, journal_id = None, NO_ID
@@ -199,10 +195,18 @@ class HostsClient:
         """Wait until the logging node of a removed host no longer answers; False if it still does after LEAVE_S."""
         return not self._poll(lambda: self._reports([host]), LEAVE_S, until=False)
 
-    def _lack_id(self, hosts: Iterable[str]) -> bool:
-        """True if some hosts tell their profiles, but none of them has a cluster id yet."""
-        profiles = self.profiles(hosts).values()
-        return bool(profiles) and not any(profile.cluster_id for profile in profiles)
+    def _profiles_with_id(self, hosts: Iterable[str]) -> dict[str, Profile]:
+        """Like `profiles`, but waits until one of them has a cluster id.
+
+        A host's registry answers before its logging node has the id. A new host that joined without it would draw an
+        id of its own, and the two would refuse each other for good.
+        """
+        ends_s = self._clock() + JOIN_S
+        profiles = self.profiles(hosts)
+        while profiles and not any(profile.cluster_id for profile in profiles.values()) and self._clock() < ends_s:
+            self._sleep(PAUSE_S)
+            profiles = self.profiles(hosts)
+        return profiles
 
     def _poll(self, check: Callable[[], T], timeout_s: float, *, until: bool) -> T:
         """Repeat a check until the truth of its result is `until`, or until the timeout; returns its last result."""
