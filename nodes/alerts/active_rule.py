@@ -191,7 +191,9 @@ class ActiveRule:
         if self.condition.state.condition != condition_id(entry, rule):
             self.stop_query()
             changed_ms = min(max(ids.time_ms(entry.revision or entry.version), self.condition.state.checked_ms), now_ms)
-            self.condition = condition_of(entry, rule, self.condition.whole_state(), changed_ms)
+            earlier = self.condition
+            self.condition = condition_of(entry, rule, earlier.whole_state(), changed_ms)
+            self.condition.inherit(earlier)
         self.condition.amend(entry, rule)
 
     def fail(self) -> float:

@@ -48,6 +48,9 @@ class Condition(abc.ABC):
         self.observed_ms = start_ms
         self.must_store = False
 
+    def inherit(self, earlier: "Condition") -> None:  # noqa: B027
+        """Take over what the condition from before an edit has learnt, but does not store."""
+
     def amend(self, entry: RuleEntry, rule: Rule) -> None:
         """Go on with an edited rule that has the same `condition_id`."""
         self.entry = entry

@@ -84,6 +84,9 @@ class Lateness:
         if newest_ms > fronts.main.newest_ms:
             fronts.main = front
 
+    def inherit(self, earlier: "Lateness") -> None:
+        self._groups = earlier._groups
+
     def shift(self, jump_ms: int) -> None:
         """Our clock was set. If it was set back, matches are less late than they seemed, and may be older."""
         if jump_ms < 0:

@@ -78,6 +78,11 @@ class WindowTiming:
                 front = StoredFront(group.dated_ms, group.lag_ms)
                 self._lateness.restore(self._tallied(group.group), front, self.read_ms)
 
+    def inherit(self, earlier: "WindowTiming") -> None:
+        """An edit changes no shipper. A state has only the lateness of the groups that fire, and others may soon."""
+        if earlier.tallied_by == self.tallied_by:
+            self._lateness.inherit(earlier._lateness)
+
     def store(self, firing: Iterable[GroupState]) -> StoredWindows:
         """Write the lateness of the firing groups into them, and return the rest of what a successor needs."""
         for group in firing:

@@ -58,6 +58,10 @@ class Windows(Condition):
                 if group.since_ms and not state.is_edited:  # from release 0.3.0
                     group.bursts = group.unfinished = [(group.since_ms - rule.step_ms, group.since_ms)]
 
+    def inherit(self, earlier: Condition) -> None:
+        if isinstance(earlier, Windows) and earlier.rule.topics == self.rule.topics:
+            self._timing.inherit(earlier._timing)
+
     def amend(self, entry: RuleEntry, rule: Rule) -> None:
         super().amend(entry, rule)
         self._timing.rule = rule

@@ -186,7 +186,7 @@ async def upgrade(trial, chance):
     world = trial.world
     trial.excuses.slack_ms += TAKEOVER_MS
     trial.excuses.has_handover = trial.excuses.is_upgraded = True
-    trial.excuses.interrupted.add(("rate", "cdn"))  # 0.4.0 has not learnt how long its next batch takes
+    trial.excuses.interrupted |= {("rate", "cdn"), ("rate", "router")}  # 0.4.0 has not learnt how late they are
     await sleep(chance.uniform(20, 90))
     for host in HOSTS:
         await world.stop(host)

@@ -165,6 +165,21 @@ async def test_an_incident_stays_open_between_the_batches_of_its_shipper():
         assert {"lb": ["firing"]} == changes(world)
 
 
+@pytest.mark.slow
+@in_virtual_time
+async def test_an_edit_keeps_the_lateness_of_a_group_that_is_about_to_fire():
+    query, options = WINDOWS["rate"]
+    async with AlertWorld() as world:
+        world.define("r", query, **options)
+        await sleep(11)
+        world.post_from("lb", "GET", status=500, age_ms=300_000)
+        await sleep(2)
+        world.define("r", f"GET {query}", **options)
+        await sleep(20)
+
+        assert {"lb": ["firing"]} == world.told("r")
+
+
 @in_virtual_time
 async def test_an_import_and_a_straggler_do_not_hold_up_an_end():
     query, options = WINDOWS["above"]
