@@ -104,7 +104,7 @@ def with_error(form: str, error: str) -> str:
 
 
 def with_cause(form: str, cause: str) -> str:
-    """The form of a message, followed by that of the root cause in its stack trace, if it has one."""
+    """The form of a message, followed by the form of the root cause in its stack trace, if it has one."""
     return f"{form}{_BEFORE_CAUSE}{cause}" if cause else form
 
 

@@ -55,7 +55,7 @@ class QueuedDelivery(Struct, eq=False):
 
     @property
     def is_new_kind(self) -> bool:
-        """True if it reports new kinds of messages. Those of one group do not wait for each other."""
+        """True if it reports new kinds of messages. Such reports of one group do not wait for each other."""
         return bool(self.delivery.notification.new_kinds)
 
     @property

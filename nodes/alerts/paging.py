@@ -55,7 +55,7 @@ def present_state(queued: Sequence[QueuedDelivery], *, is_open: bool) -> Dispatc
         return Dispatch(queued, last, last.notification if is_reminder else _firings(queued))
     if (is_open or not first.delivery.is_firing) and (ending := until_first_end(queued)):
         return Dispatch(ending, ending[-1].delivery, ending[-1].delivery.notification)
-    # The id is its key. That of the first delivery stays the same in a retry, also if further bursts have joined.
+    # The id is its key. The first delivery's id stays the same in a retry, also if further bursts have joined.
     event = replace(_firings(queued), id=first.delivery.notification.id, occasion=Occasion.FIRING, is_over=True)
     if not first.is_unsent and not last.is_firing:
         queued = queued[:-1]  # an earlier attempt may have opened the group's alert, so the last end is sent too

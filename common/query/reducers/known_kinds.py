@@ -141,7 +141,7 @@ class KnownKinds:
     def _new_of(
         self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]
     ) -> Iterator[MessageKind]:
-        """The template, if it is new. Otherwise, those of its unseen forms that name another trouble."""
+        """The template, if it is new. Otherwise, its unseen forms that name another trouble."""
         unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
         if not unseen:
             return

@@ -23,7 +23,7 @@ SPARE_GROUPS = 10_000  # this many are followed beside those that the rule remem
 
 
 class Lateness:
-    """The lateness of the groups of one rule. That of the group () holds for every group.
+    """The lateness of the groups of one rule. What is learnt for the group () holds for every group.
 
     A burst is given by its group and by `end_ms`, the end of its last window.
 

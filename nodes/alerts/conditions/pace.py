@@ -1,6 +1,6 @@
 """Tells whether the times of very late matches advance at the pace of our clock. Pure.
 
-Those of a live sender do, however wrong its clock is or however slow its shipper. Those of an import run much faster,
+A live sender's times do, however wrong its clock is or however slow its shipper. An import's times run much faster,
 or in no order. It takes two sightings to tell. The arrival of each is known only as a range, between two reads.
 """
 

@@ -120,7 +120,11 @@ class Windows(Condition):
 
     @property
     def lag_ms(self) -> int:
-        return max(self._timing.closed_ms - self.state.checked_ms, 0)
+        """For how long the next window has been due."""
+        timing = self._timing
+        if self.state.checked_ms >= timing.closed_ms:
+            return 0
+        return timing.read_ms - timing.hold_ms - (self.state.checked_ms + self.rule.step_ms)
 
     @property
     def is_settled(self) -> bool:

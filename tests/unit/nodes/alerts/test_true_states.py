@@ -11,6 +11,7 @@ from common.query.parser import parse
 from nodes.alerts.conditions import base, bursts
 from nodes.alerts.conditions.lateness import Lateness
 from nodes.alerts.conditions.state import GroupState
+from nodes.alerts.conditions.tables import Tables
 from nodes.alerts.conditions.tracing import Row
 from nodes.uptime import Uptime
 from tests.support.alert_world import HOSTS, START_MS, AlertWorld, now_ms
@@ -178,6 +179,18 @@ async def test_an_edit_keeps_the_lateness_of_a_group_that_is_about_to_fire():
         await sleep(20)
 
         assert {"lb": ["firing"]} == world.told("r")
+
+
+@in_virtual_time
+async def test_a_rule_lags_only_for_as_long_as_its_window_has_been_due(monkeypatch):
+    async with AlertWorld() as world:
+        world.define("r", "boom | stats count() by host", window="30s", delay="5s")
+        world.post_from("db", "boom")
+        await sleep(30)
+        monkeypatch.setattr(Tables, "_rest", lambda _self: sleep(10))
+        await sleep(10)
+
+        assert 3 < world.report("r").lag_s < 7
 
 
 @in_virtual_time
