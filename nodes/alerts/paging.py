@@ -1,4 +1,4 @@
-"""What a pager is told of a group whose notifications have waited. Pure.
+"""Collapses the waiting notifications of a group into one message for a pager. Pure.
 
 A pager keeps one alert for each group, so it needs the present state, and not the changes before it. One message
 therefore settles several deliveries. They stay unchanged in the ledger until the pager has accepted it.

@@ -11,7 +11,7 @@ Each group has the time at which its silence began, `since_ms`, and goes through
 | firing | a sign of life | watched, which resolves it |
 | firing | the rule gets a time that has not passed yet | watched, which resolves it |
 
-`signs_of_life.py` tells signs of life from the matches of an import. One counts when it arrives. That is between two
+`signs_of_life.py` decides which matches are signs of life. Such a match counts when it arrives. That is between two
 calls of `advance`, which are far apart if nobody has evaluated the rule. Within these bounds, the arrival is taken to
 be the match's own time plus the lag of its sender, so a backlog shows its gaps.
 
@@ -72,7 +72,7 @@ class Absence(Condition):
         self.state.is_edited |= not (state.checked_ms or state.groups)  # a new rule asks the log too
         if not (state.checked_ms or self.state.is_edited):  # from release 0.3.0
             self.state.checked_ms = max(group.since_ms for group in state.groups)
-            if rule.by and not state.is_waiting:  # it has kept the groups beyond its limit as ()
+            if rule.by and not state.is_waiting:  # 0.3.0 stored the groups beyond its limit as ()
                 self.groups.pop((), None)
             self._wait_for_groups()
 
@@ -90,7 +90,7 @@ class Absence(Condition):
                     self._arrivals.setdefault(matched, _Arrivals([])).add(tally, self._allowed_ms)
 
     def advance(self, read_ms: int, serving_ms: int, *, is_last: bool) -> None:
-        if self.needs_query:  # the log has yet to tell which groups are watched
+        if self.needs_query:  # the watched groups are unknown until the query has run
             return
         self._follow_clock(read_ms, is_last=is_last)
         read_ms = max(read_ms, self.state.checked_ms)

@@ -39,7 +39,7 @@ class FillingWindows:
 
     @property
     def own_times(self) -> list[int]:
-        """What a successor passes to `add`."""
+        """The times of the newest matches. They are stored, and a successor passes them to `add`."""
         return [newest.own_ms for newest in self._newest.values()]
 
     def steps(self, now_ms: int) -> list[Span]:

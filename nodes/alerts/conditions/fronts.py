@@ -161,7 +161,7 @@ class GroupFronts:
             self.slower[band] = replace(front, is_recurring=is_recurring)
 
     def recent_lateness_ms(self, now_ms: int) -> int:
-        """The lateness that holds for all windows: that of the main front, or of stragglers that keep coming."""
+        """The lateness for all windows. It comes from the main front, or from stragglers that keep coming."""
         expected = (each.late_ms for each in self.stragglers.values() if now_ms < each.expected_until_ms)
         return max([self.main.lateness_ms(now_ms), *expected])
 

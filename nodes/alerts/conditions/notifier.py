@@ -99,7 +99,7 @@ class RuleNotifier:
             if not self._knows_all_firing and (not group.ending or self._is_known(end.id)):
                 return  # a predecessor has got further, and `last` may be about a later burst
             if not group.ending or group.ending.to_ms <= last.from_ms:
-                # The state is older than `last`, as after a restore, so the id may be that of an earlier end.
+                # The state is older than `last`, as after a restore, so an earlier end may have had this id.
                 end = replace(end, id=digest(last.id, Occasion.RESOLVED, characters=ID_CHARACTERS))
             yield self._unique(end)
         group.ending, group.told_as = None, ()

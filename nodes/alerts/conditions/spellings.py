@@ -12,7 +12,7 @@ from common.protocol.alert_rules import Group, Rule, RuleKind
 from nodes.alerts.conditions.state import GroupState
 from nodes.alerts.conditions.tables import Tables
 
-RECENT_MS = 300_000  # one table of this much of the log confirms the groups that are in use
+CONFIRM_MS = 300_000  # a group with a match within this time needs no query of its own
 
 
 def has_derived_groups(rule: Rule) -> bool:
@@ -26,7 +26,7 @@ async def respell(groups: dict[Group, GroupState], rule: Rule, tables: Tables, c
     """Rename the groups in place. After an UnavailableError it may be called again."""
     confirmed: set[Group] = set()
     with contextlib.suppress(CostlyQueryError, TableLimitError):
-        confirmed = {*await tables.sizes(rule, (checked_ms - RECENT_MS, checked_ms + RECENT_MS))}
+        confirmed = {*await tables.sizes(rule, (checked_ms - CONFIRM_MS, checked_ms + CONFIRM_MS))}
     for group in [*groups.values()]:
         is_watched = group.is_firing or rule.kind is RuleKind.ABSENT
         if is_watched and group.sources and group.group not in confirmed:
