@@ -147,7 +147,7 @@ class PartIndex:
         if not self._has_filters(column):
             return self._may_be_in_shapes(column, word)
         return (
-            self._may_have_ids(column, _word_keys(word))
+            self._may_be_in_ids(column, word)
             and self._may_be_in_shapes(column, word)
             and (column not in self.entry.text_columns or self._may_be_in_texts(word))
         )
@@ -305,6 +305,12 @@ class PartIndex:
             return pc.match_substring_regex(coloured, shapes.among_colours(word)).fill_null(fill_value=False)
 
         return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
+
+    def _may_be_in_ids(self, column: str, word: str) -> bool:
+        if (longest := self.entry.longest_values.get(column)) is None:
+            return self._may_have_ids(column, _word_keys(word))
+        room = longest - len(word.encode())
+        return room >= 0 and self._may_have_ids(column, _word_keys(word, min(room, id_filter.GRAM - 1)))
 
     def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
         return not keys or (bits := self._ids(column)) is None or id_filter.may_have(bits, keys)

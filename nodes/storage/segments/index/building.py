@@ -1,18 +1,19 @@
 """Builds the index of a part from the columns that are written to its file."""
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from common.batches import batched
 from common.protocol.summaries import SENT_VALUES
 from common.query.arrow import strings
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.level_versions import RULES
-from nodes.storage.segments.index import address_filter, cubes, excerpts, id_filter, layout, number_filter, shapes
+from nodes.storage.segments.index import address_filter, cubes, id_filter, layout, number_filter, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
+from nodes.storage.segments.index.masks import ByteMasks
 from nodes.storage.segments.parquet.columns import FIELD
 
 # A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
@@ -23,9 +24,12 @@ HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which ta
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
 # Limit on the filters of numbers and addresses together: bytes for each row, and for a part with very few rows.
-FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.48, 200
+FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.4, 200
 ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
+WAITING_KEYS = 1_000_000  # limit on the keys of numbers that are collected before their bits are set
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
+
+_ENCODED = pa.dictionary(pa.int32(), pa.string())
 
 
 def input_of(group: pa.RecordBatch) -> pa.RecordBatch:
@@ -36,12 +40,18 @@ def input_of(group: pa.RecordBatch) -> pa.RecordBatch:
 
 
 def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable[[], None]) -> BuiltPart:
-    """The index of some results of `input_of`; `names` are the fields with a column, and `rest` runs between steps."""
+    """The index of some row groups with the columns of `input_of`, in the order of their ids.
+
+    Args:
+        groups: their fields and levels are strings, or dictionary arrays, which may have unused entries.
+        names: the fields that have a column.
+        rest: is called between steps.
+    """
     table = pa.Table.from_batches(groups)
     fields = {}
     for name in names:
         if table[FIELD + name].null_count < len(table):
-            fields[name] = table[FIELD + name].combine_chunks()
+            fields[name] = _encoded(table[FIELD + name])
             rest()
     codes = set(b"".join(table["layout"].unique().to_pylist()))
     texts = {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in codes}
@@ -57,25 +67,15 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
     texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
-    coloured = [name for name in sorted(texts) if any(map(strings.has_colours, columns.get(name, ())))]
-    all_shapes, all_excerpts = {}, []
+    shared, words = _SharedFilters(len(table)), dict[str, _Words]()
     for name, chunks in columns.items():
-        if name not in texts and name not in hashed:
-            all_excerpts.append(shapes.joined(pc.utf8_slice_codeunits(chunks[0], 0, number_filter.NUMBER_PREFIX)))
-            continue
-        found, ids, column_excerpts = _index_words(chunks, rest, is_hashed=name in hashed, is_coloured=name in coloured)
-        if name in texts:
-            all_excerpts += column_excerpts
-        if ids:
-            sections[layout.IDS + name] = ids
-        if found is not None:
-            all_shapes[name] = shapes.joined(found.dictionary)
-            if name == TEXT_COLUMN:
-                sections[layout.SHAPE_CODES] = found.indices.cast(pa.int16()).buffers()[1].to_pybytes()
-    sections[layout.SHAPES] = msgspec.msgpack.encode(all_shapes)
-    sections |= _numbers_and_addresses(all_excerpts, len(table), rest)
+        if name in texts or name in hashed:
+            words[name] = _index_words(chunks, shared if name in texts else None, rest, is_hashed=name in hashed)
+        else:
+            shared.add_numbers(chunks[0])
+    sections |= _word_sections(words) | shared.sections()
 
-    levels = table["level"].combine_chunks()
+    levels = _encoded(table["level"])
     times = table["time"].combine_chunks().view(pa.int64())
     built = cubes.build(table["id"], times, levels, fields, rest)
     sections |= {f"{layout.CUBE}{number}": msgspec.msgpack.encode(cube) for number, (_, cube) in enumerate(built)}
@@ -91,46 +91,129 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         cubes=[dimensions for dimensions, _ in built],
         level_rules=RULES,
         array_columns=[name for name in sorted(texts & columns.keys() - {TEXT_COLUMN}) if _has_arrays(columns[name])],
-        coloured_columns=coloured,
+        coloured_columns=sorted(name for name in words if words[name].has_colours),
+        longest_values={name: words[name].longest for name in hashed},
     )
     return layout.pack(entry, sections)
 
 
+class _Words(NamedTuple):
+    """What the index knows about the words of one column.
+
+    Attributes:
+        shapes: the shape of each value, as a dictionary array; None if they are too diverse.
+        ids: its `id_filter`.
+        longest: the bytes of its longest folded value if it is hashed, else 0.
+    """
+
+    shapes: pa.Array | None
+    ids: bytes
+    longest: int
+    has_colours: bool
+
+
+class _SharedFilters:
+    """Collects the keys of the filters of numbers and of addresses, which all columns of a part share."""
+
+    def __init__(self, rows: int) -> None:
+        self._most_bytes = max(LEAST_FILTER_BYTES, int(FILTER_ROW_BYTES * rows))
+        self._address_bytes = int(ADDRESS_SHARE * self._most_bytes)
+        self._addresses = id_filter.NO_KEYS
+        self._number_bits = 0
+        self._number_keys: list[pa.Array] = []  # that are not in the bits yet
+
+    def add_texts(self, masks: ByteMasks) -> None:
+        self._add_number_keys(number_filter.keys_in(masks))
+        if address_filter.are_too_many(self._addresses, self._address_bytes):
+            return
+        if len(keys := address_filter.keys_in(masks)):
+            self._addresses = pa.concat_arrays([self._addresses, keys]).unique()
+
+    def add_numbers(self, values: pa.Array) -> None:
+        """Add the values of a field that has only numbers and booleans."""
+        if pc.max(pc.binary_length(values)).as_py() >= number_filter.DIGITS:
+            prefixes = pc.utf8_slice_codeunits(values, 0, number_filter.NUMBER_PREFIX)
+            self._add_number_keys(number_filter.keys_in(ByteMasks(prefixes)))
+
+    def sections(self) -> dict[str, bytes]:
+        addresses = address_filter.build(self._addresses, self._address_bytes)
+        bits = self._number_bits | number_filter.full_bitmap(self._number_keys)
+        numbers = number_filter.build(bits, self._most_bytes - len(addresses))
+        return {layout.ADDRESSES: addresses, layout.NUMBERS: numbers}
+
+    def _add_number_keys(self, keys: pa.Array) -> None:
+        self._number_keys.append(keys)
+        if sum(map(len, self._number_keys)) > WAITING_KEYS:
+            self._number_bits |= number_filter.full_bitmap(self._number_keys)
+            self._number_keys = []
+
+
+def _encoded(column: pa.ChunkedArray) -> pa.Array:
+    """A column as one dictionary array without unused entries, which may be the values of erased messages."""
+    if not pa.types.is_dictionary(column.type):
+        return column.combine_chunks().dictionary_encode()
+    chunks = (column if column.type == _ENCODED else column.cast(_ENCODED)).chunks
+    # Joining chunks hashes their dictionaries, which may be far longer than they are.
+    chunks = [_without_unused(chunk) if len(chunk.dictionary) > len(chunk) else chunk for chunk in chunks]
+    return _without_unused(pa.concat_arrays(chunks) if len(chunks) > 1 else chunks[0])
+
+
+def _without_unused(column: pa.Array) -> pa.Array:
+    if not len(column.dictionary):
+        return column
+    last_rows = pc.inverse_permutation(column.indices, max_index=len(column.dictionary) - 1, output_type=pa.int32())
+    if not last_rows.null_count:
+        return column
+    used = column.indices.dictionary_encode()
+    return pa.DictionaryArray.from_arrays(used.indices, column.dictionary.take(used.dictionary), safe=False)
+
+
 def _index_words(
-    chunks: Sequence[pa.Array], rest: Callable[[], None], *, is_hashed: bool, is_coloured: bool
-) -> tuple[pa.Array | None, bytes, list[bytes]]:
-    """The shape of each value as a dictionary array, or None if they are too diverse; the id filter; the excerpts."""
-    keys, found, has_shapes, has_filter = list[pa.Array](), [], _has_shapes(chunks[0]), True
-    column_excerpts = []
+    chunks: Sequence[pa.Array], shared: _SharedFilters | None, rest: Callable[[], None], *, is_hashed: bool
+) -> _Words:
+    """Index a column without nulls, and add it to the `shared` filters."""
+    grams, hashes, blanked = list[pa.Array](), list[pa.Array](), list[pa.Array]()
+    has_shapes, has_filter, has_colours = _has_shapes(chunks[0]), True, False
+    longest = 0
     for values in _slices(chunks):
-        folded = searched = strings.folded(values)
-        if is_coloured and strings.has_colours(values):
-            searched = pa.concat_arrays([folded, strings.folded(strings.without_colours(values))])
-        column_excerpts.append(excerpt := excerpts.of(searched))
-        if has_filter:
-            keys += [id_filter.grams_in(excerpt), *([id_filter.hashes_in(searched)] if is_hashed else [])]
-            has_filter = sum(map(len, keys)) <= id_filter.MOST_KEYS
+        searched = strings.folded(values)
+        masks = ByteMasks(searched)
         if has_shapes:
-            found.append(shapes.zeroed(folded))
+            blanked.append(shapes.blanked(masks))
+        if strings.has_colours(values):
+            has_colours = True
+            searched = pa.concat_arrays([searched, strings.folded(strings.without_colours(values))])
+            masks = ByteMasks(searched)
+        if shared:
+            shared.add_texts(masks)
+        if is_hashed:
+            longest = max(longest, pc.max(pc.binary_length(searched)).as_py())
+        if has_filter:
+            grams.append(id_filter.grams_in(masks))
+            hashes.append(id_filter.hashes_in(searched) if is_hashed else id_filter.NO_KEYS)
+            has_filter = sum(map(len, grams + hashes)) <= id_filter.MOST_KEYS
         rest()
-    joined = shapes.of_zeroed(pa.concat_arrays(found)) if found else None
-    is_worth = joined is not None and _are_small(joined.dictionary, chunks)
-    return joined if is_worth else None, id_filter.build(keys) if has_filter else id_filter.EVERYTHING, column_excerpts
+
+    found = shapes.of_blanked(pa.concat_arrays(blanked)) if blanked else None
+    if found is not None and not _are_small(found.dictionary, chunks):
+        found = None
+    if not has_filter:
+        ids = id_filter.EVERYTHING
+    elif id_filter.has_whole_ids(sum(map(len, chunks)), longest, sum(map(len, grams))):
+        ids = id_filter.build(grams + hashes, id_filter.WHOLE_ID_BITS_PER_KEY)
+    else:
+        ids = id_filter.build(grams + hashes)
+    return _Words(found, ids, longest, has_colours)
 
 
-def _numbers_and_addresses(all_excerpts: Sequence[bytes], rows: int, rest: Callable[[], None]) -> dict[str, bytes]:
-    """The sections NUMBERS and ADDRESSES."""
-    most_bytes = max(LEAST_FILTER_BYTES, int(FILTER_ROW_BYTES * rows))
-    address_bytes = int(ADDRESS_SHARE * most_bytes)
-    bits, keys = 0, pa.array([], pa.uint64())
-    for some in batched(all_excerpts, len, max_bytes=SLICE_BYTES, max_items=len(all_excerpts)):
-        excerpt = b" ".join(some)
-        bits |= number_filter.bits_in(excerpt)
-        if not address_filter.are_too_many(keys, address_bytes):
-            keys = pa.concat_arrays([keys, address_filter.keys_in(excerpt)]).unique()
-        rest()
-    addresses = address_filter.build(keys, address_bytes)
-    return {layout.ADDRESSES: addresses, layout.NUMBERS: number_filter.build(bits, most_bytes - len(addresses))}
+def _word_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
+    """The sections IDS, SHAPE_CODES and SHAPES for the words of each column."""
+    sections = {layout.IDS + name: column.ids for name, column in words.items() if column.ids}
+    if (text_shapes := words[TEXT_COLUMN].shapes) is not None:
+        sections[layout.SHAPE_CODES] = text_shapes.indices.cast(pa.int16()).buffers()[1].to_pybytes()
+    known = {name: column.shapes for name, column in words.items() if column.shapes is not None}
+    joined = {name: shapes.joined(encoded.dictionary) for name, encoded in known.items()}
+    return sections | {layout.SHAPES: msgspec.msgpack.encode(joined)}
 
 
 def _are_small(distinct_shapes: pa.Array, chunks: Sequence[pa.Array]) -> bool:
@@ -171,17 +254,25 @@ def _has_shapes(values: pa.Array) -> bool:
 def _values(column: pa.Array) -> Values:
     is_short = pc.max(pc.binary_length(column.dictionary)).as_py() <= VALUE_CHARACTERS
     if not is_short:
-        column = (
-            pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS).dictionary_encode().take(column.indices)
-        )
-    counted = column.indices.drop_null().value_counts()
-    if has_more := len(counted) > SENT_VALUES:
-        repeated = pc.greater(counted.field("counts"), 1).true_count
-        counted = counted.take(pc.top_k_unstable(counted.field("counts"), min(repeated + SINGLE_VALUES, SENT_VALUES)))
+        truncated = pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS)
+        column = truncated.dictionary_encode().take(column.indices)
+    messages, has_more = len(column) - column.null_count, len(column.dictionary) > SENT_VALUES
+    if len(column.dictionary) == 1:
+        values, counts = column.dictionary, [messages]
+    elif len(column.dictionary) == messages:
+        values = column.dictionary[:SINGLE_VALUES] if has_more else column.dictionary
+        counts = [1] * len(values)
+    else:
+        frequent = pc.mode(column.indices, SENT_VALUES)
+        counts = frequent.field("count").to_pylist()
+        if has_more:
+            repeated = len(counts) - counts.count(1)
+            counts = counts[: repeated + SINGLE_VALUES]
+        values = column.dictionary.take(frequent.field("mode")[: len(counts)])
     return Values(
-        messages=len(column) - column.null_count,
-        values=column.dictionary.take(counted.field("values")).to_pylist(),
-        counts=counted.field("counts").to_pylist(),
+        messages=messages,
+        values=values.to_pylist(),
+        counts=counts,
         has_more=has_more,
         is_complete=is_short and not has_more,
     )

@@ -4,6 +4,9 @@ A word may begin anywhere in an id. So each run of hexadecimal digits is cut int
 search tries each of the 8 ways in which its own run can lie across them. That finds runs of 15 digits and more, and
 runs of 8 that follow another character of the word, as in a UUID. Other ids are found only as the whole value of a
 field, by their hash.
+
+A word that is as long as the longest value can begin only where a value does. So a whole trace id is tried in one way,
+with all its 4 grams, and a column of such ids needs fewer bits for each.
 """
 
 import re
@@ -13,32 +16,37 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.index.excerpts import as_array, uint
+from nodes.storage.segments.index.masks import ByteMasks, bitmap_of, run_starts, uint
 
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
+WHOLE_ID_BITS_PER_KEY = 5  # 1 in 10 absent keys seems present, and 1 in 10,000 absent ids
+WHOLE_ID_GRAMS, WHOLE_ID_SHARE = 4, 0.99  # see `has_whole_ids`
 LEAST_BYTES = 64
 MOST_KEYS = 600_000  # a column with more, such as one of hexadecimal dumps, gets the filter EVERYTHING
 EVERYTHING = b"\xff"
+NO_KEYS = pa.array([], pa.uint64())
 
 _MULTIPLIERS = (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xFF51AFD7ED558CCD, 0xD6E8FEB86659FD93, 0xBF58476D1CE4E5B9)
-_IS_HEX = bytes(byte in b"0123456789abcdef" for byte in range(256))
 _TWO_GRAMS = f"[0-9a-f]{{{3 * GRAM - 1}}}"  # a value with such a run needs no hash
 
 Keys = tuple[int, ...]  # 64 bits each
 Alternatives = tuple[Keys, ...]  # a filter must have all keys of one of them
 
 
-def grams_in(excerpt: bytes) -> pa.Array:
-    """The keys of the grams in an excerpt. A run may go on into the next text, which only shifts its grams."""
-    data = pa.py_buffer(excerpt)
-    marks = excerpt.translate(_IS_HEX).replace(b"\1" * GRAM, b"\2" + b"\1" * (GRAM - 1))
-    is_start = pc.equal(as_array(marks), uint(2, 8))
-    if not is_start.true_count:
-        return pa.array([], pa.uint64())
-    offsets = pa.concat_arrays([pc.indices_nonzero(is_start).cast(pa.int32()), pa.array([data.size], pa.int32())])
-    runs = pa.Array.from_buffers(pa.binary(), len(offsets) - 1, [None, offsets.buffers()[1], data])
-    return pa.Array.from_buffers(pa.uint64(), len(runs), [None, pc.binary_slice(runs, 0, GRAM).buffers()[2]])
+def grams_in(masks: ByteMasks) -> pa.Array:
+    """The keys of the grams in some texts."""
+    fitting = run_starts(masks.hex_digits, GRAM)
+    starts = fitting ^ (fitting & (fitting << 1))
+    if not starts:
+        return NO_KEYS
+    # Each round doubles the grams of a run, so a hexadecimal dump takes few rounds.
+    step, reachable = GRAM, fitting & (fitting << GRAM)
+    while following := (starts << step) & reachable:
+        starts |= following
+        reachable &= reachable << step
+        step *= 2
+    return masks.words_from(starts)
 
 
 def hashes_in(folded: pa.Array) -> pa.Array:
@@ -48,29 +56,39 @@ def hashes_in(folded: pa.Array) -> pa.Array:
     return pa.concat_arrays([hashes, pc.shift_left(hashes, uint(24))])
 
 
-def build(keys: Iterable[pa.Array]) -> bytes:
+def has_whole_ids(values: int, longest: int, grams: int) -> bool:
+    """True if nearly all of some distinct values are ids of `longest` bytes, and those have enough grams."""
+    return longest >= WHOLE_ID_GRAMS * GRAM and GRAM * grams >= WHOLE_ID_SHARE * longest * values
+
+
+def build(keys: Iterable[pa.Array], bits_per_key: int = BITS_PER_KEY) -> bytes:
     """The filter for some keys; empty if there are none."""
     distinct = pa.concat_arrays(keys).unique()
     if not len(distinct):
         return b""
-    return of_size(distinct, max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8))
+    return of_size(distinct, max(LEAST_BYTES, len(distinct) * bits_per_key // 8))
 
 
 def of_size(keys: pa.Array, size: int) -> bytes:
     """A filter of `size` bytes for some keys."""
-    is_set = pa.repeat(pa.scalar(value=False), 8 * size)
+    length, is_set = pa.scalar(8 * size, pa.uint64()), 0
     for multiplier in _MULTIPLIERS:
         hashes = pc.shift_right(pc.multiply(keys, uint(multiplier)), uint(32))
-        bits = pc.shift_right(pc.multiply(hashes, uint(8 * size)), uint(32)).cast(pa.int32())
-        is_set = pc.or_(is_set, pc.inverse_permutation(bits, max_index=8 * size - 1).is_valid())
-    return bytes(is_set.buffers()[1][:size])
+        bits = pc.shift_right(pc.multiply(hashes, length), uint(32)).view(pa.int64())
+        is_set |= bitmap_of(bits, size)
+    return is_set.to_bytes(size, "little")
 
 
-def keys_of_word(word: str) -> list[Alternatives]:
-    """For each long run in a folded word, the keys that the filter has if a text contains the word."""
+def keys_of_word(word: str, room: int = GRAM - 1) -> list[Alternatives]:
+    """For each long run in a folded word, the keys that the filter has if a text contains the word.
+
+    Args:
+        word: the word.
+        room: limit on the bytes that precede it in its text, from 0 to 7; 7 stands for any number.
+    """
     required = []
     for run in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
-        digits, shifts = run[0][: 6 * GRAM], range(1 if run.start() else GRAM)
+        digits, shifts = run[0][: 6 * GRAM], [0] if run.start() else [0, *range(GRAM - room, GRAM)]
         starts = [range(shift, len(digits) - GRAM + 1, GRAM) for shift in shifts]
         if all(starts):
             required.append(tuple(tuple(int.from_bytes(digits[i : i + GRAM], "little") for i in at) for at in starts))

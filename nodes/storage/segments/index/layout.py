@@ -22,7 +22,7 @@ SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "value
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
 
 ZSTD_LEVEL = 3
-LEAST_COMPRESSED = 1_000  # bytes
+LEAST_COMPRESSED = 150  # bytes
 
 
 class Section(Struct, frozen=True, array_like=True, gc=False):
@@ -49,6 +49,8 @@ class PartEntry(Struct, frozen=True, array_like=True):
         array_columns: the columns of fields in which a value starts with `[`; None up to 0.3.0.
         coloured_columns: the columns with colours, whose filters know each value with and without them. None up to
             0.4.0, whose filters know only the stored values.
+        longest_values: for each of `hashed_columns`, the bytes of its longest folded value. Empty up to 0.4.0, whose
+            runs of digits may go on into the next value.
     """
 
     length: int
@@ -64,6 +66,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
     level_rules: int = 0
     array_columns: list[str] | None = None
     coloured_columns: list[str] | None = None
+    longest_values: dict[str, int] = {}
 
 
 class Values(Struct, frozen=True, array_like=True):

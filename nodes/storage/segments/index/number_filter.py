@@ -4,8 +4,8 @@ A text can contain a word only if all bits of the word are set, wherever the wor
 sequences of five digits occur in every part. A bitmap that would take too much space is shortened, and wraps around.
 """
 
-import functools
-import operator
+import bisect
+import math
 import re
 import zlib
 from collections.abc import Iterable
@@ -14,56 +14,63 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.index import excerpts
-from nodes.storage.segments.index.excerpts import uint
 from nodes.storage.segments.index.id_filter import EVERYTHING
+from nodes.storage.segments.index.masks import WORD_BYTES, ByteMasks, array_of, bitmap_of, bits_of, run_starts, uint
 
-DIGITS = excerpts.SHORTEST
+DIGITS = 6
 FULL_BYTES = 10**DIGITS // 8
-MOST_WORD_KEYS = 8  # further ones would rule out little more
+MOST_WORD_KEYS = 16  # further ones would rule out little more, even in a nearly full bitmap
 # Of a field that has only numbers, the bitmap has so many first characters, because words find only whole numbers.
 NUMBER_PREFIX = DIGITS + 1
 BYTES_PER_KEY = 16  # limit before compression, at which 1 in 128 absent keys seems present
 BEST_COMPRESSION = 4  # of a bitmap that is too large
-SHRINKING = 0.98  # a bitmap that is too large is shortened by its excess, and then to this share
+SHRINKING = 0.97  # a bitmap that is too large is shortened to take this share of the limit
 FULLEST = 0.8  # a bitmap with a larger share of set bits is not worth its space
 PAGE_BYTES = 8_192  # are compressed together, so that a look-up decompresses little
 
+_NO_KEYS = pa.array([], pa.int32())
+_DIGIT_BITS = 0x0F0F0F0F0F0F0F0F  # turn the characters of a word into their values
+_TEN, _HUNDRED = pa.scalar(10, pa.int16()), pa.scalar(100, pa.int32())
 _DECODE = msgspec.msgpack.Decoder(tuple[int, list[memoryview]]).decode  # the size of a bitmap, and its pages
 
 
-def bits_in(excerpt: bytes) -> int:
-    """The full bitmap of an excerpt."""
-    if len(excerpt) < DIGITS:
-        return 0
-    digits = pc.subtract(excerpts.as_array(excerpt), uint(ord("0"), 8))
-    is_start = excerpts.run_starts(pc.less(digits, uint(10, 8)))
-    if not is_start.true_count:
-        return 0
-    starts, pairs = pc.indices_nonzero(is_start), pc.add(pc.multiply(digits[:-1], uint(10, 8)), digits[1:])
-    keys = uint(0, 32)
-    for place in range(0, DIGITS, 2):
-        keys = pc.add(pc.multiply(keys, uint(100, 32)), pairs[place:].take(starts))
-    is_set = pc.inverse_permutation(keys.view(pa.int32()), max_index=10**DIGITS - 1).is_valid()
-    return int.from_bytes(is_set.buffers()[1][:FULL_BYTES], "little")
+def keys_in(masks: ByteMasks) -> pa.Array:
+    """The keys of some texts, as 32-bit integers."""
+    if not (starts := run_starts(masks.digits, DIGITS)):
+        return _NO_KEYS
+    # A number is computed at each byte of the words that have a start, and of those after them.
+    marks = masks.by_word(starts)
+    is_marked = marks.cast(pa.bool_())
+    is_kept = pa.concat_arrays([is_marked[:1], pc.or_(is_marked[1:], is_marked[:-1])])
+    words = pc.bit_wise_and(masks.words.filter(is_kept), uint(_DIGIT_BITS))
+    digits = array_of(words.buffers()[1][: WORD_BYTES * len(words)], pa.uint8()).cast(pa.int16())
+    pairs = pc.add(pc.multiply(digits[:-1], _TEN), digits[1:]).cast(pa.int32())
+    numbers = pc.add(pc.multiply(pairs[:-4], _HUNDRED), pairs[2:-2])
+    numbers = pc.add(pc.multiply(numbers, _HUNDRED), pairs[4:])
+    return numbers.filter(bits_of(marks.filter(is_kept))[: len(numbers)])
+
+
+def full_bitmap(keys: Iterable[pa.Array]) -> int:
+    """The full bitmap of some results of `keys_in`."""
+    joined = pa.concat_arrays([_NO_KEYS, *keys])
+    return bitmap_of(joined, FULL_BYTES) if len(joined) else 0
 
 
 def build(bits: int, most_bytes: int) -> bytes:
     """The filter for a full bitmap, which takes at most `most_bytes`; empty if no bit is set."""
     if not bits:
         return b""
-    full = bits.to_bytes(FULL_BYTES, "little")
     size = min(FULL_BYTES, BYTES_PER_KEY * bits.bit_count(), BEST_COMPRESSION * most_bytes)
     while True:
-        pieces = (int.from_bytes(full[start : start + size], "little") for start in range(0, FULL_BYTES, size))
-        wrapped = functools.reduce(operator.or_, pieces)
-        if wrapped.bit_count() > FULLEST * 8 * size:
+        wrapped = _wrapped(bits, size)
+        fill = wrapped.bit_count() / (8 * size)
+        if fill > FULLEST:
             return EVERYTHING
         bitmap = wrapped.to_bytes(size, "little")
         pages = [_compressed(bitmap[start : start + PAGE_BYTES]) for start in range(0, size, PAGE_BYTES)]
         if len(stored := msgspec.msgpack.encode((size, pages))) <= most_bytes:
             return stored
-        size = int(size * SHRINKING * most_bytes / len(stored))
+        size = _shortened(size, fill, SHRINKING * most_bytes / len(stored))
 
 
 def keys_of_word(word: str) -> list[int]:
@@ -82,6 +89,26 @@ def may_have(stored: bytes, keys: Iterable[int]) -> bool:
         return bool(zlib.decompressobj().decompress(pages[page], place + 1)[place] >> (key & 7) & 1)
 
     return all(map(has, keys))
+
+
+def _wrapped(bits: int, size: int) -> int:
+    """A full bitmap, folded into `size` bytes. Each round lays the upper half of its pieces over the lower one."""
+    pieces = math.ceil(FULL_BYTES / size)
+    while pieces > 1:
+        pieces = math.ceil(pieces / 2)
+        kept_bits = 8 * size * pieces
+        bits = bits & ((1 << kept_bits) - 1) | bits >> kept_bits
+    return bits
+
+
+def _shortened(size: int, fill: float, share: float) -> int:
+    """The size at which a bitmap with a share `fill` of set bits is expected to take a `share` of its present space."""
+
+    def entropy(shorter: int) -> float:
+        unset = math.pow(1 - fill, size / shorter)
+        return -shorter * sum(part * math.log2(part) for part in (unset, 1 - unset) if part)
+
+    return max(1, bisect.bisect_right(range(1, size), share * entropy(size), key=entropy))
 
 
 def _compressed(page: bytes) -> bytes:

@@ -12,6 +12,8 @@ import pyarrow.compute as pc
 import re2
 
 from common.formats import colours
+from common.query.arrow import strings
+from nodes.storage.segments.index.masks import GAP, ByteMasks, array_of
 
 SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this byte
 
@@ -19,7 +21,7 @@ _RUN = "[a-f]*[0-9][0-9a-f]*"
 _LETTERS = "abcdef"
 _GAP = f"(?:[0a-f]|{colours.CODE_IN_SHAPE})*"
 _GAPPED_CHARACTERS = 24  # of a word; further ones would rule out little more
-_TO_ZERO = bytes.maketrans(b"123456789", b"0" * 9)
+_BLANK = b"\xff"  # each byte of a run in a blanked text
 
 
 class WordForms(NamedTuple):
@@ -63,19 +65,25 @@ def among_colours(word: str) -> str:
 
 def shapes_of(folded: pa.Array) -> pa.Array:
     """The shapes of some folded texts without nulls, as a dictionary array."""
-    return of_zeroed(zeroed(folded))
+    return of_blanked(blanked(ByteMasks(folded)))
 
 
-def zeroed(folded: pa.Array) -> pa.Array:
-    """The texts with 0 for each digit, as a dictionary array. That leaves few to the slow regular expression."""
-    _, offsets, data = folded.buffers()
-    zeros = pa.py_buffer(data.to_pybytes().translate(_TO_ZERO))
-    return pa.StringArray.from_buffers(len(folded), offsets, zeros, offset=folded.offset).dictionary_encode()
+def blanked(masks: ByteMasks) -> pa.Array:
+    """The texts with their runs overwritten, as a dictionary array. That leaves few whose runs must be shortened."""
+    words = pc.bit_wise_or(masks.words, masks.expanded(_runs(masks)))
+    buffers = [None, masks.texts.buffers()[1], words.buffers()[1]]
+    return pa.Array.from_buffers(pa.binary(), len(masks.texts), buffers).dictionary_encode()
 
 
-def of_zeroed(texts: pa.Array) -> pa.Array:
-    """The shapes for a result of `zeroed`."""
-    return pc.replace_substring_regex(texts.dictionary, _RUN, "0").dictionary_encode().take(texts.indices)
+def of_blanked(texts: pa.Array) -> pa.Array:
+    """The shapes for a result of `blanked`."""
+    if not len(texts):
+        return pa.array([], pa.string()).dictionary_encode()
+    data = array_of(strings.content(texts.dictionary), pa.uint8())
+    is_other = pc.not_equal(data, pa.scalar(ord(_BLANK), pa.uint8()))
+    kept = data[1:].filter(pc.or_(is_other[1:], is_other[:-1]))  # without the first gap
+    shapes = bytes(kept.buffers()[1][: len(kept)]).replace(_BLANK, b"0").split(GAP)
+    return pa.array(shapes, pa.binary()).view(pa.string()).dictionary_encode().take(texts.indices)
 
 
 def joined(shapes: pa.Array) -> bytes:
@@ -92,3 +100,16 @@ def is_among(shape: bytes, shapes: bytes) -> bool:
 def split(shapes: bytes) -> pa.Array:
     """The inverse of `joined`, for at least one shape."""
     return pa.array(shapes.split(SEPARATOR), pa.binary()).view(pa.string())
+
+
+def _runs(masks: ByteMasks) -> int:
+    """Marks the bytes of the runs that have a digit."""
+    hex_digits, digits = masks.hex_digits, masks.digits
+    runs = digits | (hex_digits & ((hex_digits + digits) ^ hex_digits))  # a carry goes from the first digit to the end
+    # No carry goes backwards to the letters before the first digit, so each round doubles their number.
+    step, reachable = 1, hex_digits ^ runs
+    while preceding := (runs >> step) & reachable:
+        runs |= preceding
+        reachable &= reachable >> step
+        step *= 2
+    return runs

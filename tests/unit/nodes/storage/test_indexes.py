@@ -38,7 +38,9 @@ from nodes.query import pruning
 from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.index import address_filter, building, excerpts, id_filter, layout, number_filter
+from nodes.storage.segments.index import address_filter, building, id_filter, layout, number_filter, shapes
+from nodes.storage.segments.index.masks import ByteMasks
+from nodes.storage.segments.parquet.columns import OVERFLOW_TYPE
 from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
@@ -90,7 +92,6 @@ LOW_LIMITS = [
     (building, "HASHED_FIELDS", 2),
     (pruning, "PYTHON_VALUES", 3),
     (id_filter, "MOST_KEYS", 150),
-    (excerpts, "FEW_BYTES", 0),
 ]
 
 
@@ -344,21 +345,65 @@ async def test_an_index_prunes_no_match_among_colours_and_still_prunes_other_par
 
 
 @pytest.mark.parametrize(("count", "most_bytes"), [(1, 200), (40, 200), (500, 1_500), (500, 200_000)])
-def test_filters_have_every_substring_within_their_size(count, most_bytes, monkeypatch):
+def test_filters_have_every_substring_within_their_size(count, most_bytes):
     """A word may begin and end anywhere in a number, an address or an id."""
-    monkeypatch.setattr(excerpts, "FEW_BYTES", 0)
     rng = random.Random(count)
     texts = [folded(odd_text(rng) + number_or_address(rng)) for _ in range(count)]
-    excerpt = excerpts.of(pa.array(texts))
-    bitmap = number_filter.build(number_filter.bits_in(excerpt), most_bytes)
-    addresses = address_filter.build(address_filter.keys_in(excerpt).unique(), most_bytes)
-    grams = id_filter.build([id_filter.grams_in(excerpt)])
+    masks = ByteMasks(pa.array(texts))
+    bitmap = number_filter.build(number_filter.full_bitmap([number_filter.keys_in(masks)]), most_bytes)
+    addresses = address_filter.build(address_filter.keys_in(masks).unique(), most_bytes)
+    grams = id_filter.build([id_filter.grams_in(masks)])
 
     assert max(len(bitmap), len(addresses)) <= most_bytes
     for word in {text[rng.randrange(len(text)) :][:length] for text in texts for length in (6, 7, 9, 12, 20, 99)}:
         assert not (keys := number_filter.keys_of_word(word)) or number_filter.may_have(bitmap, keys), word
         assert not (keys := address_filter.keys_of_word(word)) or address_filter.may_have(addresses, keys), word
         assert id_filter.may_have(grams, id_filter.keys_of_word(word)), word
+
+
+def test_masks_find_what_regular_expressions_find():
+    rng = random.Random(1)
+    texts = [folded(odd_text(rng)) for _ in range(300)] + ["", "f" * 70 + "1" + "f" * 300, "1.2.3.", "1:2.3:4.5", "9"]
+    masks = ByteMasks(pa.array(["skipped 1234567", *texts])[1:])
+
+    grams = [gram.encode() for text in texts for gram in re.findall("[0-9a-f]{8}", text)]
+    numbers = [int(digits) for text in texts for digits in re.findall("(?=([0-9]{6}))", text)]
+    addresses = {key for text in texts for key in address_filter.keys_of_word(text)}
+    assert grams == [key.to_bytes(8, "little") for key in id_filter.grams_in(masks).to_pylist()]
+    assert numbers == number_filter.keys_in(masks).to_pylist()
+    assert addresses <= set(address_filter.keys_in(masks).to_pylist())
+    expected = [re.sub("[a-f]*[0-9][0-9a-f]*", "0", text) for text in texts]
+    assert expected == shapes.shapes_of(pa.array(texts)).to_pylist()
+
+
+@pytest.mark.parametrize("longest", [32, 33, 38])
+def test_a_word_that_nearly_fills_the_longest_value_is_found_at_each_place(longest):
+    value = f"{random.Random(longest).getrandbits(160):040x}"[:longest]
+    grams = id_filter.build([id_filter.grams_in(ByteMasks(pa.array(["1", value])))])
+
+    for start in range(longest - 32 + 1):
+        assert id_filter.may_have(grams, id_filter.keys_of_word(value[start : start + 32], longest - 32))
+
+
+def test_an_index_keeps_no_unused_entry_of_a_dictionary():
+    """It may be the value of an erased message."""
+    times = [START_MS, START_MS + 1]
+    columns = {
+        "id": [ids.first_id(time_ms) for time_ms in times],
+        "time": pa.array(times, pa.timestamp("ms")),
+        "layout": [b"\x01", b"\x01"],
+        "msg": ["a", "b"],
+        "overflow": pa.array([[], []], OVERFLOW_TYPE),
+        "level": pa.array(["info", None]),
+        "field.user": pa.array(["ann", "bob"]),
+    }
+    encoded = {
+        "level": pa.DictionaryArray.from_arrays(pa.array([1, None], pa.int8()), ["fatal", "info"]),
+        "field.user": pa.DictionaryArray.from_arrays(pa.array([1, 2], pa.int8()), ["erased", "ann", "bob"]),
+    }
+
+    plain = building.build([pa.record_batch(columns)], ["user"], lambda: None)
+    assert plain == building.build([pa.record_batch(columns | encoded)], ["user"], lambda: None)
 
 
 @pytest.mark.parametrize("is_large", [False, True])

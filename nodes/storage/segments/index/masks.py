@@ -1,0 +1,152 @@
+"""Finds numbers, ids and addresses in many texts at once, with one bit for each byte.
+
+A *mask* is a Python integer whose bit `i` stands for byte `i`. So `mask << 1` marks the bytes that follow the marked
+ones, and one operation tests 30 bytes a nanosecond. An Arrow function that compares bytes manages two.
+"""
+
+import functools
+from collections.abc import Iterator
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.query.arrow import strings
+
+GAP = b"\xfe"  # precedes each text, so that no run goes on into the next one; UTF-8 does not have this byte
+WORD_BYTES = 8
+PADDING_WORDS = 3  # follow the texts, so that 16 bytes can be read from any position
+BYTES_PER_LOOP = 16  # Arrow clears 4 bytes for each bit of a bitmap; a loop is faster for one bit in so many bytes
+
+# Two bits tell four classes of bytes apart: digits have both, letters the first, dots and colons the second.
+_CLASSES = bytes((byte in b"0123456789abcdef") + 2 * (byte in b"0123456789.:") for byte in range(256))
+_LOWEST_BITS = 0x0101010101010101  # of each byte of a word
+_GATHERING = 0x0102040810204080  # a multiplication by this moves those bits into the highest byte
+_BYTE_MASKS = [sum(0xFF << 8 * bit for bit in range(8) if bits >> bit & 1) for bits in range(256)]
+_BYTES_OF_BITS = pa.array(_BYTE_MASKS, pa.uint64())
+_SHIFTS = pa.array([8 * (bits >> 1).bit_length() for bits in range(256)], pa.uint64())  # to the byte of a single bit
+
+
+class ByteMasks:
+    """Some folded texts without nulls as one sequence of bytes, and the masks of its classes of bytes.
+
+    Attributes:
+        texts: a binary array of the texts, each after a GAP.
+        words: their bytes as 64-bit numbers.
+        digits: marks 0 to 9.
+        hex_digits: marks those, and a to f.
+        separators: marks dots and colons.
+    """
+
+    def __init__(self, folded: pa.Array) -> None:
+        self.texts = pc.binary_replace_slice(folded.view(pa.binary()), 0, 0, GAP)
+        content = strings.content(self.texts) if len(folded) else b""
+        padding = bytes(PADDING_WORDS * WORD_BYTES + -len(content) % WORD_BYTES)
+        data = b"".join([content, padding])
+        self.words = array_of(data, pa.uint64())
+        classes = array_of(data.translate(_CLASSES), pa.uint64())
+        self.hex_digits = _mask_of_bit(classes, 0)
+        digits_and_separators = _mask_of_bit(classes, 1)
+        self.digits = digits_and_separators & self.hex_digits
+        self.separators = digits_and_separators ^ self.digits
+
+    def by_word(self, mask: int) -> pa.Array:
+        """A mask as one byte for each of the `words`."""
+        return array_of(mask.to_bytes(len(self.words), "little"), pa.uint8())
+
+    def expanded(self, mask: int) -> pa.Array:
+        """A mask in the form of `words`, with all bits of the marked bytes set."""
+        return gathered(_BYTES_OF_BITS, self.by_word(mask))
+
+    def positions(self, mask: int) -> pa.Array:
+        """The positions of the marked bytes, ascending."""
+        marks = self.by_word(mask)
+        marked_words = indices_of(marks.cast(pa.bool_()))  # most words have no mark, and are passed as a whole
+        places = indices_of(bits_of(gathered(marks, marked_words)))
+        word_starts = gathered(pc.shift_left(marked_words, uint(3)), pc.shift_right(places, uint(3)))
+        return pc.bit_wise_or(word_starts, pc.bit_wise_and(places, uint(7)))
+
+    def bytes_at(self, positions: pa.Array) -> pa.Array:
+        """The byte at each position."""
+        return array_of(self.words.buffers()[1], pa.uint8()).take(positions)
+
+    def words_at(self, positions: pa.Array) -> pa.Array:
+        """The 8 bytes from each position on, as a little-endian number."""
+        shifts = pc.shift_left(pc.bit_wise_and(positions, uint(7)), uint(3))
+        return self._shifted(pc.shift_right(positions, uint(3)), shifts)
+
+    def words_from(self, mask: int) -> pa.Array:
+        """Like `words_at` for the marked bytes, which must be at least 8 bytes apart."""
+        marks = self.by_word(mask)
+        marked_words = indices_of(marks.cast(pa.bool_()))
+        return self._shifted(marked_words, gathered(_SHIFTS, gathered(marks, marked_words)))
+
+    def _shifted(self, indices: pa.Array, shifts: pa.Array) -> pa.Array:
+        """The 64 bits that begin some bits into each of some words."""
+        low = pc.shift_right(gathered(self.words, indices), shifts)
+        doubled = pc.shift_left(gathered(self.words[1:], indices), uint(1))  # Arrow ignores a single shift by 64
+        return pc.bit_wise_or(low, pc.shift_left(doubled, pc.bit_wise_xor(shifts, uint(63))))
+
+
+def run_starts(mask: int, length: int) -> int:
+    """Marks each byte from which on at least `length` bytes are marked."""
+    for shift in _doublings(length):
+        mask &= mask >> shift
+    return mask
+
+
+def after_runs(starts: int, mask: int) -> int:
+    """Moves each of the `starts` to the next byte that `mask` does not mark; the carry of an addition does that."""
+    moved = starts + mask
+    return (moved | mask) ^ mask
+
+
+def array_of(data: bytes | pa.Buffer, kind: pa.DataType) -> pa.Array:
+    """Some bytes as an array of numbers, without a copy."""
+    return pa.Array.from_buffers(kind, len(data) // kind.byte_width, [None, pa.py_buffer(data)])
+
+
+def bits_of(data: pa.Array) -> pa.Array:
+    """The bits of a new array of bytes as booleans, without a copy."""
+    return pa.Array.from_buffers(pa.bool_(), 8 * len(data), [None, data.buffers()[1]])
+
+
+def bitmap_of(bits: pa.Array, size: int) -> int:
+    """A bitmap of `size` bytes in which the bits with some signed numbers are set."""
+    if len(bits) < size // BYTES_PER_LOOP:
+        bitmap = bytearray(size)
+        for bit in bits.to_pylist():
+            bitmap[bit >> 3] |= 1 << (bit & 7)
+        return int.from_bytes(bitmap, "little")
+    is_set = pc.inverse_permutation(bits, max_index=8 * size - 1, output_type=pa.int32()).is_valid()
+    return int.from_bytes(is_set.buffers()[1][:size], "little")
+
+
+def indices_of(booleans: pa.Array) -> pa.Array:
+    """The same as `pc.indices_nonzero`, in less than half of its time."""
+    return pa.arange(0, len(booleans)).view(pa.uint64()).filter(booleans)
+
+
+def gathered(values: pa.Array, indices: pa.Array) -> pa.Array:
+    """The values at indices that cannot be out of bounds. Checking them would take half of the time."""
+    return pc.take(values, indices, boundscheck=False)
+
+
+@functools.lru_cache(maxsize=256)
+def uint(number: int) -> pa.Scalar:
+    """A scalar with which arithmetic keeps its unsigned type, and wraps around."""
+    return pa.scalar(number, pa.uint64())
+
+
+def _mask_of_bit(words: pa.Array, bit: int) -> int:
+    """Marks the bytes in which a bit is set."""
+    bits = pc.bit_wise_and(words, uint(_LOWEST_BITS << bit))
+    packed = pc.shift_right(pc.multiply(bits, uint(_GATHERING >> bit)), uint(56)).cast(pa.uint8(), safe=False)
+    return int.from_bytes(packed.buffers()[1][: len(packed)], "little")
+
+
+def _doublings(length: int) -> Iterator[int]:
+    """The steps by which a window of one byte grows to `length`."""
+    reached = 1
+    while reached < length:
+        yield (step := min(reached, length - reached))
+        reached += step
