@@ -107,8 +107,9 @@ class Packed(Sequence[Message]):
 
         Unlike the check of a single message, this one tolerates a repeated name, and a number such as 1.50.
         """
-        if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, self.columns.fields))):
-            for fields in filter(None, self.columns.fields):
+        distinct = dict.fromkeys(self.columns.fields)  # the messages of one source often have the same fields
+        if not _ORDINARY_FIELDS.fullmatch(b"\xff".join(map(str.encode, distinct))):
+            for fields in filter(None, distinct):
                 check_fields(fields)
 
     def check_keys(self, keys: Sequence[str], topic: str = "") -> None:

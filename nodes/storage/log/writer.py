@@ -210,12 +210,16 @@ class LogWriter(Log):
         catalog.set_mask(self.sql, self._noted(segment).showing(bytes(segment.length)))
         self._add_hours(negated(catalog.hours(self.sql, name)), name)
 
-    def show(self, name: str, rows: Iterable[int], sums: Sequence[Sums]) -> None:
+    def show(self, name: str, row_lists: Iterable[Sequence[int]], sums: Sequence[Sums]) -> None:
         """Show hidden rows of a new segment, whose messages have just left SQLite; `sums` are theirs."""
         segment = self._entry(name)
         visible = bytearray(segment.visible())
-        for row in rows:
-            visible[row] = 1
+        for rows in row_lists:
+            if isinstance(rows, range):
+                visible[rows.start : rows.stop : rows.step] = b"\1" * len(rows)
+            else:
+                for row in rows:
+                    visible[row] = 1
         catalog.set_mask(self.sql, self._noted(segment).showing(visible))
         self._add_hours(sums, name)
         if any(cutoff.topic == segment.topic for cutoff in self.pending.cutoffs):

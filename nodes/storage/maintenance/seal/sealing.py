@@ -117,8 +117,9 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
     places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])
     sources.clear()
-    order = pc.sort_indices(records["id"]).cast(pa.int64())
-    if not order.equals(pa.arange(0, len(order))):
+    order = pa.arange(0, len(records))
+    if pc.less(records["id"][1:], records["id"][:-1]).true_count:
+        order = pc.sort_indices(records["id"]).cast(pa.int64())
         records = records.take(order)
     written, cuts = [], ordering.straggler_cuts(records)
     for start, stop in itertools.pairwise(cuts):
@@ -128,17 +129,14 @@ def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, r
 
     def shares(positions: pa.Array, sums: list[Sums]) -> list[Share]:
         first, last = (bisect.bisect(cuts, position) - 1 for position in pc.min_max(positions).as_py().values())
+        if first == last:
+            return [Share(written[first][0].name, _rows_from(cuts[first], positions), sums)]
         parts = []
         for index in range(first, last + 1):
-            within = positions.filter(
-                pc.and_(pc.greater_equal(positions, cuts[index]), pc.less(positions, cuts[index + 1]))
-            )
-            part_sums = sums if first == last else sums_of(columns.checksums(records.take(within)))
-            rows = pc.subtract(within, cuts[index])
-            if len(rows):
-                parts.append(
-                    Share(written[index][0].name, memoryview(rows.buffers()[1]).cast("q")[: len(rows)], part_sums)
-                )
+            is_within = pc.and_(pc.greater_equal(positions, cuts[index]), pc.less(positions, cuts[index + 1]))
+            if len(within := positions.filter(is_within)):
+                part_sums = sums_of(columns.checksums(records.take(within)))
+                parts.append(Share(written[index][0].name, _rows_from(cuts[index], within), part_sums))
         return parts
 
     positions, moves, start = pc.inverse_permutation(order), [], 0
@@ -165,8 +163,7 @@ def hand_over(log: LogWriter, moves: Iterable[Move]) -> None:
             for share in move.shares:
                 by_name[share.name].append(share)
     for name, shares in by_name.items():
-        rows = itertools.chain.from_iterable(share.rows for share in shares)
-        log.show(name, rows, [hour for share in shares for hour in share.sums])
+        log.show(name, [share.rows for share in shares], [hour for share in shares for hour in share.sums])
 
 
 def _oldest_blocks(log: Log, topic: str, limits: SegmentLimits) -> tuple[list[Segment], int]:
@@ -181,6 +178,15 @@ def _oldest_blocks(log: Log, topic: str, limits: SegmentLimits) -> tuple[list[Se
         blocks.append(block)
         in_blocks, total_bytes = in_blocks + block.messages, total_bytes + block.content_bytes
     return blocks, AFTER_ARRIVALS
+
+
+def _rows_from(start: int, positions: pa.Array) -> Sequence[int]:
+    """Some distinct positions as the rows of a file that begins at `start`; a range if they have no gap."""
+    lowest, highest = pc.min_max(positions).as_py().values()
+    if highest - lowest + 1 == len(positions):
+        return range(lowest - start, highest + 1 - start)
+    rows = pc.subtract(positions, start)
+    return memoryview(rows.buffers()[1]).cast("q")[: len(rows)]
 
 
 def _claims(records: pa.RecordBatch, rest: Callable[[], None]) -> list[ClaimPage]:
