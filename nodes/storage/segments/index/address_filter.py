@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.storage.segments.index import id_filter
-from nodes.storage.segments.index.masks import WORD_BYTES, ByteMasks, after_runs, bits_of, indices_of, uint
+from nodes.storage.segments.index.masks import WORD_BYTES, ByteMasks, bits_of, bytes_of, indices_of, uint
 
 LEAST_KEY_BYTES, KEY_BYTES = 6, 16  # shorter and longer keys are left out
 LAST_DIGITS = 4  # of the last group end a key
@@ -28,15 +28,19 @@ _LOW_BITS = pa.array([(256**length - 1) % 2**64 for length in range(KEY_BYTES + 
 _HIGH_BITS = pa.array([(256**length - 1) >> 64 for length in range(KEY_BYTES + 1)], pa.uint64())
 
 
-def keys_in(masks: ByteMasks) -> pa.Array:
-    """The hashed keys of some texts."""
-    separators, hex_digits = masks.separators, masks.hex_digits
-    firsts = separators & (hex_digits << 1)
-    seconds = separators & after_runs(firsts << 1, hex_digits)
-    thirds = separators & after_runs(seconds << 1, hex_digits)
+def excerpt_of(masks: ByteMasks) -> bytes:
+    """The few bytes of some texts that may belong to a key: the words around each third separator."""
+    *_, thirds = _separators(masks)
+    return bytes_of(masks.around(thirds, KEY_BYTES // WORD_BYTES)[0]) if thirds else b""
+
+
+def keys_in(excerpt: bytes) -> pa.Array:
+    """The hashed keys of an excerpt."""
+    masks = ByteMasks(pa.array([excerpt], pa.binary()))
+    firsts, seconds, thirds = _separators(masks)
     if not thirds:
         return id_filter.NO_KEYS
-    ends = after_runs(thirds << 1, hex_digits)
+    ends = ((thirds << 1) + masks.hex_digits) & ~masks.hex_digits
 
     # An address has four consecutive breaks. The masks have marked all of them, and some others.
     breaks = masks.positions(firsts | seconds | thirds | ends)
@@ -80,3 +84,12 @@ def keys_of_word(word: str) -> list[int]:
 def may_have(bits: bytes, keys: Sequence[int]) -> bool:
     """False if a filter lacks one of some keys."""
     return id_filter.may_have(bits, [(tuple(keys),)])
+
+
+def _separators(masks: ByteMasks) -> tuple[int, int, int]:
+    """Marks the dots and colons that may be the first, the second and the third one of an address."""
+    separators, hex_digits = masks.separators, masks.hex_digits
+    firsts = separators & (hex_digits << 1)
+    seconds = separators & ((firsts << 1) + hex_digits)  # the carry moves each mark past the group that it begins
+    thirds = separators & ((seconds << 1) + hex_digits)
+    return firsts, seconds, thirds

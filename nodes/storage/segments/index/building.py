@@ -19,14 +19,13 @@ from nodes.storage.segments.parquet.columns import FIELD
 # A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
 SHAPE_SHARE, FEW_SHAPE_BYTES = 1 / 6, 16_000
 MOST_SHAPES = 2**15  # their codes have 16 bits
-SAMPLE, SAMPLE_SHARE = 2_000, 0.8  # it also has none if that share of a sample of its values has distinct ones
+JUDGED_VALUES, DISTINCT_SHARE = 1_000, 0.8  # it also has none if that share of its first slice has distinct ones
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
 # Limit on the filters of numbers and addresses together: bytes for each row, and for a part with very few rows.
 FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.4, 200
 ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
-WAITING_KEYS = 1_000_000  # limit on the keys of numbers that are collected before their bits are set
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
@@ -120,32 +119,35 @@ class _SharedFilters:
         self._address_bytes = int(ADDRESS_SHARE * self._most_bytes)
         self._addresses = id_filter.NO_KEYS
         self._number_bits = 0
-        self._number_keys: list[pa.Array] = []  # that are not in the bits yet
+        # These are not in the two above yet. Adding them costs much for each call, and little for each key.
+        self._excerpts: list[bytes] = []
+        self._number_keys: list[pa.Array] = []
 
     def add_texts(self, masks: ByteMasks) -> None:
-        self._add_number_keys(number_filter.keys_in(masks))
-        if address_filter.are_too_many(self._addresses, self._address_bytes):
-            return
-        if len(keys := address_filter.keys_in(masks)):
-            self._addresses = pa.concat_arrays([self._addresses, keys]).unique()
+        self._number_keys.append(number_filter.keys_in(masks))
+        if not address_filter.are_too_many(self._addresses, self._address_bytes):
+            self._excerpts.append(address_filter.excerpt_of(masks))
+        if sum(map(len, self._excerpts)) + sum(map(len, self._number_keys)) > SLICE_BYTES:
+            self._flush()
 
     def add_numbers(self, values: pa.Array) -> None:
         """Add the values of a field that has only numbers and booleans."""
         if pc.max(pc.binary_length(values)).as_py() >= number_filter.DIGITS:
             prefixes = pc.utf8_slice_codeunits(values, 0, number_filter.NUMBER_PREFIX)
-            self._add_number_keys(number_filter.keys_in(ByteMasks(prefixes)))
+            self._number_keys.append(number_filter.keys_in(ByteMasks(prefixes)))
 
     def sections(self) -> dict[str, bytes]:
+        self._flush()
         addresses = address_filter.build(self._addresses, self._address_bytes)
-        bits = self._number_bits | number_filter.full_bitmap(self._number_keys)
-        numbers = number_filter.build(bits, self._most_bytes - len(addresses))
+        numbers = number_filter.build(self._number_bits, self._most_bytes - len(addresses))
         return {layout.ADDRESSES: addresses, layout.NUMBERS: numbers}
 
-    def _add_number_keys(self, keys: pa.Array) -> None:
-        self._number_keys.append(keys)
-        if sum(map(len, self._number_keys)) > WAITING_KEYS:
-            self._number_bits |= number_filter.full_bitmap(self._number_keys)
-            self._number_keys = []
+    def _flush(self) -> None:
+        self._number_bits |= number_filter.full_bitmap(self._number_keys)
+        if any(self._excerpts):
+            keys = address_filter.keys_in(b" ".join(self._excerpts))
+            self._addresses = pa.concat_arrays([self._addresses, keys]).unique()
+        self._excerpts, self._number_keys = [], []
 
 
 def _encoded(column: pa.ChunkedArray) -> pa.Array:
@@ -173,13 +175,14 @@ def _index_words(
 ) -> _Words:
     """Index a column without nulls, and add it to the `shared` filters."""
     grams, hashes, blanked = list[pa.Array](), list[pa.Array](), list[pa.Array]()
-    has_shapes, has_filter, has_colours = _has_shapes(chunks[0]), True, False
+    has_shapes, has_filter, has_colours = True, True, False
     longest = 0
     for values in _slices(chunks):
         searched = strings.folded(values)
         masks = ByteMasks(searched)
         if has_shapes:
             blanked.append(shapes.blanked(masks))
+            has_shapes = len(blanked) > 1 or _has_shapes(blanked[0])
         if strings.has_colours(values):
             has_colours = True
             searched = pa.concat_arrays([searched, strings.folded(strings.without_colours(values))])
@@ -194,13 +197,13 @@ def _index_words(
             has_filter = sum(map(len, grams + hashes)) <= id_filter.MOST_KEYS
         rest()
 
-    found = shapes.of_blanked(pa.concat_arrays(blanked)) if blanked else None
+    found = shapes.of_blanked(pa.concat_arrays(blanked)) if has_shapes else None
     if found is not None and not _are_small(found.dictionary, chunks):
         found = None
     if not has_filter:
         ids = id_filter.EVERYTHING
     elif id_filter.has_whole_ids(sum(map(len, chunks)), longest, sum(map(len, grams))):
-        ids = id_filter.build(grams + hashes, id_filter.WHOLE_ID_BITS_PER_KEY)
+        ids = id_filter.of_whole_ids(grams + hashes)
     else:
         ids = id_filter.build(grams + hashes)
     return _Words(found, ids, longest, has_colours)
@@ -244,11 +247,12 @@ def _has_arrays(chunks: Sequence[pa.Array]) -> bool:
     return any(pc.starts_with(values, "[").true_count for values in chunks)
 
 
-def _has_shapes(values: pa.Array) -> bool:
-    if len(values) < 2 * SAMPLE:
+def _has_shapes(blanked: pa.Array) -> bool:
+    """False if the first values of a column show that it is random text."""
+    most = DISTINCT_SHARE * len(blanked)
+    if len(blanked) < JUDGED_VALUES or len(blanked.dictionary) <= most:
         return True
-    sample = values.take(pa.arange(0, len(values), len(values) // SAMPLE))
-    return bool(len(shapes.shapes_of(strings.folded(sample)).dictionary) <= SAMPLE_SHARE * len(sample))
+    return bool(len(shapes.of_blanked(blanked).dictionary) <= most)
 
 
 def _values(column: pa.Array) -> Values:

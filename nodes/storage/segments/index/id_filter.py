@@ -61,12 +61,18 @@ def has_whole_ids(values: int, longest: int, grams: int) -> bool:
     return longest >= WHOLE_ID_GRAMS * GRAM and GRAM * grams >= WHOLE_ID_SHARE * longest * values
 
 
-def build(keys: Iterable[pa.Array], bits_per_key: int = BITS_PER_KEY) -> bytes:
+def of_whole_ids(keys: Iterable[pa.Array]) -> bytes:
+    """The filter for a column that `has_whole_ids`. Its values are distinct, so few keys are repeated."""
+    joined = pa.concat_arrays(keys)
+    return of_size(joined, max(LEAST_BYTES, len(joined) * WHOLE_ID_BITS_PER_KEY // 8))
+
+
+def build(keys: Iterable[pa.Array]) -> bytes:
     """The filter for some keys; empty if there are none."""
     distinct = pa.concat_arrays(keys).unique()
     if not len(distinct):
         return b""
-    return of_size(distinct, max(LEAST_BYTES, len(distinct) * bits_per_key // 8))
+    return of_size(distinct, max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8))
 
 
 def of_size(keys: pa.Array, size: int) -> bytes:

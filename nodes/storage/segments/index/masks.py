@@ -21,6 +21,7 @@ BYTES_PER_LOOP = 16  # Arrow clears 4 bytes for each bit of a bitmap; a loop is 
 _CLASSES = bytes((byte in b"0123456789abcdef") + 2 * (byte in b"0123456789.:") for byte in range(256))
 _LOWEST_BITS = 0x0101010101010101  # of each byte of a word
 _GATHERING = 0x0102040810204080  # a multiplication by this moves those bits into the highest byte
+_UNMARKED = pa.array([False] * PADDING_WORDS)
 _BYTE_MASKS = [sum(0xFF << 8 * bit for bit in range(8) if bits >> bit & 1) for bits in range(256)]
 _BYTES_OF_BITS = pa.array(_BYTE_MASKS, pa.uint64())
 _SHIFTS = pa.array([8 * (bits >> 1).bit_length() for bits in range(256)], pa.uint64())  # to the byte of a single bit
@@ -56,6 +57,13 @@ class ByteMasks:
     def expanded(self, mask: int) -> pa.Array:
         """A mask in the form of `words`, with all bits of the marked bytes set."""
         return gathered(_BYTES_OF_BITS, self.by_word(mask))
+
+    def around(self, mask: int, before: int = 0) -> tuple[pa.Array, pa.Array]:
+        """The words with a mark, `before` words before each and one after it; and `by_word` for these words."""
+        marks = self.by_word(mask)
+        is_marked = pa.concat_arrays([_UNMARKED[:1], marks.cast(pa.bool_()), _UNMARKED[:before]])
+        is_kept = functools.reduce(pc.or_, (is_marked[shift : shift + len(marks)] for shift in range(before + 2)))
+        return self.words.filter(is_kept), marks.filter(is_kept)
 
     def positions(self, mask: int) -> pa.Array:
         """The positions of the marked bytes, ascending."""
@@ -94,15 +102,14 @@ def run_starts(mask: int, length: int) -> int:
     return mask
 
 
-def after_runs(starts: int, mask: int) -> int:
-    """Moves each of the `starts` to the next byte that `mask` does not mark; the carry of an addition does that."""
-    moved = starts + mask
-    return (moved | mask) ^ mask
-
-
 def array_of(data: bytes | pa.Buffer, kind: pa.DataType) -> pa.Array:
     """Some bytes as an array of numbers, without a copy."""
     return pa.Array.from_buffers(kind, len(data) // kind.byte_width, [None, pa.py_buffer(data)])
+
+
+def bytes_of(numbers: pa.Array) -> bytes:
+    """The inverse of `array_of`, for a new array."""
+    return bytes(numbers.buffers()[1][: len(numbers) * numbers.type.byte_width])
 
 
 def bits_of(data: pa.Array) -> pa.Array:
@@ -141,7 +148,7 @@ def _mask_of_bit(words: pa.Array, bit: int) -> int:
     """Marks the bytes in which a bit is set."""
     bits = pc.bit_wise_and(words, uint(_LOWEST_BITS << bit))
     packed = pc.shift_right(pc.multiply(bits, uint(_GATHERING >> bit)), uint(56)).cast(pa.uint8(), safe=False)
-    return int.from_bytes(packed.buffers()[1][: len(packed)], "little")
+    return int.from_bytes(bytes_of(packed), "little")
 
 
 def _doublings(length: int) -> Iterator[int]:

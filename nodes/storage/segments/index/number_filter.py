@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.storage.segments.index.id_filter import EVERYTHING
-from nodes.storage.segments.index.masks import WORD_BYTES, ByteMasks, array_of, bitmap_of, bits_of, run_starts, uint
+from nodes.storage.segments.index.masks import ByteMasks, array_of, bitmap_of, bits_of, bytes_of, run_starts, uint
 
 DIGITS = 6
 FULL_BYTES = 10**DIGITS // 8
@@ -39,15 +39,12 @@ def keys_in(masks: ByteMasks) -> pa.Array:
     if not (starts := run_starts(masks.digits, DIGITS)):
         return _NO_KEYS
     # A number is computed at each byte of the words that have a start, and of those after them.
-    marks = masks.by_word(starts)
-    is_marked = marks.cast(pa.bool_())
-    is_kept = pa.concat_arrays([is_marked[:1], pc.or_(is_marked[1:], is_marked[:-1])])
-    words = pc.bit_wise_and(masks.words.filter(is_kept), uint(_DIGIT_BITS))
-    digits = array_of(words.buffers()[1][: WORD_BYTES * len(words)], pa.uint8()).cast(pa.int16())
+    words, marks = masks.around(starts)
+    digits = array_of(bytes_of(pc.bit_wise_and(words, uint(_DIGIT_BITS))), pa.uint8()).cast(pa.int16())
     pairs = pc.add(pc.multiply(digits[:-1], _TEN), digits[1:]).cast(pa.int32())
     numbers = pc.add(pc.multiply(pairs[:-4], _HUNDRED), pairs[2:-2])
     numbers = pc.add(pc.multiply(numbers, _HUNDRED), pairs[4:])
-    return numbers.filter(bits_of(marks.filter(is_kept))[: len(numbers)])
+    return numbers.filter(bits_of(marks)[: len(numbers)])
 
 
 def full_bitmap(keys: Iterable[pa.Array]) -> int:

@@ -13,7 +13,7 @@ import re2
 
 from common.formats import colours
 from common.query.arrow import strings
-from nodes.storage.segments.index.masks import GAP, ByteMasks, array_of
+from nodes.storage.segments.index.masks import GAP, ByteMasks, array_of, bytes_of
 
 SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this byte
 
@@ -82,7 +82,7 @@ def of_blanked(texts: pa.Array) -> pa.Array:
     data = array_of(strings.content(texts.dictionary), pa.uint8())
     is_other = pc.not_equal(data, pa.scalar(ord(_BLANK), pa.uint8()))
     kept = data[1:].filter(pc.or_(is_other[1:], is_other[:-1]))  # without the first gap
-    shapes = bytes(kept.buffers()[1][: len(kept)]).replace(_BLANK, b"0").split(GAP)
+    shapes = bytes_of(kept).replace(_BLANK, b"0").split(GAP)
     return pa.array(shapes, pa.binary()).view(pa.string()).dictionary_encode().take(texts.indices)
 
 

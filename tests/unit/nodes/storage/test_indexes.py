@@ -351,7 +351,7 @@ def test_filters_have_every_substring_within_their_size(count, most_bytes):
     texts = [folded(odd_text(rng) + number_or_address(rng)) for _ in range(count)]
     masks = ByteMasks(pa.array(texts))
     bitmap = number_filter.build(number_filter.full_bitmap([number_filter.keys_in(masks)]), most_bytes)
-    addresses = address_filter.build(address_filter.keys_in(masks).unique(), most_bytes)
+    addresses = address_filter.build(address_filter.keys_in(address_filter.excerpt_of(masks)).unique(), most_bytes)
     grams = id_filter.build([id_filter.grams_in(masks)])
 
     assert max(len(bitmap), len(addresses)) <= most_bytes
@@ -371,7 +371,7 @@ def test_masks_find_what_regular_expressions_find():
     addresses = {key for text in texts for key in address_filter.keys_of_word(text)}
     assert grams == [key.to_bytes(8, "little") for key in id_filter.grams_in(masks).to_pylist()]
     assert numbers == number_filter.keys_in(masks).to_pylist()
-    assert addresses <= set(address_filter.keys_in(masks).to_pylist())
+    assert addresses <= set(address_filter.keys_in(address_filter.excerpt_of(masks)).to_pylist())
     expected = [re.sub("[a-f]*[0-9][0-9a-f]*", "0", text) for text in texts]
     assert expected == shapes.shapes_of(pa.array(texts)).to_pylist()
 
