@@ -2,11 +2,14 @@
 
 Windows start small, so that a search with many hits reads little, and grow so that a full scan has few of them. They
 end where a row group ends, which saves reading ids. A window may span many parts that need only their index.
+
+Where segments overlap, as the runs of a large one do, the end of a window cuts the parts of all but one. Each of those
+is then opened twice, and its cubes are useless. So windows are longer there, and prefer an end that cuts nothing.
 """
 
 import bisect
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache, partial
 from operator import attrgetter
@@ -28,12 +31,13 @@ from nodes.storage.segments.blocks import BlockReader
 from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader import Reader
+from nodes.storage.values import IdRange
 
 FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
 ROW_BYTES = 3_000_000  # limit on their texts and fields
 BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
-MOST_GROUPS = 16  # row groups that end in a window, unless more segments than that overlap
-MOST_OVERLAP = 128  # limit on those in that case; each overlapping segment costs a row group in any window
+MOST_GROUPS = 16  # row groups that end in a window, for each of the segments that overlap there,
+MOST_OVERLAP = 128  # and for all of them together
 MOST_INDEXES, MOST_FETCHED = 512, 64  # parts in a window of which only the index is read: on the disk, in the bucket
 GROWTH = 4
 
@@ -141,69 +145,92 @@ def _end_of_rows(
 
 
 class _End(NamedTuple):
-    """The work up to an id at which a window may end, in row groups, and whether a part ends there."""
+    """An id at which a window may end.
 
+    Attributes:
+        segment: the name of the segment in which a row group or a part ends there.
+        work: since the last end in that segment, in row groups.
+        ends_part: the rest of the part is in the window, too.
+        reads_rows: False if the index of the part says enough.
+    """
+
+    segment: str
     work: float
     ends_part: bool
+    reads_rows: bool = True
 
 
 def _group_ends(
     reader: Reader, after: str, before: str, *, limit: float, newest_first: bool
 ) -> Iterator[tuple[str, _End]]:
     """The ends of the row groups between two ids; for a `limit` below 1, only the end of that fraction of the first."""
+    name = reader.segment.name
     if limit < 1:
         rows, count = reader.rows_between(after, before), int(limit * ROW_BYTES / reader.row_bytes())
         if count < len(rows):
-            yield reader.id_of(rows[~count if newest_first else count]), _End(1, ends_part=False)
+            yield reader.id_of(rows[~count if newest_first else count]), _End(name, 1, ends_part=False)
     else:
         ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
-        yield from ((end, _End(1, ends_part=end == ends[-1])) for end in ends)
+        yield from ((end, _End(name, 1, ends_part=end == ends[-1])) for end in ends)
 
 
 def _end_of_groups(
     log: Log, listing: _Listing, bounds: tuple[str, str], *, limit: float, cost: int, shortcuts: Shortcuts, goal: str
 ) -> str | None:
-    """The id at which `limit` row groups have ended, or that fraction of one; None if there are fewer.
+    """The id at which about `limit` row groups have ended, or that fraction of one; None if there are fewer.
 
-    The end of a part is preferred, so that the next window need not open it again: from half of the limit on, and
-    always if the limit is about one part. The row group that reaches the id `goal` is the last.
+    The row group that reaches the id `goal` is the last.
     """
     (after, before), newest_first = bounds, listing.newest_first
-    unfinished = 0  # segments; each costs a row group that the next window reads again
     ends_within = partial(_group_ends, limit=limit, newest_first=newest_first)
+    pending: dict[str, IdRange] = {}  # by segment, the bounds of its next part, unless the index rules that out
 
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
-        nonlocal unfinished
-        unfinished += 1
         reader = log.reader(segment)
         most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
         index_work = min(limit * cost, MOST_GROUPS) / most_indexes
         if not reader.indexes:
+            pending[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
         for part in reader.indexes[:: -1 if newest_first else 1]:
             first_id, last_id = part.entry.first_id, part.entry.last_id
-            if last_id <= after or before <= first_id:
+            if not part.overlaps(after, before):
                 continue
+            if _is_wanted(shortcuts, bounds, reader, part):
+                pending[segment.name] = IdRange(first_id, last_id)
             if _needs_rows(shortcuts, bounds, reader, part):
                 yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
             else:
-                yield first_id if newest_first else last_id, _End(index_work, ends_part=False)
-        unfinished -= limit >= 1
+                end = first_id if newest_first else last_id
+                yield end, _End(segment.name, index_work, ends_part=True, reads_rows=False)
 
     segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
     done = 0.0
-    for end, (work, ends_part) in merge(iter(()), sources, descending_id if newest_first else str):
+    for end, at in merge(iter(()), sources, descending_id if newest_first else str):
         if not after < end < before:
             break
-        if after < goal <= end:
-            return str(end)
-        done += work
-        if done >= max(limit, work * min(unfinished, MOST_OVERLAP / cost)) or (
-            ends_part and unfinished == 1 and (2 * done > limit or limit == MOST_GROUPS / 2)
-        ):
+        done += at.work
+        if after < goal <= end or _is_good_end(end, at, pending, done=done, limit=limit, cost=cost):
             return str(end)
     return None
+
+
+def _is_good_end(end: str, at: _End, pending: Mapping[str, IdRange], *, done: float, limit: float, cost: int) -> bool:
+    """True if a window should end here, after `done` work; `pending` has the part of each segment that it may cut.
+
+    An end that cuts no part is preferred: from half of the limit on, and always if the limit is about one part. An end
+    that cuts other parts is worth it only after `limit` row groups for each of them.
+    """
+    if not at.reads_rows and done < limit:
+        return False
+    others = (part for name, part in pending.items() if name != at.segment)
+    if cut_parts := sum(part.first <= end <= part.last for part in others):
+        for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / cost)
+        return done >= max(limit, for_all)
+    if at.ends_part and at.reads_rows:
+        return 2 * done > limit or limit == MOST_GROUPS / 2
+    return done >= limit
 
 
 def _batches(
