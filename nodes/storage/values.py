@@ -153,14 +153,15 @@ class SegmentLimits(NamedTuple):
     Attributes:
         segment_rows, segment_bytes: limits on the messages of a segment, and on their texts and fields. Sealing takes
             about four times these bytes in memory.
-        group_rows: limit on a row group, which is decoded to read one message.
+        group_rows: limit on a row group, which is decoded to read one message. Runs have twice as many.
         step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
         block_rows: the fewest records that are stored as a block. A scan pays for each block, however short it is.
         large_parts, large_bytes: limits on the full segments that are merged into a large one, and on their files. A
             merge holds its result in memory.
         fan_in: limit on the overlapping segments of one merge, which holds a row group of each.
-        unmerged: the number of the newest full segments that only `compact` merges into large ones. Erasures, catch-ups
-            and readers by position mostly concern those.
+        runs: limit on the runs of a large segment. A reader in the order of time holds a row group of each.
+        unmerged: the number of the newest full segments that only `compact` merges into large ones. The newest page,
+            catch-ups and readers by position mostly concern those.
         indexed_rows: the fewest records of a file that gets a search index. Fewer are scanned as quickly.
         unpacked_erasures: the number of erasures at which a journal begins to pack them.
         page_erasures: limit on the erasures of a page, which one transaction writes and a look-up decodes.
@@ -174,7 +175,8 @@ class SegmentLimits(NamedTuple):
     large_parts: int = 16
     large_bytes: int = 32_000_000
     fan_in: int = 16
-    unmerged: int = 256
+    runs: int = 12
+    unmerged: int = 8
     indexed_rows: int = 200
     unpacked_erasures: int = 10_000
     page_erasures: int = 500
@@ -190,6 +192,7 @@ class SegmentLimits(NamedTuple):
             segment_bytes=min(self.segment_bytes, memory_bytes // 5),
             large_bytes=min(self.large_bytes, memory_bytes // 3),
             fan_in=min(self.fan_in, max(memory_bytes // MERGE_SOURCE_BYTES, 3)),
+            runs=min(self.runs, max(memory_bytes // MERGE_SOURCE_BYTES, 3)),
         )
 
 

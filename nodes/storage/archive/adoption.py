@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 
 from common.errors import DamagedError
 from nodes.storage.archive import slots
-from nodes.storage.archive.manifest import Slot
+from nodes.storage.archive.manifest import SLOTS, Slot
 from nodes.storage.archive.slots import PendingSlot
 from nodes.storage.db.tables import ARCHIVED_ARRIVAL, raise_meta_number
 from nodes.storage.log import pending, tombstones, unsealed
@@ -86,7 +86,9 @@ class Adoption:
             if not (other.is_block or other.is_archived)
         }
         others = [other for other in near if other.is_archived and other.name not in self._dropped]
-        others += [*foreign, *(other for _, other, _ in self._added)]
+        # One merge writes each id once, so its runs need not be compared with each other.
+        earlier = [other for added, other, _ in self._added if added.number // SLOTS != slot.number // SLOTS]
+        others += [*foreign, *earlier]
         matches, hidden, has_erased, has_unmatched = list[_Match](), set[int](), False, False
         for groups in reader.parts:  # one at a time, which bounds the memory
             if not (part := _join(log, reader, reader.rows_of(groups), files.values(), others)):

@@ -13,7 +13,7 @@ from common.cluster.ids import are_of_different_families
 from common.errors import DamagedError, StoreError
 from common.protocol.replication import Record
 from nodes.storage.archive.bucket import LONG_S, Bucket
-from nodes.storage.segments.catalog import HISTORY, STORED_FIELDS, Segment, Span, hash_of, is_intact, suffix_of
+from nodes.storage.segments.catalog import HISTORY, STORED_FIELDS, Segment, Span, ending_of, is_intact
 from nodes.storage.segments.sums import Sums
 
 FORMAT = 1
@@ -103,9 +103,9 @@ class NewObject(NamedTuple):
     data: bytes
 
 
-def object_name(manifest: int, index: int, data: bytes, topic: str = "") -> str:
+def object_name(manifest: int, index: int, data: bytes, topic: str = "", run_set: str = "") -> str:
     """A unique name for a segment that is uploaded while `manifest` is the next number. It ends like a local one."""
-    return f"{HISTORY}/{manifest:012}_{index:04x}{secrets.token_hex(4)}-{hash_of(data)}{suffix_of(topic)}"
+    return f"{HISTORY}/{manifest:012}_{index:04x}{secrets.token_hex(4)}{ending_of(data, topic, run_set)}"
 
 
 def is_object_name(name: str) -> bool:

@@ -351,7 +351,7 @@ class Uploader:
         readers = [reader for reader in readers if reader.segment.messages]
         number = self.head.number + 1
         rest = self._urgent_rest if any(segment.urgent for segment in old) else self._rest
-        added = await self._put(uploads.encode_merge(readers, number, engine.sizes, rest, is_large=merge.is_large))
+        added = await self._put(uploads.encode_merge(merge, readers, number, engine.sizes, rest))
         numbers = await engine.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
         await self._commit([*added, *(Slot(number, None) for number in numbers)], is_merge=bool(added))
         return True

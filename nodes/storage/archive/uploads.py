@@ -19,7 +19,7 @@ from nodes.storage.db.schema import CUTOFF_COLUMNS
 from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import rewriting
-from nodes.storage.maintenance.compaction.merge_policy import FAN_IN
+from nodes.storage.maintenance.compaction.merge_policy import FAN_IN, Merge
 from nodes.storage.segments import catalog
 from nodes.storage.segments.arrow import ordering
 from nodes.storage.segments.catalog import Segment, Span, Tier
@@ -39,7 +39,7 @@ _CUTOFFS = f"""SELECT 0, {CUTOFF_COLUMNS} FROM incarnations CROSS JOIN cutoffs O
 class UploadPlan(NamedTuple):
     """The local messages up to a version vector: readers that show those for objects, and the content of the spool."""
 
-    readers: list[Reader]
+    readers: list[FileReader]
     vector: dict[int, int]
     spooled: spool.Spooled
 
@@ -110,12 +110,12 @@ def oldest(
 
 def _up_to(
     log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
-) -> list[Reader]:
+) -> list[FileReader]:
     """Readers for the messages of `files` that `vector` covers and `archived` does not."""
     readers = []
     for file, spans in files:
         if any(span.after < vector.get(span.origin, 0) for span in spans) and not log.pending.has_expired(file):
-            reader = log.reader(file, with_duplicates=True)
+            reader = cast("FileReader", log.reader(file, with_duplicates=True))
             if any(span.upto > vector.get(span.origin, 0) for span in spans):
                 visible = bytearray(file.length)
                 for origin in {span.origin for span in spans}:
@@ -154,27 +154,30 @@ def encode_upload(
     lowest = max(min(reader.segment.first_arrival for reader in upload.readers), 0)
     divisor = 1 + max(max(reader.segment.last_arrival for reader in upload.readers) - lowest, 0) // UPLOAD_ARRIVALS
 
-    def parts() -> Iterator[pa.RecordBatch]:
-        topics = itertools.groupby(sorted(upload.readers, key=_topic), _topic)
-        for records in (records for _, readers in topics for records in ordering.in_segments(list(readers), limits)):
-            offsets = pc.divide(pc.subtract(pc.max_element_wise(records["arrival"], lowest), lowest), divisor)
-            arrivals = pc.add(offsets, FIRST_ARRIVAL + number * UPLOAD_ARRIVALS)
-            renumbered = records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
-            yield from (renumbered[start:stop] for start, stop in itertools.pairwise(ordering.straggler_cuts(records)))
+    def renumbered(rows: pa.RecordBatch) -> pa.RecordBatch:
+        offsets = pc.divide(pc.subtract(pc.max_element_wise(rows["arrival"], lowest), lowest), divisor)
+        arrivals = pc.add(offsets, FIRST_ARRIVAL + number * UPLOAD_ARRIVALS)
+        return rows.set_column(rows.schema.get_field_index("arrival"), "arrival", arrivals)
 
-    for slot, data in _objects(rewriting.encode(parts(), limits, rest), number):
+    def parts() -> Iterator[list[pa.RecordBatch]]:
+        for _, readers in itertools.groupby(sorted(upload.readers, key=_topic), _topic):
+            for batches in rewriting.parts_of(list(readers), limits, rest):
+                rows = renumbered(pa.concat_batches(batches))
+                batches.clear()
+                yield from ([rows[start:stop]] for start, stop in itertools.pairwise(ordering.straggler_cuts(rows)))
+
+    for index, new in enumerate(rewriting.encode_parts(parts(), limits, rest)):
+        slot, data = _object(new, number, index)
         yield NewObject(replace(slot, kept=zlib.compress(b"\1" * cast("Segment", slot.segment).length)), data)
 
 
 def encode_merge(
-    readers: Sequence[FileReader], number: int, limits: SegmentLimits, rest: Callable[[], None], *, is_large: bool
+    merge: Merge, readers: Sequence[FileReader], number: int, limits: SegmentLimits, rest: Callable[[], None]
 ) -> Iterator[NewObject | None]:
-    """Encode the merged objects for manifest `number`. Yields None after each part of a large object."""
-    if readers and is_large:
-        for new in rewriting.encode_large(readers, limits, rest):
-            yield from _objects([new], number) if new else [None]
-    elif readers:
-        yield from _objects(rewriting.encode(ordering.in_segments(readers, limits), limits, rest), number)
+    """Encode the merged objects for manifest `number`. Yields None after each step of a large merge."""
+    indices = itertools.count()
+    for new in rewriting.encode_merge(merge, readers, limits, rest) if readers else ():
+        yield _object(new, number, next(indices)) if new else None
 
 
 def without_removed(log: Log, segment: Segment) -> FileReader:
@@ -222,7 +225,7 @@ def _between(after: Mapping[int, int], upto: Mapping[int, int]) -> Iterator[tupl
     return ((origin, after.get(origin, 0), last) for origin, last in upto.items() if last > after.get(origin, 0))
 
 
-def _objects(segments: Iterable[rewriting.NewSegment], number: int) -> Iterator[NewObject]:
-    for index, (data, segment, spans, sums) in enumerate(segments):
-        name = object_name(number, index, data, segment.topic)
-        yield NewObject(Slot(number * SLOTS + index, segment._replace(name=name), spans, sums), data)
+def _object(new: rewriting.NewSegment, number: int, index: int) -> NewObject:
+    data, segment, spans, sums = new
+    name = object_name(number, index, data, segment.topic, segment.run_set)
+    return NewObject(Slot(number * SLOTS + index, segment._replace(name=name), spans, sums), data)

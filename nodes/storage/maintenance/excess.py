@@ -120,15 +120,12 @@ class ExcessSearch:
             size += min(await journal.in_thread(partial(self._unsealed.bytes_from, start)), self._unsealed_bytes)
 
         def measure(reader: Reader) -> int:
-            from nodes.storage.segments.arrow import ordering  # noqa: PLC0415 (imports pyarrow)
-
             kept = reader.segment.hiding(reader.rows_between("", start))
             if not kept.messages:
                 return 0
-            parts = ordering.in_segments([reader.showing(kept)], journal.sizes)
             key = "encoded bytes", kept.name, kept.mask
-            encoded = journal.segments.footers.get(key, lambda: (_encoded_bytes(parts, journal.sizes), 1_000))
-            return min(encoded, kept.size_bytes)
+            rewritten = partial(_rewritten_bytes, reader.showing(kept), journal.sizes)
+            return min(journal.segments.footers.get(key, lambda: (rewritten(), 1_000)), kept.size_bytes)
 
         divided = [segment for segment in self._reaching(start) if not self._is_whole(segment, start)]
         return size + sum(await self._read_each(divided, measure))
@@ -212,6 +209,17 @@ def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits
     return _UnsealedSizes(
         message_ids, lambda start: _encoded_bytes([records[bisect.bisect_left(message_ids, start) :]], limits)
     )
+
+
+def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
+    """The size of a segment's visible rows in new files."""
+    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.segments.file_reader import FileReader  # noqa: PLC0415
+
+    if not isinstance(reader, FileReader):
+        return _encoded_bytes(reader.records(), limits)
+    parts = rewriting.parts_of([reader], limits, lambda: None)
+    return sum(len(new.data) for new in rewriting.encode_parts(parts, limits, lambda: None, reader.segment.run_set))
 
 
 def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:

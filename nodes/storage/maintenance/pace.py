@@ -16,7 +16,7 @@ URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave
 BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
 HELD_S = 120.0  # limit on the time for which rewrites are held back
 HEAVY_RATE = 10_000  # messages a second from which large merges leave the processor to ingestion
-HEAVY_PAUSE_S = 10.0  # between two of their parts then, so that even an endless load does not stop them
+HEAVY_PAUSE_S = 2.0  # between two of their steps then, so that even an endless load does not stop them
 
 
 class Pace:

@@ -26,6 +26,7 @@ from nodes.storage.values import Cutoff
 
 HISTORY = "history"  # the folder of archived segments in the bucket and on the disk; their names begin with it
 BLOCK = "+"  # begins the name of a block; the name of a local file begins with a digit
+IN_SET = "_set"  # in the name of a run, this and the id of its set precede the hash
 STORED_FIELDS = 16  # of Segment are in the table `segments` and in manifests; the others are in `segment_states`
 
 
@@ -94,6 +95,11 @@ class Segment(NamedTuple):
     def topic(self) -> str:
         """The topic of all its records."""
         return topic_of(self.name)
+
+    @property
+    def run_set(self) -> str:
+        """For a run, the id that it shares with the other runs of its large segment; otherwise empty."""
+        return self.name.partition("-")[0].partition(IN_SET)[2]
 
     def visible(self) -> bytes:
         """One byte for each row: 1 if it is visible, else 0."""
@@ -176,9 +182,15 @@ _ADD_HOUR = """INSERT INTO segment_hours VALUES (?, ?, ?, ?) ON CONFLICT (segmen
     DO UPDATE SET messages = messages + excluded.messages, digest = digest + excluded.digest"""
 
 
-def name_of(first_arrival: int, data: bytes, topic: str = "") -> str:
-    """The name of a segment's file. It includes a hash of the content."""
-    return f"{max(first_arrival, 0):012}-{hash_of(data)}{suffix_of(topic)}"
+def name_of(first_arrival: int, data: bytes, topic: str = "", run_set: str = "") -> str:
+    """The name of a segment's file."""
+    return f"{max(first_arrival, 0):012}{ending_of(data, topic, run_set)}"
+
+
+def ending_of(data: bytes, topic: str, run_set: str) -> str:
+    """What the names of files and of objects have in common: the set of a run, a hash of the content, and the topic."""
+    in_set = IN_SET + run_set if run_set else ""
+    return f"{in_set}-{hash_of(data)}{suffix_of(topic)}"
 
 
 def suffix_of(topic: str) -> str:

@@ -12,7 +12,6 @@ import contextlib
 import heapq
 import itertools
 import zlib
-from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from operator import attrgetter
@@ -27,7 +26,7 @@ from common.errors import DamagedError, StoreError
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.catalog import Segment, Span, is_intact
 from nodes.storage.segments.index.parts import parts_of
-from nodes.storage.segments.parquet import chunks, columns, footers, images, pages
+from nodes.storage.segments.parquet import chunks, columns, field_columns, footers, images, pages
 from nodes.storage.segments.parquet.columns import FIELD, RECORDS, UNCHANGED, Footer, tuples
 from nodes.storage.segments.reader import Probe, Reader
 from nodes.storage.segments.remote import (
@@ -203,7 +202,7 @@ class FileReader(Reader):
         """Decodes the row groups of these rows, and caches the result."""
 
         def load() -> tuple[list[Stored], int]:
-            records = columns.decode(self._take(rows), self.footer.fields)
+            records = field_columns.decode(self._take(rows), self.footer.fields)
             return columns.stored_of(records), records.nbytes + OBJECT_BYTES * len(rows)
 
         return self._segments.decoded.get((self.segment.name, tuple(rows)), load)
@@ -214,7 +213,7 @@ class FileReader(Reader):
             return super().sums(rows)
 
         def checksums(group: int) -> pa.Array:
-            records = columns.decode(self._read_group(group, self._ids(group)), self.footer.fields)
+            records = field_columns.decode(self._read_group(group, {"id": self._ids(group)}), self.footer.fields)
             return pa.array([crc for _, crc in columns.checksums(records)], pa.uint32())
 
         sums = []
@@ -231,32 +230,15 @@ class FileReader(Reader):
         return part.append_column("row", pa.arange(rows.start, rows.stop)).filter(self.mask()[rows.start : rows.stop])
 
     def records(self) -> Iterator[pa.RecordBatch]:
-        """Yields one row group at a time, and skips those without a visible row."""
+        """Yields one row group at a time."""
+        return (field_columns.decode(rows, self.footer.fields) for rows in self.visible_rows())
+
+    def visible_rows(self) -> Iterator[pa.RecordBatch]:
+        """The visible rows of each row group that has some, in the columns of the file. Nothing is cached."""
         for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
             if 1 in self.visible[start:stop]:
-                rows = self._read_group(group, self.column("id", [group]))  # a merge must not fill the cache
-                yield columns.decode(
-                    rows.filter(self.mask()[start:stop]) if self.segment.mask else rows, self.footer.fields
-                )
-
-    def ids_and_keys(self) -> Iterator[pa.RecordBatch]:
-        """Like `records`, but only the columns `id`, `key` and `arrival`."""
-        for rows in itertools.starmap(range, itertools.pairwise(self.footer.starts)):
-            if 1 in self.visible[rows.start : rows.stop]:
-                yield self.identities(rows).select(["id", "key", "arrival"])
-
-    def field_counts(self) -> Counter[str]:
-        """How many visible rows have each of the fields that have a column."""
-        counts, names = Counter[str](), self.footer.fields
-        for groups in filter(self._shows_any, self.parts):
-            rows = self.rows_of(groups)
-            layouts = self.column("layout", groups).filter(self.mask()[rows.start : rows.stop])
-            data = b"".join(layouts.cast(pa.binary()).to_pylist())
-            codes = pa.Array.from_buffers(pa.uint8(), len(data), [None, pa.py_buffer(data)]).value_counts()
-            for code, count in zip(codes.field("values").to_pylist(), codes.field("counts").to_pylist(), strict=True):
-                if code // 2 < len(names):
-                    counts[names[code // 2]] += count
-        return counts
+                rows = self._read_group(group, {}, ["time", "level"])
+                yield rows.filter(self.mask()[start:stop]) if self.segment.mask else rows
 
     def column(self, name: str, groups: Sequence[int] | None = None) -> pa.Array:
         """A column of some row groups, by default of all, with hidden rows."""
@@ -480,19 +462,23 @@ class FileReader(Reader):
         return self._cached(("id", group), lambda: self.column("id", [group]))
 
     def _whole_group(self, group: int) -> pa.RecordBatch:
-        return self._cached(group, lambda: self._read_group(group, self._ids(group)))
+        return self._cached(group, lambda: self._read_group(group, {"id": self._ids(group)}))
 
-    def _read_group(self, group: int, ids: pa.Array) -> pa.RecordBatch:
-        """The columns that `columns.decode` needs. Even an empty one takes time to read."""
-        known = {"id": ids}
+    def _read_group(self, group: int, known: dict[str, pa.Array], further: Sequence[str] = ()) -> pa.RecordBatch:
+        """The columns that `field_columns.decode` needs, and some `further` ones. The caller has those in `known`.
+
+        Even an empty column takes time to read, so those that the footer shows to be empty are made here.
+        """
+        length = self.footer.starts[group + 1] - self.footer.starts[group]
         if self._is_cached(("msg", group)):
             known["msg"] = next(self.texts([group]))
         for name in OPTIONAL_COLUMNS:
             if name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed):
-                known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), len(ids))
+                known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), length)
         if not self.footer.has_overflow:
-            known["overflow"] = pa.nulls(len(ids), columns.OVERFLOW_TYPE)
-        names = [*UNCHANGED, *(FIELD + name for name in self.footer.fields), "layout", "verbatim", "overflow"]
+            known["overflow"] = pa.nulls(length, columns.OVERFLOW_TYPE)
+        fields = [FIELD + name for name in self.footer.fields]
+        names = [*further, *UNCHANGED, *fields, "layout", "verbatim", "overflow"]
         (rest,) = self._read([group], [name for name in names if name not in known]).combine_chunks().to_batches()
         return pa.record_batch([*known.values(), *rest.columns], [*known, *rest.column_names])
 

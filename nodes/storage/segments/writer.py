@@ -1,4 +1,8 @@
-"""Encodes records as a segment file, one part at a time. A normal segment is one part, and a large one has several."""
+"""Encodes rows as a segment file, one part at a time. A normal segment is one part, and a run may have several.
+
+*Rows* have the columns of a file, and the column SIZE. Sealing makes them from records, with `rows_of`. A merge reads
+them from files, and so parses no JSON.
+"""
 
 import io
 import itertools
@@ -16,20 +20,22 @@ from common.protocol.content import Message
 from common.query.level_versions import RULES
 from nodes.storage.batch import Batch, shown_names
 from nodes.storage.db.schema import INDEX_VERSION
-from nodes.storage.segments.arrow import fields
+from nodes.storage.segments.arrow import fields, ordering
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.catalog import Segment, Span, name_of
 from nodes.storage.segments.index import building, layout
 from nodes.storage.segments.index.layout import BuiltPart
-from nodes.storage.segments.parquet import chunks, columns, footers
-from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, UNCHANGED, FilePart, Footer
+from nodes.storage.segments.parquet import chunks, columns, field_columns, footers
+from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, SIZE, UNCHANGED, FilePart, Footer
 from nodes.storage.values import SegmentLimits
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
+RUN_GROUP_BYTES = 4_000_000  # the same in a run
+RECORD_BYTES = 96  # memory for a decoded record, besides its text, its fields and its key
 RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
 SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
 # Levels of zstd. On log lines, 3 to 5 are larger than 2. The other columns have level 1, which is smallest for ids.
-TEXT_LEVEL, LARGE_TEXT_LEVEL = 2, 8  # the second saves 4 % of the texts, for a tenth of the time of a merge
+TEXT_LEVEL, RUN_TEXT_LEVEL = 2, 9  # the second saves a tenth of the texts, and takes five times as long
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
@@ -45,55 +51,71 @@ class Encoded(NamedTuple):
     spans: list[Span]
 
 
-class Outline(NamedTuple):
-    """What must be known about all records of a file before its first row group is written.
+class Outline:
+    """What must be known about all rows of a file before its first row group is written.
 
     Attributes:
-        fields: the fields that get a column.
-        repetitive: those of them that get a dictionary.
-        hashes: the result of `sorted_hashes`.
-        text_level: of zstd for the column `msg`.
+        length, content_bytes: the number of the rows, and the sum of their SIZE.
     """
 
-    fields: list[str]
-    repetitive: list[str]
-    hashes: pa.RecordBatch
-    text_level: int = TEXT_LEVEL
+    def __init__(self) -> None:
+        self.length = 0
+        self.content_bytes = 0
+        self._field_counts = Counter[str]()
+        self._key_hashes = [pa.array([], pa.uint32())]
+
+    def add(self, rows: pa.RecordBatch) -> None:
+        self.length += len(rows)
+        self.content_bytes += pc.sum(rows[SIZE]).as_py()
+        self._field_counts += field_columns.counts_of(rows)
+        if rows["key"].null_count < len(rows):
+            self._key_hashes.append(columns.hashes(rows["key"]))
+
+    def fields(self, limits: SegmentLimits) -> list[str]:
+        """The fields that get a column."""
+        return frequent_fields(self._field_counts, min(self.length, limits.segment_rows))
+
+    def key_hashes(self) -> pa.Array:
+        """The column `key_hashes`: ascending, and padded with nulls."""
+        hashes = pa.concat_arrays(self._key_hashes).sort()
+        return pa.concat_arrays([hashes, pa.nulls(self.length - len(hashes), pa.uint32())])
 
 
-class _Group(Batch):
-    """The records of one row group."""
+class _ParsedRecords(Batch):
+    """Some records, with their fields in long form."""
 
     def __init__(self, records: pa.RecordBatch) -> None:
-        self.records = records
+        self._records = records
         self._fields, self._inexact = fields.split(records["fields"])
 
     def __len__(self) -> int:
-        return len(self.records)
+        return len(self._records)
 
     def ids(self) -> pa.Array:
-        return self.records["id"]
+        return self._records["id"]
 
     def texts(self) -> pa.Array:
-        return self.records["msg"]
+        return self._records["msg"]
 
     def topics(self) -> pa.Array:
-        return shown_names(self.records["topic"])
+        return shown_names(self._records["topic"])
 
     def overflow(self) -> FieldArrays:
         return self._fields
 
     def messages(self, rows: Sequence[int]) -> list[Message]:
-        return [Message(*(self.records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
+        return [Message(*(self._records[name][row].as_py() for name in ("id", "msg", "fields"))) for row in rows]
 
-    def encode(self, names: Sequence[str], hashes: pa.RecordBatch) -> pa.RecordBatch:
+    def as_rows(self, names: Sequence[str]) -> pa.RecordBatch:
+        """The rows of a file in which these fields have a column."""
+        records = self._records
         return pa.record_batch(
             {
                 "time": self.times().cast(pa.timestamp("ms")),
                 "level": self.levels().dictionary_decode(),
-                **{name: self.records[name] for name in UNCHANGED},
-                **dict(zip(hashes.column_names, hashes.columns, strict=True)),
-                **columns.encode_fields(self.records["fields"], self._fields, self._inexact, names),
+                **{name: records[name] for name in UNCHANGED},
+                **field_columns.encode(records["fields"], self._fields, self._inexact, names),
+                SIZE: content_sizes(records["msg"], records["fields"]),
             }
         )
 
@@ -106,16 +128,27 @@ class _Sink(io.BytesIO):
 
 
 class FileWriter:
-    """Writes a file into memory, part by part. `rest` is called between steps."""
+    """Writes a file into memory, part by part.
 
-    def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None]) -> None:
-        self._outline, self._rest = outline, rest
-        self._is_indexed = len(outline.hashes) >= limits.indexed_rows
+    Args:
+        outline: of all rows that will be added.
+        limits: the sizes of row groups.
+        rest: is called between steps.
+        run_set: the id of its set, if the file is a run. Runs stay for long, so they are compressed better.
+    """
+
+    def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None], run_set: str = "") -> None:
+        self._rest = rest
+        self._run_set = run_set
+        self._group_rows = 2 * limits.group_rows if run_set else limits.group_rows
+        self._group_bytes = RUN_GROUP_BYTES if run_set else GROUP_BYTES
+        self._key_hashes = outline.key_hashes()
+        self._is_indexed = outline.length >= limits.indexed_rows
         self._sink = _Sink()
         self._parquet: pq.ParquetWriter = None
         self._footer = Footer(
-            fields=outline.fields,
-            dictionaries=["level", "layout", *(FIELD + name for name in outline.repetitive)],
+            fields=outline.fields(limits),
+            dictionaries=["level", "layout"],
             has_overflow=False,
             starts=[0],
             first_ids=[],
@@ -131,22 +164,31 @@ class FileWriter:
         self._content_bytes = self._keyed = self._last_key_ms = 0
         self._topics: set[str] = set()
 
-    def add_part(self, groups: Iterable[_Group]) -> None:
-        """Write the result of `row_groups` for the next records. Every part of every file passes here."""
-        written, numbered = [], []
-        for group in groups:
+    def add_part(self, batches: Iterable[pa.RecordBatch]) -> None:
+        """Write the next rows, which all have the same columns. Every part of every file passes here."""
+        groups = []
+        for rows in ordering.in_groups(map(self._stored_columns, batches), self._group_rows, self._group_bytes):
             self._rest()
-            written.append(building.input_of(self._add_group(group)))
-            numbered.append(group.records.select(["origin", "sequence", "arrival"]))
-            del group  # before the next one is decoded
+            groups.append(rows)
+        if not self._parquet:
+            self._open(groups)
+
+        index_inputs, numbered, group_count = [], [], len(groups)
+        while groups:  # each is freed when it is written
+            self._rest()
+            group = groups.pop(0)
+            self._add_group(group)
+            index_inputs.append(building.input_of(group))
+            numbered.append(group.select(["origin", "sequence", "arrival"]))
         if self._is_indexed:
-            self._indexes.append(building.build(written, self._footer.fields, self._rest))
+            self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest))
+
         numbers = pa.concat_batches(numbered)
         spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
         for origin, after, upto in spans:
             sequences[origin] = sequences.get(origin, (after + 1,))[0], upto
         first_arrival, last_arrival = pc.min_max(numbers["arrival"]).as_py().values()
-        self._parts.append(FilePart(len(written), (first_arrival, last_arrival), sequences))
+        self._parts.append(FilePart(group_count, (first_arrival, last_arrival), sequences))
         self._spans += spans
 
     def finish(self) -> Encoded:
@@ -156,7 +198,7 @@ class FileWriter:
         first_arrival = min(part.arrivals[0] for part in self._parts)
         last_arrival = max(part.arrivals[1] for part in self._parts)
         segment = Segment(
-            name=name_of(first_arrival, data, topic),
+            name=name_of(first_arrival, data, topic, self._run_set),
             size_bytes=len(data),
             footer_crc=zlib.crc32(columns.footer_bytes(pa.BufferReader(data))),
             length=footer.starts[-1],
@@ -176,36 +218,51 @@ class FileWriter:
         )
         return Encoded(data, segment, _joined(self._spans))
 
-    def _add_group(self, group: _Group) -> pa.RecordBatch:
-        footer, records = self._footer, group.records
-        batch = group.encode(footer.fields, self._outline.hashes.slice(footer.starts[-1], len(group)))
-        if not records["topic"][0].as_py():  # files of `default` stay as earlier versions write them
-            batch = batch.drop_columns("topic")
-        self._rest()
-        self._parquet = self._parquet or self._open(batch.schema)
-        self._parquet.write_batch(batch)
-        footer.has_overflow |= bool(set(group.names()).difference(footer.fields))
-        footer.starts.append(footer.starts[-1] + len(group))
-        footer.first_ids.append(records["id"][0].as_py())
-        footer.last_ids.append(records["id"][-1].as_py())
-        footer.row_bytes.append(records.nbytes // len(group))
-        self._topics.update(pc.unique(records["topic"]).to_pylist())
-        self._content_bytes += pc.sum(content_sizes(records)).as_py()
-        if keyed := len(group) - records["key"].null_count:
-            self._keyed += keyed
-            self._keys += pc.min_max(records["key"]).as_py().values()
-            self._last_key_ms = max(self._last_key_ms, _last_key_ms(group))
-        return batch
+    def _stored_columns(self, rows: pa.RecordBatch) -> pa.RecordBatch:
+        """Some rows with the field columns of this file."""
+        stored = {name: rows[name] for name in ("time", "level", *UNCHANGED)}
+        stored |= field_columns.rearranged(rows, self._footer.fields)
+        stored |= {"verbatim": rows["verbatim"], SIZE: rows[SIZE]}
+        # Parquet would write a whole dictionary, also the values of erased rows and of other runs.
+        return pa.record_batch({name: _without_dictionary(column) for name, column in stored.items()})
 
-    def _open(self, schema: pa.Schema) -> pq.ParquetWriter:
-        distinct = (FIELD + name for name in self._outline.fields if name not in self._outline.repetitive)
-        return pq.ParquetWriter(
+    def _add_group(self, rows: pa.RecordBatch) -> None:
+        footer, length = self._footer, len(rows)
+        hashes = self._key_hashes.slice(footer.starts[-1], length)
+        self._parquet.write_batch(rows.append_column("key_hashes", hashes).select(self._parquet.schema.names))
+
+        content_bytes = pc.sum(rows[SIZE]).as_py()
+        self._content_bytes += content_bytes
+        footer.has_overflow |= len(rows["overflow"].flatten()) > 0
+        footer.starts.append(footer.starts[-1] + length)
+        footer.first_ids.append(rows["id"][0].as_py())
+        footer.last_ids.append(rows["id"][-1].as_py())
+        footer.row_bytes.append(RECORD_BYTES + content_bytes // length)
+        self._topics.update(pc.unique(rows["topic"]).to_pylist())
+        if keyed := length - rows["key"].null_count:
+            self._keyed += keyed
+            self._keys += pc.min_max(rows["key"]).as_py().values()
+            self._last_key_ms = max(self._last_key_ms, _last_key_ms(rows))
+
+    def _open(self, first_part: Sequence[pa.RecordBatch]) -> None:
+        """Begin the file. Its first part decides which fields get a dictionary."""
+        first = first_part[0]
+        field_names = [FIELD + name for name in self._footer.fields]
+        distinct = [name for name in field_names if not _is_repetitive(group[name] for group in first_part)]
+        self._footer.dictionaries += [name for name in field_names if name not in distinct]
+
+        names = ["time", "level", *UNCHANGED, "key_hashes", *field_names, "layout", "verbatim", "overflow"]
+        if not first["topic"][0].as_py():  # files of `default` stay as earlier versions write them
+            names.remove("topic")
+        types = dict(zip(first.schema.names, first.schema.types, strict=True)) | {"key_hashes": pa.uint32()}
+        self._parquet = pq.ParquetWriter(
             self._sink,
-            schema,
+            pa.schema({name: types[name] for name in names}),
             compression="zstd",
-            compression_level=dict.fromkeys(schema.names, 1) | {"msg": self._outline.text_level},
+            compression_level=dict.fromkeys(names, 1) | {"msg": RUN_TEXT_LEVEL if self._run_set else TEXT_LEVEL},
             use_dictionary=[*self._footer.dictionaries, "origin", "term", "topic", "overflow.list.element.name"],
             column_encoding=_ENCODINGS | dict.fromkeys(distinct, "DELTA_LENGTH_BYTE_ARRAY"),
+            data_page_size=2 * self._group_bytes,  # one page for each column, because each is compressed on its own
             write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied to the footer
             write_page_checksum=True,
             store_schema=False,
@@ -213,8 +270,8 @@ class FileWriter:
 
     def _close(self) -> bytes:
         footer = self._footer
-        if footer.starts[-1] != len(self._outline.hashes):
-            raise ValueError(f"a file has {footer.starts[-1]} rows, but hashes for {len(self._outline.hashes)}")
+        if footer.starts[-1] != len(self._key_hashes):
+            raise ValueError(f"a file has {footer.starts[-1]} rows, but hashes for {len(self._key_hashes)}")
         self._parquet.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
         self._parquet.close()
         end = columns.footer_bytes(pa.BufferReader(self._sink.getvalue()))
@@ -232,27 +289,35 @@ class FileWriter:
 
 def encode(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> Encoded:
     """Encode RECORDS, at least one, with distinct and ascending ids, as one part; `rest` is called between steps."""
-    groups = list(row_groups([records], limits.group_rows, rest))
-    names = frequent_fields(_field_counts(groups), len(records))
-    repetitive = [name for name in names if _is_repetitive(groups, name)]
-    hashes = sorted_hashes((group.records for group in groups), rest)
-    file = FileWriter(Outline(names, repetitive, hashes), limits, rest)
-    file.add_part(groups)
+    return encode_rows(rows_of(records, limits, rest), limits, rest)
+
+
+def encode_rows(
+    batches: Sequence[pa.RecordBatch], limits: SegmentLimits, rest: Callable[[], None], run_set: str = ""
+) -> Encoded:
+    """Like `encode`, for rows."""
+    outline = Outline()
+    for rows in batches:
+        outline.add(rows)
+    file = FileWriter(outline, limits, rest, run_set)
+    file.add_part(batches)
     return file.finish()
 
 
-def row_groups(batches: Iterable[pa.RecordBatch], group_rows: int, rest: Callable[[], None]) -> Iterator[_Group]:
-    """Cut the RECORDS of one part into row groups, and parse their fields. It reads ahead by one batch."""
-    waiting = list[pa.RecordBatch]()
-    for batch in itertools.chain(batches, [None]):
-        table = pa.Table.from_batches(waiting if batch is None else [*waiting, batch])
-        starts = list(_group_starts(content_sizes(table).combine_chunks(), group_rows))
-        if batch is not None:
-            starts.pop()  # the last group may still grow
-        for start, stop in itertools.pairwise(starts):
-            rest()
-            yield _Group(*table[start:stop].combine_chunks().to_batches())
-        waiting = table[starts[-1] :].to_batches()
+def rows_of(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[pa.RecordBatch]:
+    """The RECORDS of one part as rows, in a batch for each row group."""
+    sized = records.append_column(SIZE, content_sizes(records["msg"], records["fields"]))
+    groups, counts = list[_ParsedRecords](), Counter[str]()
+    for some in ordering.in_groups([sized], limits.group_rows, GROUP_BYTES):
+        rest()
+        groups.append(_ParsedRecords(some))
+        counts += field_columns.frequent_names(groups[-1].overflow().names)
+
+    names, batches = frequent_fields(counts, len(records)), []
+    while groups:  # each is freed when it is converted
+        rest()
+        batches.append(groups.pop(0).as_rows(names))
+    return batches
 
 
 def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
@@ -264,52 +329,26 @@ def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
     return list(chosen.values())
 
 
-def sorted_hashes(batches: Iterable[pa.RecordBatch], rest: Callable[[], None]) -> pa.RecordBatch:
-    """The column `key_hashes` of a file, given its keys: ascending, and padded with nulls."""
-    hashes: list[pa.Array] = []
-    for batch in batches:
-        rest()
-        keys = batch["key"]
-        hashes += columns.hashes(keys), pa.nulls(keys.null_count, pa.uint32())
-    return pa.record_batch({"key_hashes": _sorted(pa.concat_arrays(hashes))})
+def content_sizes(texts: pa.Array, json_fields: pa.Array) -> pa.Array:
+    """The column SIZE."""
+    return pc.add(pc.binary_length(texts), pc.binary_length(json_fields)).cast(pa.int64())
 
 
-def content_sizes(records: pa.RecordBatch) -> pa.Array:
-    """The bytes of text and fields of each record."""
-    return pc.add(pc.binary_length(records["msg"]), pc.binary_length(records["fields"])).cast(pa.int64())
+def _without_dictionary(column: pa.Array) -> pa.Array:
+    return column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column
 
 
-def _sorted(hashes: pa.Array) -> pa.Array:
-    """Skip the sort if all hashes are null, as in logs without keys: it takes 12 bytes a value, even for nulls."""
-    return hashes if hashes.null_count == len(hashes) else hashes.sort()
+def _is_repetitive(chunks_of_field: Iterable[pa.Array]) -> bool:
+    """False if a field's values occur less than twice on average, in the first row group that has it."""
+    for values in chunks_of_field:
+        if present := len(values) - values.null_count:
+            return bool(2 * pc.count_distinct(values).as_py() <= present)
+    return True
 
 
-def _group_starts(sizes: pa.Array, group_rows: int) -> Iterator[int]:
-    totals, start = pc.cumulative_sum(sizes), 0
-    while start < len(sizes):
-        yield start
-        start = min(start + group_rows, pc.search_sorted(totals, totals[start].as_py() + GROUP_BYTES).as_py())
-    yield start
-
-
-def _field_counts(groups: Iterable[_Group]) -> Counter[str]:
-    counts = Counter[str]()
-    for group in groups:
-        top = group.overflow().names.value_counts()
-        top = top.take(pc.array_sort_indices(top.field("counts"), order="descending")[: 2 * FIELD_COLUMNS])
-        counts.update({entry["values"]: entry["counts"] for entry in top.to_pylist()})
-    return counts
-
-
-def _is_repetitive(groups: Iterable[_Group], name: str) -> bool:
-    """True if a field's values occur twice on average, in the first row group that has it."""
-    values = next(values for group in groups if (values := group.field(name)) is not None)
-    return bool(2 * len(values.dictionary) <= len(values) - values.null_count)
-
-
-def _last_key_ms(group: _Group) -> int:
-    times = pc.max_element_wise(group.times(), group.records["arrived_ms"])
-    return int(pc.max(times.filter(group.records["key"].is_valid())).as_py() or 0)
+def _last_key_ms(rows: pa.RecordBatch) -> int:
+    times = pc.max_element_wise(rows["time"].view(pa.int64()), rows["arrived_ms"])
+    return int(pc.max(times.filter(rows["key"].is_valid())).as_py() or 0)
 
 
 def _spans(records: pa.RecordBatch) -> Iterator[Span]:

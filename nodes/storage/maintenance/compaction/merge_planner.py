@@ -11,15 +11,17 @@ from functools import partial
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
-from nodes.storage.maintenance.compaction.merge_policy import LONGEST_RUN, Merge
+from nodes.storage.maintenance.compaction.merge_policy import LONGEST_SERIES, Merge
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 
 WINDOW = 512  # limit on the segments of a changed range that are compared at once
+MOST_NEAR = 2_000  # limit on the segments among which the other runs of their sets are looked for
 UNSEEN_S = 30.0  # pause between two windows of the pass after a start
-MARGIN = LONGEST_RUN + 1  # neighbours on each side of them; a run and the segment that ends it
+MARGIN = LONGEST_SERIES + 1  # neighbours on each side of them; a series and the segment that ends it
+NO_IDS = IdRange(ABOVE_ALL, "")
 
 
 @dataclass(slots=True)
@@ -103,11 +105,12 @@ class MergePlanner:
         earlier, history = ranges.history, await journal.in_background(partial(self._find_history, topic=topic))
         if earlier and earlier.last < history.last and ALL_IDS not in ranges.due:
             ranges.add([IdRange(earlier.last, history.last)])
-        ranges.history, history = history, history if allows_large else IdRange("", "")
+        ranges.history, history = history, history if allows_large else NO_IDS
         while ranges.due:
             window, rest = await journal.in_background(partial(self._window, ids=ranges.due[-1], topic=topic))
             self._skipped |= {segment.name: segment for segment in window if not self._is_replaceable(segment)}
-            segments = [segment for segment in window if segment.name not in self._skipped]
+            held_sets = {segment.run_set for segment in self._skipped.values()} - {""}  # a set is merged only whole
+            segments = [file for file in window if file.name not in self._skipped and file.run_set not in held_sets]
             choose = partial(merge_policy.choose, segments, journal.sizes, recent_after, history, eager=self._is_eager)
             if merge := await journal.in_thread(choose):
                 return merge
@@ -141,6 +144,10 @@ class MergePlanner:
                     break
             elif segment.first_id > ids.first:
                 within.append(segment)
+        if runs := [segment for segment in window if segment.run_set]:  # the margins may end within a set
+            sets = {run.run_set for run in runs}
+            near = overlapping(min(run.first_id for run in runs)[:-1], f"{max(run.last_id for run in runs)}~")
+            window += [segment for segment in itertools.islice(near, MOST_NEAR) if segment.run_set in sets]
         return list(dict.fromkeys(window)), IdRange(within[-1].first_id, ids.last) if len(within) > WINDOW else None
 
     def _find_history(self, log: Log, topic: str) -> IdRange:
@@ -148,7 +155,7 @@ class MergePlanner:
         limits, first, last = self._journal.sizes, "", ABOVE_ALL
         segments = partial(catalog.overlapping, log.sql, "", ABOVE_ALL, tiers=[self._tier], topic=topic)
         if self._tier is Tier.FILE and self._journal.segments.remote:  # these files are about to be uploaded
-            return IdRange("", "")
+            return NO_IDS
         if self._journal.cache.expired:  # retention divides the oldest large segment, and removes the parts next
             first = oldest.first_id if (oldest := _after(segments(), limits.large_parts, limits)) else ABOVE_ALL
         if not self._is_eager:

@@ -2,32 +2,49 @@
 
 Two things make reads slow: segments that overlap in time, and many small ones. Both are merged in tiers of similar
 segments, so that a message is rewritten only a few times. Full segments of history are merged once more, into large
-ones, so that the catalog stays short.
+ones, which keep each source together.
+
+A large segment is a *set* of files, its *runs*, which cover the same time. Here each set counts as one segment, so its
+runs are never merged with each other for their overlap.
 """
 
 import bisect
 import itertools
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
 from common.ids import time_ms
-from nodes.storage.segments.catalog import Segment
+from nodes.storage.segments.catalog import Segment, hash_of
 from nodes.storage.values import HOUR_MS, IdRange, SegmentLimits
 
 FAN_IN = 16  # limit on the full segments of one merge, which then takes some seconds
 BUSY_OVERLAP = 8  # similar segments that must overlap while more such segments are arriving
 SIMILAR = 4  # two segments are similar if their durations and their sizes differ by at most this factor
-SMALL_RUN, LONGEST_RUN = 4, 64  # the fewest and the most small segments in one merge
+SHORTEST_SERIES, LONGEST_SERIES = 4, 64  # the fewest and the most small segments in one merge
 SMALL_SHARE = 3 / 4  # of a full segment
-GAP_MS, GAP_RATIO = 24 * HOUR_MS, 8  # no run bridges a pause that is this long, and so many times the rest of the run
+SET_DIGITS = 12  # of the id of a set
+GAP_MS, GAP_RATIO = 24 * HOUR_MS, 8  # no merge bridges a pause that is this long, and so many times its other time
 
 
 class Merge(NamedTuple):
-    """Segments that are merged: into one large segment, or else into normal ones."""
+    """Segments that are replaced by new ones.
+
+    Attributes:
+        sources: the segments.
+        is_large: the new files may be larger than a normal segment. Without a `run_set`, they are a new set of runs.
+        run_set: the set of the one run that is rewritten, and so of the new files.
+    """
 
     sources: Sequence[Segment]
     is_large: bool = False
+    run_set: str = ""
+
+    @property
+    def new_run_set(self) -> str:
+        """The id of the set that this merge makes, if it makes one."""
+        return hash_of(" ".join(source.name for source in self.sources).encode())[:SET_DIGITS]
 
 
 def choose(
@@ -42,23 +59,32 @@ def choose(
         history: the ids that may be in new large segments.
         eager: merge whatever overlaps, and any two neighbours.
     """
-    ordered = sorted((segment for segment in segments if segment.messages), key=lambda segment: segment.first_id)
-    if sources := _overlapping(ordered, recent_after, eager=eager):
+    files_of = _by_set(segment for segment in segments if segment.messages)
+    ordered = sorted(files_of, key=lambda segment: segment.first_id)
+
+    def files(chosen: Iterable[Segment]) -> list[Segment]:
+        return [file for segment in chosen for file in files_of[segment]]
+
+    if overlapping := _overlapping(ordered, recent_after, eager=eager):
         # Some may be large. The result is merged into large segments again later.
-        fitting = len(list(_fitting(sources, limits, 2 * FAN_IN)))
-        return Merge(sources[: min(max(2, fitting), limits.fan_in)])
-    if sources := _small(ordered, limits, eager=eager):
-        return Merge(sources)
-    return Merge(sources, is_large=True) if (sources := _large(ordered, limits, history, eager=eager)) else None
+        fitting = list(_fitting(overlapping, limits, 2 * FAN_IN))
+        file_counts = list(itertools.accumulate(len(files_of[segment]) for segment in fitting))
+        return Merge(files(overlapping[: max(2, bisect.bisect(file_counts, limits.fan_in))]))
+    if small := _small(ordered, limits, eager=eager):
+        return Merge(files(small))
+    if large := _large(ordered, limits, history, eager=eager) or _undivided(ordered, limits, history):
+        return Merge(files(large), is_large=True)
+    return None
 
 
 def rewrite_of(segment: Segment, limits: SegmentLimits) -> Merge:
-    """How a segment is rewritten without its hidden rows.
+    """How a file is rewritten without its hidden rows. A run stays in its set.
 
-    A large one stays large, unless retention or an upload has begun to remove it from its first row on. Then it is
-    divided once, so that it is not rewritten for each further eighth, and its parts are deleted in turn.
+    A large file stays large, unless retention or an upload has begun to remove it from its first row on. Then it is
+    cut into pieces of normal size once, so that it is not rewritten for each further eighth.
     """
-    return Merge([segment], is_large(segment, limits) and bool(segment.urgent or segment.visible()[0]))
+    stays_large = is_large(segment, limits) and bool(segment.urgent or segment.visible()[0])
+    return Merge([segment], stays_large, segment.run_set)
 
 
 def is_large(segment: Segment, limits: SegmentLimits) -> bool:
@@ -69,6 +95,30 @@ def is_large(segment: Segment, limits: SegmentLimits) -> bool:
 def fullness(segment: Segment, limits: SegmentLimits) -> float:
     """The visible content of a segment, in full segments."""
     return max(segment.messages / limits.segment_rows, segment.share(segment.content_bytes) / limits.segment_bytes)
+
+
+def _by_set(segments: Iterable[Segment]) -> dict[Segment, list[Segment]]:
+    """The files of each segment, with each set as one entry that has the bounds and the sizes of all its runs."""
+    by_set = defaultdict[str, list[Segment]](list)
+    for segment in segments:
+        by_set[segment.run_set or segment.name].append(segment)
+    return {_sum_of(files): files for files in by_set.values()}
+
+
+def _sum_of(files: Sequence[Segment]) -> Segment:
+    if len(files) == 1:
+        return files[0]
+    messages = sum(file.messages for file in files)
+    return files[0]._replace(
+        length=messages,
+        messages=messages,
+        mask=b"",
+        size_bytes=sum(file.share(file.size_bytes) for file in files),
+        content_bytes=sum(file.share(file.content_bytes) for file in files),
+        first_id=min(file.first_id for file in files),
+        last_id=max(file.last_id for file in files),
+        newest_arrival=max(file.newest_arrival for file in files),
+    )
 
 
 def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) -> Sequence[Segment]:
@@ -106,24 +156,24 @@ def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) 
 
 
 def _small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) -> Sequence[Segment]:
-    """The first run of small neighbours that fits into one segment.
+    """The first series of small neighbours that fits into one segment.
 
     None may have more than half of its messages, so a message is rewritten only a logarithmic number of times.
     """
     for neighbours in _small_neighbours(ordered, limits):
         for start in range(len(neighbours)):
-            run = list(_fitting(neighbours[start : start + LONGEST_RUN], limits, 1))
-            run = run[: _before_gap(run)]
-            sizes = [segment.messages for segment in run]
-            if len(run) > 1 if eager else len(run) >= SMALL_RUN and 2 * max(sizes) <= sum(sizes):
-                return run
+            series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, 1))
+            series = series[: _before_gap(series)]
+            sizes = [segment.messages for segment in series]
+            if len(series) > 1 if eager else len(series) >= SHORTEST_SERIES and 2 * max(sizes) <= sum(sizes):
+                return series
     return ()
 
 
 def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, *, eager: bool) -> Sequence[Segment]:
-    """The first run of neighbours in history that fills a large segment, or that can grow no longer.
+    """The first series of neighbours in history that fills a large segment, or that can grow no longer.
 
-    To keep its id range narrow, the run begins and ends with full segments, and skips any that spans a full one.
+    To keep its id range narrow, the series begins and ends with full segments, and skips any that spans a full one.
     """
     narrow, next_end = list[Segment](), ""
     for segment in reversed(ordered):
@@ -133,20 +183,28 @@ def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, 
     for start, first in enumerate(narrow):
         if _is_small(first, limits) or not history.first <= first.first_id <= history.last:
             continue
-        run = list(_fitting(narrow[start : start + LONGEST_RUN], limits, limits.large_parts))
-        file_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in run))
-        run = run[: bisect.bisect(file_bytes, limits.large_bytes)]
-        run = run[: _before_gap(run)]
-        is_complete = start + len(run) < len(narrow)
-        while run and _is_small(run[-1], limits):
-            run.pop()
-        sizes = [segment.messages for segment in run]
+        series = list(_fitting(narrow[start : start + LONGEST_SERIES], limits, limits.large_parts))
+        file_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
+        series = series[: bisect.bisect(file_bytes, limits.large_bytes)]
+        series = series[: _before_gap(series)]
+        is_complete = start + len(series) < len(narrow)
+        while series and _is_small(series[-1], limits):
+            series.pop()
+        sizes = [segment.messages for segment in series]
         if (
-            len(run) > 1
-            and run[-1].last_id <= history.last
+            len(series) > 1
+            and series[-1].last_id <= history.last
             and (eager or (is_complete and 2 * max(sizes) <= sum(sizes)))
         ):
-            return run
+            return series
+    return ()
+
+
+def _undivided(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange) -> Sequence[Segment]:
+    """The newest large segment of 0.4.0 or earlier, which is one file with all sources."""
+    for segment in reversed(ordered):
+        if is_large(segment, limits) and not segment.run_set and history.first <= segment.first_id:
+            return [segment]
     return ()
 
 
@@ -178,14 +236,14 @@ def _fitting(segments: Iterable[Segment], limits: SegmentLimits, count: int) -> 
         yield segment
 
 
-def _before_gap(run: Sequence[Segment]) -> int:
-    """The number of segments before a pause in time that dwarfs the rest of a run; all if there is none."""
-    ends = list(itertools.accumulate((time_ms(segment.last_id) for segment in run), max))
-    for index, segment in enumerate(run[1:], 1):
+def _before_gap(series: Sequence[Segment]) -> int:
+    """The number of segments before a pause in time that dwarfs the rest of a series; all if there is none."""
+    ends = list(itertools.accumulate((time_ms(segment.last_id) for segment in series), max))
+    for index, segment in enumerate(series[1:], 1):
         gap_ms = time_ms(segment.first_id) - ends[index - 1]
-        if gap_ms > max(GAP_MS, GAP_RATIO * (ends[-1] - time_ms(run[0].first_id) - gap_ms)):
+        if gap_ms > max(GAP_MS, GAP_RATIO * (ends[-1] - time_ms(series[0].first_id) - gap_ms)):
             return index
-    return len(run)
+    return len(series)
 
 
 def _position(message_id: str) -> int:

@@ -40,12 +40,9 @@ class Replacement:
             return cls(journal, merge.sources, iter(()))
         await sealer.load_pyarrow()
         from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
-        from nodes.storage.segments.arrow import ordering  # noqa: PLC0415
 
-        readers, limits = await journal.in_background(lambda log: list(map(log.file_reader, sources))), journal.sizes
-        if merge.is_large:
-            return cls(journal, merge.sources, rewriting.encode_large(readers, limits, rest))
-        return cls(journal, merge.sources, rewriting.encode(ordering.in_segments(readers, limits), limits, rest))
+        readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
+        return cls(journal, merge.sources, rewriting.encode_merge(merge, readers, journal.sizes, rest))
 
     async def is_outdated(self) -> bool:
         """True if another job has changed a source."""

@@ -1,19 +1,31 @@
-"""Encodes the visible rows of some segments as new ones that do not overlap, or as one large one."""
+"""Encodes the visible rows of some segments as new ones: normal segments that do not overlap, or the runs of a set.
 
-from collections import Counter
+Columns stay columns throughout. A large merge has two passes. The first reads its sources in id order, and deals the
+rows out to the runs, which keep them compressed in memory. The second writes one run after the other. So only one part
+is decoded at a time, however many runs there are.
+"""
+
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import pyarrow as pa
 
+from nodes.storage.maintenance.compaction.merge_policy import Merge
+from nodes.storage.maintenance.compaction.runs import RunPlan
 from nodes.storage.segments import writer
-from nodes.storage.segments.arrow import ordering
+from nodes.storage.segments.arrow import merging, ordering
 from nodes.storage.segments.catalog import Segment, Span
 from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.parquet import columns
-from nodes.storage.segments.parquet.columns import FIELD
+from nodes.storage.segments.parquet.columns import CHECKSUM
 from nodes.storage.segments.sums import Sums, sums_of, total
 from nodes.storage.values import SegmentLimits
+
+_COMPRESSED = pa.ipc.IpcWriteOptions(compression="zstd", use_threads=False)
+_ONE_THREAD = pa.ipc.IpcReadOptions(use_threads=False)
+
+Rest = Callable[[], None]  # is called between the steps of encoding
 
 
 class NewSegment(NamedTuple):
@@ -25,70 +37,123 @@ class NewSegment(NamedTuple):
     sums: list[Sums]
 
 
-def encode(parts: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Callable[[], None]) -> Iterator[NewSegment]:
-    """Encode each part, whose records are in id order, as a segment."""
+class _PendingRun:
+    """The rows of a run between the two passes."""
+
+    def __init__(self) -> None:
+        self.outline = writer.Outline()
+        self.sums = list[Sums]()
+        self._compressed = deque[pa.Buffer]()
+
+    def add(self, rows: pa.RecordBatch) -> None:
+        self.outline.add(rows)
+        self.sums += merging.sums_of_rows(rows)
+        rows = rows.drop_columns(CHECKSUM)
+        sink = pa.BufferOutputStream()
+        with pa.ipc.new_stream(sink, rows.schema, options=_COMPRESSED) as stream:
+            stream.write_batch(rows)
+        self._compressed.append(sink.getvalue())
+
+    def take_batches(self) -> Iterator[pa.RecordBatch]:
+        """All rows. Each batch is forgotten when it is read."""
+        while self._compressed:
+            yield from pa.ipc.open_stream(self._compressed.popleft(), options=_ONE_THREAD)
+
+
+def encode(parts: Iterable[pa.RecordBatch], limits: SegmentLimits, rest: Rest) -> Iterator[NewSegment]:
+    """Encode each part, whose RECORDS are in id order, as a normal segment."""
     for records in parts:
-        sums = _sums(records, limits, rest)
+        sums = list[Sums]()
+        for start in range(0, len(records), limits.group_rows):
+            sums += sums_of(columns.checksums(records.slice(start, limits.group_rows)))
+            rest()
         yield NewSegment(*writer.encode(records, limits, rest), total(sums))
-    pa.default_memory_pool().release_unused()
+    _release_memory()
 
 
-def encode_large(
+def encode_merge(
+    merge: Merge,
     readers: Sequence[FileReader],
     limits: SegmentLimits,
-    rest: Callable[[], None],
-    change: Callable[[pa.RecordBatch], pa.RecordBatch] = lambda records: records,
+    rest: Rest,
+    change: Callable[[pa.RecordBatch], pa.RecordBatch] = lambda rows: rows,
 ) -> Iterator[NewSegment | None]:
-    """Encode the visible rows of some segments, at least one row, as one segment.
+    """Encode the visible rows of a merge's sources. A large merge yields None wherever the caller may pause or give up.
 
-    It yields None after each part, where the caller may pause or give up, and finally the segment. It holds a few row
-    groups, the input of one part's index, the compressed file, and 8 bytes for each record. `change` may replace
-    columns other than ids, keys and fields.
+    Args:
+        merge: says what the result is.
+        readers: of the sources that have visible rows; at least one.
+        limits: the size of a segment, and the number of runs.
+        rest: is called between steps.
+        change: may replace the arrival numbers of some rows.
     """
-    sums = list[Sums]()
+    if merge.is_large:
+        return _encode_large(merge, readers, limits, rest, change)
+    parts = ([*map(change, part)] for part in parts_of(readers, limits, rest))
+    return encode_parts(parts, limits, rest, merge.run_set)
 
-    def counted(batch: pa.RecordBatch) -> pa.RecordBatch:
-        records = change(batch)
-        sums.extend(_sums(records, limits, rest))
-        pa.default_memory_pool().release_unused()
-        return records
 
-    file = writer.FileWriter(_outline(readers, limits, rest), limits, rest)
+def parts_of(readers: Sequence[FileReader], limits: SegmentLimits, rest: Rest) -> Iterator[list[pa.RecordBatch]]:
+    """The visible rows of some files in id order, in about equal parts that fit a segment each."""
+    length = sum(reader.segment.messages for reader in readers)
+    content_bytes = sum(reader.segment.share(reader.segment.content_bytes) for reader in readers)
+    return ordering.in_parts(_resting(merging.merged_rows(readers, limits), rest), length, content_bytes, limits)
+
+
+def encode_parts(
+    parts: Iterable[Sequence[pa.RecordBatch]], limits: SegmentLimits, rest: Rest, run_set: str = ""
+) -> Iterator[NewSegment]:
+    """Encode each result of `parts_of` as a file."""
+    for part in parts:
+        sums = total(hour for rows in part for hour in merging.sums_of_rows(rows))
+        yield NewSegment(*writer.encode_rows(part, limits, rest, run_set), sums)
     _release_memory()
+
+
+def _encode_large(
+    merge: Merge,
+    readers: Sequence[FileReader],
+    limits: SegmentLimits,
+    rest: Rest,
+    change: Callable[[pa.RecordBatch], pa.RecordBatch],
+) -> Iterator[NewSegment | None]:
+    """The files come last, because a sweep during a pause would delete one that is written but not yet listed."""
+    plan = RunPlan.single() if merge.run_set else RunPlan.for_files(readers, limits, rest)
+    runs = [_PendingRun() for _ in range(plan.run_count)]
     yield None
-    for part in ordering.in_parts(readers, limits):
-        file.add_part(writer.row_groups(map(counted, part), limits.group_rows, rest))
-        _release_memory()
-        yield None
-    new = NewSegment(*file.finish(), total(sums))
-    del file
+
+    unpaused_rows = 0
+    for rows in _resting(merging.merged_rows(readers, limits), rest):
+        for number, rows_of_run in plan.divide(change(rows)):
+            runs[number].add(rows_of_run)
+        unpaused_rows += len(rows)
+        if unpaused_rows >= limits.segment_rows:
+            unpaused_rows = 0
+            yield None
     _release_memory()
-    yield new
+
+    files = list[NewSegment]()
+    for run in runs:
+        outline = run.outline
+        if not outline.length:
+            continue
+        file = writer.FileWriter(outline, limits, rest, merge.run_set or merge.new_run_set)
+        for part in ordering.in_parts(run.take_batches(), outline.length, outline.content_bytes, limits):
+            file.add_part(part)
+            part.clear()
+            _release_memory()
+            yield None
+        files.append(NewSegment(*file.finish(), total(run.sums)))
+    yield from files
 
 
-def _outline(readers: Sequence[FileReader], limits: SegmentLimits, rest: Callable[[], None]) -> writer.Outline:
-    """A field keeps its column if enough visible rows have it, and its dictionary if most of those have one."""
-    counts, repetitive = Counter[str](), Counter[str]()
-    for reader in readers:
+def _resting(batches: Iterable[pa.RecordBatch], rest: Rest) -> Iterator[pa.RecordBatch]:
+    for batch in batches:
         rest()
-        for name, count in reader.field_counts().items():
-            counts[name] += count
-            repetitive[name] += count * (FIELD + name in reader.footer.dictionaries)
-    hashes = writer.sorted_hashes(ordering.ascending(readers, FileReader.ids_and_keys), rest)
-    names = writer.frequent_fields(counts, min(len(hashes), limits.segment_rows))
-    dictionaries = [name for name in names if 2 * repetitive[name] >= counts[name]]
-    return writer.Outline(names, dictionaries, hashes, writer.LARGE_TEXT_LEVEL)
-
-
-def _sums(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[Sums]:
-    sums = list[Sums]()
-    for start in range(0, len(records), limits.group_rows):
-        sums += sums_of(columns.checksums(records.slice(start, limits.group_rows)))
-        rest()
-    return sums
+        yield batch
 
 
 def _release_memory() -> None:
     """Allocators keep free memory for each thread, and the next step may run in another one."""
     pa.default_memory_pool().release_unused()
-    pa.system_memory_pool().release_unused()  # that of zstd and of Python
+    pa.system_memory_pool().release_unused()  # zstd and Python use this pool

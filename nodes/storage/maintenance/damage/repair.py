@@ -16,7 +16,7 @@ from nodes.storage.log import pending, tombstones, unsealed
 from nodes.storage.log.reader import Log
 from nodes.storage.log.writer import LogWriter
 from nodes.storage.maintenance.compaction.compactor import Compactor
-from nodes.storage.maintenance.compaction.merge_policy import is_large
+from nodes.storage.maintenance.compaction.merge_policy import Merge, is_large
 from nodes.storage.maintenance.damage.patrol import verify_listed
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
@@ -96,8 +96,9 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
         return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
 
     merged = _all_lost(log, old, ranges)
-    new: NewSegment | None = None
-    if is_large(old, limits):  # sorted in normal segments, which are never listed, and merged from those
+    written: list[NewSegment] = []
+    # A short run can become long here, because it also gets the records of other damaged runs of its set.
+    if old.run_set or is_large(old, limits):  # sorted in normal segments, which are never listed, and merged from those
         pieces = batched(
             merged, lambda pair: content_bytes(pair[0]), max_bytes=limits.segment_bytes, max_items=limits.segment_rows
         )
@@ -106,13 +107,13 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
             log.segments.write(piece.segment.name, piece.data)
             readers.append(log.file_reader(piece.segment))
         if readers:
-            *_, new = rewriting.encode_large(readers, limits, lambda: None, renumbered)
+            merge = Merge([old], is_large=True, run_set=old.run_set)
+            written += filter(None, rewriting.encode_merge(merge, readers, limits, lambda: None, renumbered))
     else:
-        new = next(rewriting.encode(map(renumbered, numbered(merged)), limits, lambda: None), None)
-    if not new:
-        return []
-    log.segments.folder.write(new.segment.name, new.data)
-    return [new]
+        written += rewriting.encode(map(renumbered, numbered(merged)), limits, lambda: None)
+    for new in written:
+        log.segments.folder.write(new.segment.name, new.data)
+    return written
 
 
 def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None:

@@ -17,6 +17,8 @@ import pyarrow.compute as pc
 from common.protocol.content import canonical
 from common.query.text import fields_of
 
+ESCAPED_BYTES = bytes(range(0x20)) + b'"\\'  # JSON escapes these in a string
+
 _CHARACTER = r'[^"\\\x00-\x1f]'
 _ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes
 _MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true|false)$'  # without its first quote
@@ -73,8 +75,8 @@ def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
 
 def join(members: FieldArrays, count: int) -> pa.Array:
     """The fields of `count` messages as canonical JSON; "" for a message without fields."""
-    names = _escape(members.names.dictionary).take(members.names.indices)
-    escaped = _escape(members.values.dictionary).take(members.values.indices)
+    names = escape(members.names.dictionary).take(members.names.indices)
+    escaped = escape(members.values.dictionary).take(members.values.indices)
     quote = pc.if_else(members.is_text, '"', "")
     texts = pc.binary_join_element_wise('"', names, '":', quote, escaped, quote, "")
     joined = pc.binary_join(pa.ListArray.from_arrays(offsets(members.rows, count), texts), ",")
@@ -97,7 +99,8 @@ def _unescape(texts: pa.Array) -> pa.Array:
     return _convert(texts, pc.match_substring(texts, "\\"), lambda text: msgspec.json.decode(f'"{text}"'))
 
 
-def _escape(texts: pa.Array) -> pa.Array:
+def escape(texts: pa.Array) -> pa.Array:
+    """Some texts as they stand between the quotes of JSON."""
     return _convert(texts, pc.match_substring_regex(texts, r'["\\\x00-\x1f]'), lambda text: canonical(text)[1:-1])
 
 

@@ -168,7 +168,7 @@ class FileBatch(Batch):
         has_overflow = self.index.entry.overflow_names != [] if self.index else self._reader.footer.has_overflow
         if not has_overflow:
             return _NO_FIELDS
-        return _field_arrays(self._column("overflow"))
+        return overflow_of(self._column("overflow"))
 
     def _corrected_levels(self, group: int) -> pa.Array:
         """The present levels of all rows of a row group; an empty array if they are the stored ones."""
@@ -233,9 +233,10 @@ def _widened(array: pa.Array) -> pa.Array:
     return pa.DictionaryArray.from_arrays(array.indices.cast(pa.int32(), safe=False), array.dictionary, safe=False)
 
 
-def _field_arrays(lists: pa.Array) -> FieldArrays:
+def overflow_of(lists: pa.Array) -> FieldArrays:
+    """The column `overflow` in long form."""
     names, values, is_text = lists.flatten().flatten()
     return FieldArrays(lists.value_parent_indices(), names.dictionary_encode(), values.dictionary_encode(), is_text)
 
 
-_NO_FIELDS = _field_arrays(pa.array([], columns.OVERFLOW_TYPE))
+_NO_FIELDS = overflow_of(pa.array([], columns.OVERFLOW_TYPE))

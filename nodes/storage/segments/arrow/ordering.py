@@ -1,17 +1,15 @@
 """Puts records in the order of time, and cuts them into the contents of segments."""
 
-import itertools
 import math
-from collections.abc import Callable, Iterator, Sequence
-from operator import itemgetter
-from typing import TypeVar
+from collections.abc import Iterable, Iterator
+from operator import attrgetter
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.storage.batch import times_of
-from nodes.storage.segments.reader import Reader
-from nodes.storage.segments.writer import content_sizes
+from nodes.storage.segments.parquet.columns import SIZE
 from nodes.storage.values import SegmentLimits
 
 # A straggler is further from the densest quarter of the records than MARGIN times its duration, plus LATE_MS.
@@ -20,7 +18,12 @@ LATE_MS = 10_000  # shippers buffer for some seconds
 DENSE_RECORDS = 32  # the densest quarter of fewer records is a matter of chance
 ROUNDS = 2  # stragglers are separated from each other once more, which makes at most seven parts
 
-R = TypeVar("R", bound=Reader)
+
+class OrderedSource(NamedTuple):
+    """Batches with ascending ids, of which none is below `first_id`."""
+
+    first_id: str
+    batches: Iterator[pa.RecordBatch]
 
 
 def straggler_cuts(records: pa.RecordBatch) -> list[int]:
@@ -42,65 +45,73 @@ def straggler_cuts(records: pa.RecordBatch) -> list[int]:
     return sorted(set(cuts(0, len(records), ROUNDS)))
 
 
-def in_segments(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[pa.RecordBatch]:
-    """The result of `in_parts`, with each part as one batch."""
-    return (pa.concat_batches(list(part)) for part in in_parts(readers, limits))
+def in_parts(
+    batches: Iterable[pa.RecordBatch], length: int, content_bytes: int, limits: SegmentLimits
+) -> Iterator[list[pa.RecordBatch]]:
+    """Cut rows into about equal parts that fit a segment each, given about how many they are, and their SIZE."""
+    part_count = math.ceil(max(length / limits.segment_rows, content_bytes / limits.segment_bytes, 1))
+    most_rows, most_bytes = math.ceil(length / part_count), int(1.25 * limits.segment_bytes)
+    return cut(batches, most_rows, most_bytes)
 
 
-def in_parts(readers: Sequence[Reader], limits: SegmentLimits) -> Iterator[Iterator[pa.RecordBatch]]:
-    """The visible records of some segments in id order, in about equal parts that fit a segment each.
+def cut(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> Iterator[list[pa.RecordBatch]]:
+    """Cut batches that have the column SIZE into lists of slices. Only the last row of a list may exceed the bytes."""
+    slices = list[pa.RecordBatch]()
+    free_rows, free_bytes = most_rows, most_bytes
+    for batch in batches:
+        start = 0
+        while start < len(batch):
+            totals = pc.cumulative_sum(batch[SIZE].slice(start, free_rows))
+            length = min(len(totals), pc.search_sorted(totals, free_bytes).as_py() + 1)
+            slices.append(batch.slice(start, length))
+            start += length
+            free_rows -= length
+            free_bytes -= totals[length - 1].as_py()
+            if not free_rows or free_bytes <= 0:
+                yield slices
+                slices = []
+                free_rows, free_bytes = most_rows, most_bytes
+    if slices:
+        yield slices
 
-    Each part must be read before the next. It holds one row group of each source that overlaps the current id. Of
-    records with one id it keeps the last to arrive.
+
+def in_groups(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> Iterator[pa.RecordBatch]:
+    """Like `cut`, with each list as one batch."""
+    for slices in cut(batches, most_rows, most_bytes):
+        yield slices[0] if len(slices) == 1 else pa.concat_batches(slices)
+
+
+def ascending(sources: Iterable[OrderedSource]) -> Iterator[pa.RecordBatch]:
+    """Merge sources whose batches have the same columns. Of rows with one id, it keeps the last to arrive.
+
+    It holds one batch of each source that overlaps the current id. Each step yields the rows up to the first id at
+    which a source needs its next batch.
     """
-    rows = sum(reader.segment.messages for reader in readers)
-    size = sum(reader.segment.share(reader.segment.content_bytes) for reader in readers)
-    target = math.ceil(rows / math.ceil(max(rows / limits.segment_rows, size / limits.segment_bytes, 1)))
+    unopened = sorted(sources, key=attrgetter("first_id"), reverse=True)
+    opened: list[tuple[pa.RecordBatch, Iterator[pa.RecordBatch]]] = []  # the current batch, and the later ones
 
-    def numbered() -> Iterator[tuple[int, pa.RecordBatch]]:
-        number = free_rows = free_bytes = 0
-        for records in ascending(readers, lambda reader: reader.records()):
-            start = 0
-            while start < len(records):
-                if not free_rows or free_bytes <= 0:
-                    number, free_rows, free_bytes = number + 1, target, int(1.25 * limits.segment_bytes)
-                totals = pc.cumulative_sum(content_sizes(records.slice(start, free_rows)))
-                length = min(len(totals), pc.search_sorted(totals, free_bytes).as_py() + 1)
-                yield number, records.slice(start, length)
-                start, free_rows = start + length, free_rows - length
-                free_bytes -= totals[length - 1].as_py()
+    def advance(batches: Iterator[pa.RecordBatch]) -> None:
+        if (batch := next(filter(len, batches), None)) is not None:
+            opened.append((batch, batches))
 
-    return (map(itemgetter(1), part) for _, part in itertools.groupby(numbered(), itemgetter(0)))
-
-
-def ascending(readers: Sequence[R], read: Callable[[R], Iterator[pa.RecordBatch]]) -> Iterator[pa.RecordBatch]:
-    """A merge of the row groups that `read` yields, with at least the columns `id` and `arrival`.
-
-    Each step yields the records up to the first id at which a source needs its next group.
-    """
-    unopened = sorted(readers, key=lambda reader: reader.segment.first_id, reverse=True)
-    sources: list[tuple[pa.RecordBatch, Iterator[pa.RecordBatch]]] = []
-
-    def advance(groups: Iterator[pa.RecordBatch]) -> None:
-        if (group := next(filter(len, groups), None)) is not None:
-            sources.append((group, groups))
-
-    while sources or unopened:
-        bound = min((group["id"][-1].as_py() for group, _ in sources), default="")
-        if unopened and (not sources or unopened[-1].segment.first_id <= bound):
-            advance(read(unopened.pop()))
+    while opened or unopened:
+        bound = min((batch["id"][-1].as_py() for batch, _ in opened), default="")
+        if unopened and (not opened or unopened[-1].first_id <= bound):
+            advance(unopened.pop().batches)
             continue
-        taken, previous, sources = [], sources, []
-        for group, groups in previous:
-            length = pc.search_sorted(group["id"], bound, side="right").as_py()
-            taken.append(group[:length])
-            if length < len(group):
-                sources.append((group[length:], groups))
+        taken, previous = [], opened.copy()
+        opened.clear()
+        for batch, later in previous:
+            length = pc.search_sorted(batch["id"], bound, side="right").as_py()
+            taken.append(batch[:length])
+            if length < len(batch):
+                opened.append((batch[length:], later))
             else:
-                advance(groups)
-        if len(taken) == 1:
-            yield taken[0]
-            continue
-        records = pa.concat_batches(taken).sort_by([("id", "ascending"), ("arrival", "ascending")])
-        is_last = pa.concat_arrays([pc.not_equal(records["id"][:-1], records["id"][1:]), pa.array([True])])
-        yield records.filter(is_last) if is_last.false_count else records
+                advance(later)
+        yield taken[0] if len(taken) == 1 else _sorted_and_distinct(pa.concat_batches(taken))
+
+
+def _sorted_and_distinct(rows: pa.RecordBatch) -> pa.RecordBatch:
+    rows = rows.sort_by([("id", "ascending"), ("arrival", "ascending")])
+    is_last = pa.concat_arrays([pc.not_equal(rows["id"][:-1], rows["id"][1:]), pa.array([True])])
+    return rows.filter(is_last) if is_last.false_count else rows

@@ -10,8 +10,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.protocol.replication import Record
-from nodes.storage.segments.arrow import fields as field_arrays
-from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.values import RECORD_COLUMNS, Stored, checksums_of
 
 FIELD = "field."  # begins the name of a field's column
@@ -26,6 +24,9 @@ RECORDS = pa.schema(
     | {"origin": pa.int64(), "arrival": pa.int64()}
 )
 UNCHANGED = [name for name in RECORDS.names if name != "fields"]  # stored as they are
+# Rows on their way into a file have further columns, which are not stored.
+SIZE = "size"  # the bytes of a record's text and of its fields as JSON
+CHECKSUM = "checksum"  # `values.checksum` of a record; only in a merge
 
 
 class FilePart(msgspec.Struct, array_like=True):
@@ -129,58 +130,3 @@ def id_hashes(message_ids: pa.Array) -> pa.Array:
         )
         total = pc.add(total, pc.multiply(digits, pa.scalar(multiplier, pa.uint64())))
     return pc.shift_right(total, pa.scalar(32, pa.uint64())).cast(pa.uint32())
-
-
-def encode_fields(
-    texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequence[str]
-) -> dict[str, pa.Array]:
-    """The columns for fields, given as JSON texts and as the result of `fields.split`.
-
-    `layout` keeps their order and types: one byte per field, twice its column number plus 1 for a string.
-    """
-    count = len(texts)
-    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string())).take(parsed.names.indices)
-    cells = pc.add(pc.multiply(numbers, count), parsed.rows)
-    grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
-    columns = {
-        FIELD + name: parsed.values.dictionary.take(grid.slice(number * count, count))
-        for number, name in enumerate(names)
-    }
-    codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
-    buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
-    columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
-    has_repeated_names = pc.count(grid) != pc.count(cells)
-    is_inexact = pc.is_in(pa.arange(0, count), pa.array(inexact, pa.int64()))
-    columns["verbatim"] = texts if has_repeated_names else pc.if_else(is_inexact, texts, None)
-    rest = parsed.filter(numbers.is_null())
-    arrays = [rest.names.dictionary_decode(), rest.values.dictionary_decode(), rest.is_text]
-    entries = pa.StructArray.from_arrays(arrays, type=OVERFLOW_TYPE.value_type)
-    columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(rest.rows, count), entries)
-    return columns
-
-
-def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
-    """Rows of a file as RECORDS; `names` are the fields that have a column."""
-    count, layout = len(rows), rows["layout"].cast(pa.binary())
-    _, offsets, data = layout.buffers()
-    all_codes = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
-    lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
-    codes, parents = lists.flatten(), lists.value_parent_indices()
-    numbers = pc.shift_right(codes, 1)
-    is_rest = pc.equal(numbers, OVERFLOW)
-    rest, rest_number = rows["overflow"].flatten(), pc.cumulative_sum(is_rest.cast(pa.int64()), start=-1)
-
-    def gather(own: list[pa.Array], indices: pa.Array, part: str) -> pa.Array:
-        """The name or value of each field: from `own` if the field has a column, else from the overflow."""
-        indices = pc.if_else(is_rest, rest_number, pc.add(indices, len(rest)))
-        return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([rest.field(part), *own]))
-
-    grid = [rows[FIELD + name].cast(pa.string()) for name in names]
-    parsed = FieldArrays(
-        parents,
-        gather([pa.array(names, pa.string())], numbers, "name"),
-        gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
-        pc.bit_wise_and(codes, 1).cast(pa.bool_()),
-    )
-    fields = pc.coalesce(rows["verbatim"], field_arrays.join(parsed, count))
-    return pa.record_batch([fields if name == "fields" else rows[name] for name in RECORDS.names], schema=RECORDS)

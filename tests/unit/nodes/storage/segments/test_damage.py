@@ -19,6 +19,7 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from nodes.query.scanner import Scanner
 from nodes.storage.segments import writer
+from nodes.storage.segments.arrow import merging
 from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.index.layout import MAGIC
 from tests.support.nodes.journals import ORIGIN, range_of
@@ -138,13 +139,13 @@ async def test_damage_during_a_large_merge_is_not_copied(path, is_earlier):
         await journal.commit([range_of(messages(80))], None)
         with earlier_format(is_used=is_earlier):
             await journal.engine.sealer.seal_all()
-        write, last = writer.FileWriter.add_part, files(path)[-1]
+        read, last = merging.sums_of_rows, files(path)[-1]
         intact = []
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(
-                writer.FileWriter,
-                "add_part",
-                lambda *arguments: (write(*arguments), intact or intact.append(damage(last, group=3))),
+                merging,
+                "sums_of_rows",
+                lambda rows: (intact or intact.append(damage(last, group=3)), read(rows))[1],
             )
             await journal.engine.compactor.compact()
 

@@ -1,6 +1,5 @@
 """History is merged into large segments, which behave like the normal ones that they replace."""
 
-import itertools
 import random
 
 import duckdb
@@ -14,8 +13,8 @@ from nodes.replication.repair import CompressedRecords
 from nodes.storage.maintenance.compaction import merge_planner
 from nodes.storage.maintenance.pace import HEAVY_PAUSE_S, HEAVY_RATE, LargeMergePace
 from nodes.storage.segments import catalog
+from nodes.storage.segments.arrow import fields
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.parquet import columns
 from nodes.storage.values import Range
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, expire, range_of, sealed_texts
@@ -115,21 +114,19 @@ async def test_short_reads_decode_one_part(path, monkeypatch):
         assert [ALL[45]] == bare(await journal.get([ALL[45].id]))
         assert ALL[42:45] == bare((await journal.read(ALL[41].id, 3)).entries)
         assert range_of(ALL[50:55], after=50) == await journal.load(ORIGIN, 50, 55)
-        assert {8, 9, 10, 11} == groups
+        assert {4, 5} == groups
         assert ALL[:80] == bare(await journal.get([one.id for one in ALL]))
 
 
-async def test_a_large_merge_decodes_only_a_few_row_groups_ahead(path, monkeypatch):
-    """A whole part would take several times the memory."""
-    with sealing(path, LARGE._replace(group_rows=2)) as journal:
+async def test_a_large_merge_parses_no_json(path, monkeypatch):
+    """That was most of its time."""
+    with sealing(path, LARGE) as journal:
         await seal_each(journal, [ALL[:80]])
-        steps, decode, write = [], columns.decode, pq.ParquetWriter.write_batch
-        monkeypatch.setattr(columns, "decode", lambda *arguments: steps.append(1) or decode(*arguments))
-        monkeypatch.setattr(pq.ParquetWriter, "write_batch", lambda *arguments: steps.append(-1) or write(*arguments))
+        monkeypatch.delattr(fields, "split")
         await journal.engine.compactor.merge(eager=True)
 
-        assert ([80], 40) == (await lengths(journal), steps.count(1))
-        assert max(itertools.accumulate(steps)) <= 3
+        assert [80] == await lengths(journal)
+        assert ALL[:80] == await everything(journal)
 
 
 async def test_an_erasure_leaves_a_large_segment_large(path):
@@ -242,4 +239,4 @@ def test_a_large_merge_yields_to_heavy_ingestion():
     pace, allowed = LargeMergePace(lambda: min(now_s, 25) * rate, lambda: now_s), []
     for now_s in range(28):
         allowed += [now_s] if pace.allows(1) else []
-    assert [0, HEAVY_PAUSE_S, 2 * HEAVY_PAUSE_S, 26, 27] == allowed
+    assert [*range(0, 25, int(HEAVY_PAUSE_S)), 26, 27] == allowed

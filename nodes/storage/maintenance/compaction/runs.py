@@ -1,0 +1,105 @@
+"""Divides the rows of a large segment into runs, by their source.
+
+The source of a message is the service that its fields name; failing that, its pod or its host. No read depends on this
+choice: a search skips a run only if the run's index rules it out.
+"""
+
+import heapq
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import Message
+from common.query.sources import DENIALS, FIELDS
+from common.query.tree import Builtin
+from nodes.storage.batch import Batch
+from nodes.storage.segments.arrow.file_batch import FileBatch
+from nodes.storage.segments.arrow.merging import RowBatch
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.values import SegmentLimits, Stored
+
+SMALL_SHARE = 1 / 16  # of a full segment. A source with fewer rows is small.
+COUNTED_SOURCES = 1_000  # limit on the sources that are counted in one part; further ones are small there
+
+_POD_FIELDS = ("kubernetes.pod_name", "kubernetes.pod.name", "kubernetes.pod", "resource.k8s.pod.name", "pod")
+SOURCE_FIELDS = (*FIELDS[Builtin.SERVICE], *_POD_FIELDS, *FIELDS[Builtin.HOST])  # the first that a message has counts
+
+
+class RunPlan:
+    """Which sources share a run.
+
+    Each source that is not small gets its own, as far as the limit on runs allows. The small ones share the last run,
+    so that thousands of them cost no more than one.
+
+    Attributes:
+        run_count: the number of runs. The last one may stay empty.
+    """
+
+    def __init__(self, counts: Counter[str], limits: SegmentLimits) -> None:
+        least_rows = SMALL_SHARE * limits.segment_rows
+        runs = [(rows, [source]) for source, rows in counts.items() if rows >= least_rows]
+        heapq.heapify(runs)
+        while len(runs) >= max(limits.runs, 2):  # join the two smallest, because questions about them lose least
+            (rows, sources), (more_rows, more_sources) = heapq.heappop(runs), heapq.heappop(runs)
+            heapq.heappush(runs, (rows + more_rows, sources + more_sources))
+        self.run_count = len(runs) + 1
+        self._sources = pa.array([source for _, sources in runs for source in sources], pa.string())
+        self._run_numbers = pa.array([run for run, (_, sources) in enumerate(runs) for _ in sources], pa.int32())
+
+    @classmethod
+    def single(cls) -> "RunPlan":
+        """The plan that puts all rows into one run."""
+        return cls(Counter(), SegmentLimits())
+
+    @classmethod
+    def for_files(cls, readers: Sequence[FileReader], limits: SegmentLimits, rest: Callable[[], None]) -> "RunPlan":
+        """Count the sources of the visible rows. That reads only the columns which name them."""
+        counts = Counter[str]()
+        for reader in readers:
+            for groups in reader.parts:
+                rest()
+                if batch := FileBatch(reader, reader.rows_of(groups), _content_of):
+                    counts += _largest_sources(batch)
+        return cls(counts, limits)
+
+    def divide(self, rows: pa.RecordBatch) -> Iterator[tuple[int, pa.RecordBatch]]:
+        """The number of each run that gets some of these rows, with those rows."""
+        if self.run_count == 1:
+            yield 0, rows
+            return
+        known = pc.index_in(_sources_of(RowBatch(rows)), self._sources)
+        run_numbers = self._run_numbers.take(known).fill_null(self.run_count - 1)
+        order = pc.array_sort_indices(run_numbers)  # stable, so each run keeps the order of ids
+        rows = rows.take(order)
+        starts = pc.search_sorted(run_numbers.take(order), pa.arange(0, self.run_count + 1).cast(pa.int32()))
+        for run, (start, stop) in enumerate(itertools.pairwise(starts.to_pylist())):
+            if start < stop:
+                yield run, rows[start:stop]
+
+
+def _content_of(stored: Stored) -> Message:
+    return Message(stored.record.id, stored.record.msg, stored.record.fields)
+
+
+def _largest_sources(batch: Batch) -> Counter[str]:
+    counted = _sources_of(batch).drop_null().value_counts()
+    order = pc.array_sort_indices(counted.field("counts"), order="descending")
+    return Counter({entry["values"]: entry["counts"] for entry in counted.take(order[:COUNTED_SOURCES]).to_pylist()})
+
+
+def _sources_of(batch: Batch) -> pa.Array:
+    """The source of each message; null if it has none."""
+    present, sources = set(batch.names()), pa.nulls(len(batch), pa.string())
+    for name in filter(present.__contains__, SOURCE_FIELDS):
+        if not sources.null_count:
+            break
+        if (column := batch.field(name)) is None:
+            continue
+        values = column.cast(pa.string())
+        if name in DENIALS:
+            values = pc.if_else(pc.equal(values, DENIALS[name]), None, values)
+        sources = pc.coalesce(sources, values)
+    return sources

@@ -1,0 +1,132 @@
+"""Reads the visible rows of some files in the order of their ids, column by column, for a merge or a rewrite."""
+
+import array
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.batches import batched
+from common.protocol.content import Message
+from common.query.level_versions import RULES
+from nodes.storage.batch import Batch, shown_names
+from nodes.storage.segments import writer
+from nodes.storage.segments.arrow import ordering
+from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.arrow.file_batch import overflow_of
+from nodes.storage.segments.arrow.ordering import OrderedSource
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.parquet import columns, field_columns
+from nodes.storage.segments.parquet.columns import CHECKSUM, FIELD, FIELD_COLUMNS, SIZE, UNCHANGED
+from nodes.storage.segments.sums import Sums
+from nodes.storage.values import HOUR_MS, SegmentLimits
+
+BATCH_SHARE, MOST_BATCHES = 0.4, 8  # limits on what is processed at once: of the bytes of a segment, and row groups
+
+_SPACE = pa.scalar(" ", pa.string())
+
+
+class RowBatch(Batch):
+    """Rows in the columns of a file, in memory."""
+
+    def __init__(self, rows: pa.RecordBatch) -> None:
+        self._rows = rows
+        self.columns: Sequence[str] = field_columns.names_of(rows)
+
+    def __len__(self) -> int:
+        return len(self._rows)
+
+    def ids(self) -> pa.Array:
+        return self._rows["id"]
+
+    def texts(self) -> pa.Array:
+        return self._rows["msg"]
+
+    def topics(self) -> pa.Array:
+        return shown_names(self._rows["topic"])
+
+    def field(self, name: str) -> pa.Array | None:
+        return self._rows[FIELD + name] if name in self.columns else super().field(name)
+
+    def overflow(self) -> FieldArrays:
+        return self._overflow
+
+    def messages(self, rows: Sequence[int]) -> list[Message]:
+        records = field_columns.decode(self._rows.take(rows), self.columns)
+        return list(map(Message._make, columns.tuples(records.select(["id", "msg", "fields"]))))
+
+    @cached_property
+    def _overflow(self) -> FieldArrays:
+        return overflow_of(self._rows["overflow"])
+
+
+def merged_rows(readers: Sequence[FileReader], limits: SegmentLimits) -> Iterator[pa.RecordBatch]:
+    """The visible rows of some files in id order, with the present levels, and with the columns SIZE and CHECKSUM.
+
+    All batches have the same columns. Their dictionaries may have values that no visible row has.
+    """
+    names, dictionaries = _common_fields(readers)
+
+    def rows_of(reader: FileReader) -> Iterator[pa.RecordBatch]:
+        for rows in reader.visible_rows():
+            levels = rows["level"] if reader.footer.level_rules == RULES else RowBatch(rows).levels()
+            merged = {"time": rows["time"], "level": levels, **{name: rows[name] for name in UNCHANGED}}
+            merged |= field_columns.rearranged(rows, names)
+            merged["verbatim"] = rows["verbatim"]
+            yield pa.record_batch({name: _typed(column, name in dictionaries) for name, column in merged.items()})
+
+    ascending = ordering.ascending(OrderedSource(reader.segment.first_id, rows_of(reader)) for reader in readers)
+    # Each batch has a fixed cost for each column, in each later step.
+    most_bytes = int(BATCH_SHARE * limits.segment_bytes)
+    for some in batched(ascending, _memory_of, max_bytes=most_bytes, max_items=MOST_BATCHES):
+        yield _with_sizes_and_checksums(pa.concat_batches(some))
+
+
+def sums_of_rows(rows: pa.RecordBatch) -> list[Sums]:
+    """The hourly sums of a batch of `merged_rows`."""
+    hours = pc.run_end_encode(pc.divide(rows["time"].view(pa.int64()), HOUR_MS))
+    sums, start = list[Sums](), 0
+    for hour, stop in zip(hours.values.to_pylist(), hours.run_ends.to_pylist(), strict=True):
+        sums.append((hour, stop - start, pc.sum(rows[CHECKSUM][start:stop]).as_py()))
+        start = stop
+    return sums
+
+
+def _common_fields(readers: Sequence[FileReader]) -> tuple[list[str], set[str]]:
+    """The fields that have a column in most rows of some files, and the columns that mostly have a dictionary there."""
+    with_column, with_dictionary = Counter[str](), Counter[str]()
+    for reader in readers:
+        for name in reader.footer.fields:
+            with_column[name] += reader.segment.messages
+            if FIELD + name in reader.footer.dictionaries:
+                with_dictionary[name] += reader.segment.messages
+    names = [name for name, _ in with_column.most_common(FIELD_COLUMNS)]
+    repetitive = {FIELD + name for name in names if 2 * with_dictionary[name] >= with_column[name]}
+    return names, repetitive | {"level", "layout"}
+
+
+def _memory_of(rows: pa.RecordBatch) -> int:
+    return int(rows.nbytes)
+
+
+def _with_sizes_and_checksums(rows: pa.RecordBatch) -> pa.RecordBatch:
+    """Both are defined on the JSON of the fields. A file stores only their sums, which a merge must divide anew."""
+    fields = field_columns.as_json(rows, field_columns.names_of(rows))
+    sizes = writer.content_sizes(rows["msg"], fields)
+    has_no_fields = pc.equal(fields, "")
+    if has_no_fields.true_count:
+        fields = pc.if_else(has_no_fields, None, fields)
+    messages = pc.binary_join_element_wise(rows["id"], rows["msg"], fields, _SPACE, null_handling="skip")
+    checksums = array.array("I", map(zlib.crc32, messages.view(pa.binary()).to_pylist()))
+    column = pa.Array.from_buffers(pa.uint32(), len(rows), [None, pa.py_buffer(checksums)])
+    return rows.append_column(SIZE, sizes).append_column(CHECKSUM, column)
+
+
+def _typed(column: pa.Array, has_dictionary: bool) -> pa.Array:
+    """A column with or without a dictionary, so that batches of different files can be joined."""
+    if has_dictionary:
+        return column.dictionary_encode()
+    return column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column

@@ -1,0 +1,189 @@
+"""The fields of messages as the columns of a file, and their conversions from and to JSON.
+
+Fields have three forms: a JSON text for each message, the long form `FieldArrays`, and the columns of a file. There,
+each frequent field has a column, and all others share the column `overflow`. `layout` keeps their order and types. It
+has one byte for each field: twice its column number, plus 1 for a string.
+
+*Rows* are a record batch with the columns of a file. The order of its field columns gives their numbers.
+"""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from common.protocol.content import canonical
+from common.query.arrow import strings
+from nodes.storage.segments.arrow import fields as field_arrays
+from nodes.storage.segments.arrow.fields import FieldArrays
+from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, OVERFLOW, OVERFLOW_TYPE, RECORDS
+
+FEW_LAYOUTS = 8  # so many layouts are always joined one by one,
+LAYOUT_ROWS = 100  # and more if they have this many rows on average
+
+
+def names_of(rows: pa.RecordBatch) -> list[str]:
+    """The fields that have a column, by column number."""
+    return [name.removeprefix(FIELD) for name in rows.column_names if name.startswith(FIELD)]
+
+
+def counts_of(rows: pa.RecordBatch) -> Counter[str]:
+    """How many rows have each field. Of the fields in the overflow, only the most frequent are counted."""
+    counts = Counter({name: len(rows) - rows[FIELD + name].null_count for name in names_of(rows)})
+    return counts + frequent_names(rows["overflow"].flatten().field("name"))
+
+
+def frequent_names(names: pa.Array) -> Counter[str]:
+    """Count the names of a long form, as far as they could get a column."""
+    counted = names.value_counts()
+    order = pc.array_sort_indices(counted.field("counts"), order="descending")
+    top = counted.take(order[: 2 * FIELD_COLUMNS])
+    return Counter({entry["values"]: entry["counts"] for entry in top.to_pylist()})
+
+
+def encode(texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequence[str]) -> dict[str, pa.Array]:
+    """The columns for fields, given as JSON texts and as the result of `fields.split`."""
+    count = len(texts)
+    columns = _from_long_form(parsed, count, names)
+    in_columns = sum(count - columns[FIELD + name].null_count for name in names)
+    in_overflow = len(columns["overflow"].values)
+    if in_columns + in_overflow < len(parsed.rows):  # a message has one name twice, and a column holds only one value
+        return columns | {"verbatim": texts}
+    if not inexact:
+        return columns | {"verbatim": pa.nulls(count, pa.string())}
+    is_inexact = pc.is_in(pa.arange(0, count), pa.array(inexact, pa.int64()))
+    return columns | {"verbatim": pc.if_else(is_inexact, texts, None)}
+
+
+def rearranged(rows: pa.RecordBatch, names: Sequence[str]) -> dict[str, pa.Array]:
+    """The field columns, `layout` and `overflow` of some rows, for a file in which other fields have columns."""
+    old_names, count = names_of(rows), len(rows)
+    loses_column = any(rows[FIELD + name].null_count < count for name in old_names if name not in names)
+    overflow_names = rows["overflow"].flatten().field("name")
+    gains_column = len(overflow_names) and pc.is_in(overflow_names, pa.array(names, pa.string())).true_count
+    if loses_column or gains_column:
+        return _from_long_form(long_form(rows, old_names), count, names)
+
+    absent = pa.nulls(count, pa.string())
+    columns = {FIELD + name: rows[FIELD + name] if name in old_names else absent for name in names}
+    new_numbers = {number: names.index(name) for number, name in enumerate(old_names) if name in names}
+    return columns | {"layout": _renumbered(rows["layout"], new_numbers), "overflow": rows["overflow"]}
+
+
+def decode(rows: pa.RecordBatch, names: Sequence[str]) -> pa.RecordBatch:
+    """Rows of a file as RECORDS; `names` are the fields that have a column."""
+    fields = as_json(rows, names)
+    return pa.record_batch([fields if name == "fields" else rows[name] for name in RECORDS.names], schema=RECORDS)
+
+
+def as_json(rows: pa.RecordBatch, names: Sequence[str]) -> pa.Array:
+    """The fields of each row as the JSON text that was stored."""
+    layouts = rows["layout"].dictionary_encode()
+    used_layouts = layouts.indices.unique()
+    has_many_layouts = len(used_layouts) > max(FEW_LAYOUTS, len(rows) // LAYOUT_ROWS)
+    if has_many_layouts or not len(rows) or len(rows["overflow"].flatten()):
+        texts = field_arrays.join(long_form(rows, names), len(rows))
+    else:
+        texts = _joined_by_layout(rows, names, layouts, used_layouts)
+    return pc.coalesce(rows["verbatim"], texts) if rows["verbatim"].null_count < len(rows) else texts
+
+
+def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
+    """All fields of some rows. The dictionaries of the result may have a value several times."""
+    count, layout = len(rows), rows["layout"].cast(pa.binary())
+    _, offsets, data = layout.buffers()
+    all_codes = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
+    lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
+    codes, parents = lists.flatten(), lists.value_parent_indices()
+    numbers = pc.shift_right(codes, 1)
+    is_overflow = pc.equal(numbers, OVERFLOW)
+    overflow = rows["overflow"].flatten()
+    overflow_indices = pc.cumulative_sum(is_overflow.cast(pa.int64()), start=-1)
+
+    def gather(in_columns: list[pa.Array], indices: pa.Array, member: str) -> pa.Array:
+        """The name or value of each field: from `in_columns` if the field has a column, else from the overflow."""
+        indices = pc.if_else(is_overflow, overflow_indices, pc.add(indices, len(overflow)))
+        return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([overflow.field(member), *in_columns]))
+
+    grid = [rows[FIELD + name].cast(pa.string()) for name in names]
+    return FieldArrays(
+        parents,
+        gather([pa.array(names, pa.string())], numbers, "name"),
+        gather(grid, pc.add(pc.multiply(numbers, count), parents), "value"),
+        pc.bit_wise_and(codes, 1).cast(pa.bool_()),
+    )
+
+
+def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> dict[str, pa.Array]:
+    """The field columns, `layout` and `overflow` of `count` messages."""
+    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string())).take(parsed.names.indices)
+    cells = pc.add(pc.multiply(numbers, count), parsed.rows)
+    grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
+    columns = {
+        FIELD + name: parsed.values.dictionary.take(grid.slice(number * count, count))
+        for number, name in enumerate(names)
+    }
+
+    codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
+    buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
+    columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
+
+    others = parsed.filter(numbers.is_null())
+    members = [others.names.dictionary_decode(), others.values.dictionary_decode(), others.is_text]
+    entries = pa.StructArray.from_arrays(members, type=OVERFLOW_TYPE.value_type)
+    columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(others.rows, count), entries)
+    return columns
+
+
+def _renumbered(layout: pa.Array, new_numbers: Mapping[int, int]) -> pa.Array:
+    """A column `layout` with other column numbers."""
+    if all(old == new for old, new in new_numbers.items()):
+        return layout
+    if isinstance(layout, pa.DictionaryArray):
+        return pa.DictionaryArray.from_arrays(layout.indices, _renumbered(layout.dictionary, new_numbers))
+    table = bytes(2 * new_numbers.get(code // 2, code // 2) + code % 2 for code in range(256))
+    _, offsets, data = layout.buffers()
+    translated = pa.py_buffer(data.to_pybytes().translate(table))
+    return pa.Array.from_buffers(pa.binary(), len(layout), [None, offsets, translated], offset=layout.offset)
+
+
+def _joined_by_layout(rows: pa.RecordBatch, names: Sequence[str], layouts: pa.Array, used: pa.Array) -> pa.Array:
+    """The JSON of rows without overflow. Rows of one layout differ only in their values, so one call joins them all."""
+    if len(used) == 1:
+        return _joined(rows, names, layouts[0].as_py(), None)
+    texts, positions = [], []
+    for index in used:
+        selected = pc.indices_nonzero(pc.equal(layouts.indices, index))
+        texts.append(_joined(rows, names, layouts.dictionary[index.as_py()].as_py(), selected))
+        positions.append(selected)
+    return pa.concat_arrays(texts).take(pc.inverse_permutation(pa.concat_arrays(positions).view(pa.int64())))
+
+
+def _joined(rows: pa.RecordBatch, names: Sequence[str], layout: bytes, selected: pa.Array | None) -> pa.Array:
+    """The JSON of the `selected` rows, or of all, which have one layout."""
+    if not layout:
+        return pa.repeat(_text(""), len(rows if selected is None else selected))
+    pieces, before_name = list[pa.Array | pa.Scalar](), "{"
+    for code in layout:
+        name, quote = names[code // 2], '"' if code % 2 else ""
+        column = rows[FIELD + name] if selected is None else rows[FIELD + name].take(selected)
+        pieces += _text(f"{before_name}{canonical(name)}:{quote}"), _escaped(column)
+        before_name = f"{quote},"
+    return pc.binary_join_element_wise(*pieces, _text(f"{quote}}}"), _text(""))
+
+
+def _escaped(column: pa.Array) -> pa.Array:
+    """The values as they stand between the quotes of JSON, as plain strings."""
+    if isinstance(column, pa.DictionaryArray):
+        if len(column.dictionary) <= len(column):
+            return _escaped(column.dictionary).take(column.indices)
+        column = column.dictionary_decode()
+    content = strings.content(column).to_pybytes()
+    needs_escapes = len(content.translate(None, field_arrays.ESCAPED_BYTES)) < len(content)
+    return field_arrays.escape(column) if needs_escapes else column
+
+
+def _text(text: str) -> pa.Scalar:
+    """With its type given, a scalar is made several times faster."""
+    return pa.scalar(text, pa.string())
