@@ -66,6 +66,7 @@ _SHAPES = msgspec.msgpack.Decoder(dict[str, bytes]).decode
 _VALUES, _CUBE = msgspec.msgpack.Decoder(Values).decode, msgspec.msgpack.Decoder(Cube).decode
 _forms = functools.lru_cache(maxsize=CACHED_WORDS)(shapes.forms_of)
 _word_keys = functools.lru_cache(maxsize=CACHED_WORDS)(id_filter.keys_of_word)
+_hex_keys = functools.lru_cache(maxsize=CACHED_WORDS)(lambda word: id_filter.without_decimal(_word_keys(word)))
 _number_keys = functools.lru_cache(maxsize=CACHED_WORDS)(number_filter.keys_of_word)
 _address_keys = functools.lru_cache(maxsize=CACHED_WORDS)(address_filter.keys_of_word)
 
@@ -307,6 +308,9 @@ class PartIndex:
         return self.derived(b"among colours " + msgspec.msgpack.encode((column, word)), search)
 
     def _may_be_in_ids(self, column: str, word: str) -> bool:
+        if column == TEXT_COLUMN and layout.HEX_IDS in self.entry.sections:
+            keys = _hex_keys(word)
+            return not keys or id_filter.may_have(self._section(layout.HEX_IDS, bytes), keys)
         if (longest := self.entry.longest_values.get(column)) is None:
             return self._may_have_ids(column, _word_keys(word))
         room = longest - len(word.encode())
@@ -322,8 +326,11 @@ class PartIndex:
 
     def _may_have_digits(self, word: str) -> bool:
         if word not in self._has_digits:
-            keys = _number_keys(word)
-            self._has_digits[word] = not keys or number_filter.may_have(self._numbers(), keys)
+            if layout.LONG_NUMBERS in self.entry.sections:
+                section, keys = layout.LONG_NUMBERS, _number_keys(word, number_filter.LONG_DIGITS)
+            else:
+                section, keys = layout.NUMBERS, _number_keys(word)
+            self._has_digits[word] = not keys or number_filter.may_have(self._numbers(section), keys)
         return self._has_digits[word]
 
     def _all_shapes(self) -> dict[str, bytes]:
@@ -347,9 +354,9 @@ class PartIndex:
             return self._section(layout.IDS + column, bytes)
         return b"" if column in self.entry.text_columns or column in self.entry.hashed_columns else None
 
-    def _numbers(self) -> bytes:
-        """The `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
-        return self._section(layout.NUMBERS, bytes, is_bulky=True) if self.is_current else EVERYTHING
+    def _numbers(self, section: str) -> bytes:
+        """A `number_filter` of the text columns, and of the start of each value of other columns without hashes."""
+        return self._section(section, bytes, is_bulky=True) if self.is_current else EVERYTHING
 
     def _addresses(self) -> bytes:
         """The `address_filter` of the text columns."""

@@ -11,9 +11,10 @@ from common.protocol.summaries import SENT_VALUES
 from common.query.arrow import strings
 from common.query.dimensions import VALUE_CHARACTERS
 from common.query.level_versions import RULES
-from nodes.storage.segments.index import address_filter, cubes, id_filter, layout, number_filter, shapes
+from nodes.storage.segments.index import cubes, id_filter, layout, shapes
 from nodes.storage.segments.index.layout import OVERFLOW_COLUMN, TEXT_COLUMN, BuiltPart, PartEntry, Values
 from nodes.storage.segments.index.masks import ByteMasks
+from nodes.storage.segments.index.shared_filters import SharedFilters
 from nodes.storage.segments.parquet.columns import FIELD
 
 # A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
@@ -23,9 +24,6 @@ JUDGED_VALUES, DISTINCT_SHARE = 1_000, 0.8  # it also has none if that share of 
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
-# Limit on the filters of numbers and addresses together: bytes for each row, and for a part with very few rows.
-FILTER_ROW_BYTES, LEAST_FILTER_BYTES = 1.4, 200
-ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
 SLICE_BYTES = 1_000_000  # of strings that are processed at once, because some steps hold the interpreter lock
 
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
@@ -66,13 +64,13 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
     texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
-    shared, words = _SharedFilters(len(table)), dict[str, _Words]()
+    shared, words = SharedFilters(len(table)), dict[str, _Words]()
     for name, chunks in columns.items():
         if name in texts or name in hashed:
             words[name] = _index_words(chunks, shared if name in texts else None, rest, is_hashed=name in hashed)
         else:
             shared.add_numbers(chunks[0])
-    sections |= _word_sections(words) | shared.sections()
+    sections |= _shape_sections(words) | _filter_sections(words, shared)
 
     levels = _encoded(table["level"])
     times = table["time"].combine_chunks().view(pa.int64())
@@ -101,53 +99,15 @@ class _Words(NamedTuple):
 
     Attributes:
         shapes: the shape of each value, as a dictionary array; None if they are too diverse.
-        ids: its `id_filter`.
+        keys, bits_per_key: the distinct keys of its `id_filter`, or None if they are too many; and their space.
         longest: the bytes of its longest folded value if it is hashed, else 0.
     """
 
     shapes: pa.Array | None
-    ids: bytes
+    keys: pa.Array | None
+    bits_per_key: int
     longest: int
     has_colours: bool
-
-
-class _SharedFilters:
-    """Collects the keys of the filters of numbers and of addresses, which all columns of a part share."""
-
-    def __init__(self, rows: int) -> None:
-        self._most_bytes = max(LEAST_FILTER_BYTES, int(FILTER_ROW_BYTES * rows))
-        self._address_bytes = int(ADDRESS_SHARE * self._most_bytes)
-        self._addresses = id_filter.NO_KEYS
-        self._number_bits = 0
-        # These are not in the two above yet. Adding them costs much for each call, and little for each key.
-        self._excerpts: list[bytes] = []
-        self._number_keys: list[pa.Array] = []
-
-    def add_texts(self, masks: ByteMasks) -> None:
-        self._number_keys.append(number_filter.keys_in(masks))
-        if not address_filter.are_too_many(self._addresses, self._address_bytes):
-            self._excerpts.append(address_filter.excerpt_of(masks))
-        if sum(map(len, self._excerpts)) + sum(map(len, self._number_keys)) > SLICE_BYTES:
-            self._flush()
-
-    def add_numbers(self, values: pa.Array) -> None:
-        """Add the values of a field that has only numbers and booleans."""
-        if pc.max(pc.binary_length(values)).as_py() >= number_filter.DIGITS:
-            prefixes = pc.utf8_slice_codeunits(values, 0, number_filter.NUMBER_PREFIX)
-            self._number_keys.append(number_filter.keys_in(ByteMasks(prefixes)))
-
-    def sections(self) -> dict[str, bytes]:
-        self._flush()
-        addresses = address_filter.build(self._addresses, self._address_bytes)
-        numbers = number_filter.build(self._number_bits, self._most_bytes - len(addresses))
-        return {layout.ADDRESSES: addresses, layout.NUMBERS: numbers}
-
-    def _flush(self) -> None:
-        self._number_bits |= number_filter.full_bitmap(self._number_keys)
-        if any(self._excerpts):
-            keys = address_filter.keys_in(b" ".join(self._excerpts))
-            self._addresses = pa.concat_arrays([self._addresses, keys]).unique()
-        self._excerpts, self._number_keys = [], []
 
 
 def _encoded(column: pa.ChunkedArray) -> pa.Array:
@@ -171,7 +131,7 @@ def _without_unused(column: pa.Array) -> pa.Array:
 
 
 def _index_words(
-    chunks: Sequence[pa.Array], shared: _SharedFilters | None, rest: Callable[[], None], *, is_hashed: bool
+    chunks: Sequence[pa.Array], shared: SharedFilters | None, rest: Callable[[], None], *, is_hashed: bool
 ) -> _Words:
     """Index a column without nulls, and add it to the `shared` filters."""
     grams, hashes, blanked = list[pa.Array](), list[pa.Array](), list[pa.Array]()
@@ -201,17 +161,34 @@ def _index_words(
     if found is not None and not _are_small(found.dictionary, chunks):
         found = None
     if not has_filter:
-        ids = id_filter.EVERYTHING
-    elif id_filter.has_whole_ids(sum(map(len, chunks)), longest, sum(map(len, grams))):
-        ids = id_filter.of_whole_ids(grams + hashes)
+        return _Words(found, None, 0, longest, has_colours)
+    keys = pa.concat_arrays(grams + hashes)
+    if id_filter.has_whole_ids(sum(map(len, chunks)), longest, sum(map(len, grams))):  # distinct ids share few grams
+        return _Words(found, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
+    return _Words(found, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
+
+
+def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict[str, bytes]:
+    """The sections with the filters of ids, numbers and addresses."""
+    keys = {name: column.keys for name, column in words.items()}
+    text_keys = keys[TEXT_COLUMN]
+    if text_keys is not None and shared.is_full_of_numbers((is_decimal := id_filter.is_decimal(text_keys)).true_count):
+        sections = shared.sections(is_decimal.true_count)
+        sections[layout.HEX_IDS] = id_filter.build(text_keys.filter(pc.invert(is_decimal)))
+        keys[TEXT_COLUMN] = None  # so that a release which does not know these sections rules out nothing
     else:
-        ids = id_filter.build(grams + hashes)
-    return _Words(found, ids, longest, has_colours)
+        sections = shared.sections()
+    for name, column_keys in keys.items():
+        if column_keys is None:
+            sections[layout.IDS + name] = id_filter.EVERYTHING
+        elif len(column_keys):
+            sections[layout.IDS + name] = id_filter.build(column_keys, words[name].bits_per_key)
+    return sections
 
 
-def _word_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
-    """The sections IDS, SHAPE_CODES and SHAPES for the words of each column."""
-    sections = {layout.IDS + name: column.ids for name, column in words.items() if column.ids}
+def _shape_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
+    """The sections SHAPE_CODES and SHAPES."""
+    sections = {}
     if (text_shapes := words[TEXT_COLUMN].shapes) is not None:
         sections[layout.SHAPE_CODES] = text_shapes.indices.cast(pa.int16()).buffers()[1].to_pybytes()
     known = {name: column.shapes for name, column in words.items() if column.shapes is not None}

@@ -28,6 +28,7 @@ EVERYTHING = b"\xff"
 NO_KEYS = pa.array([], pa.uint64())
 
 _MULTIPLIERS = (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xFF51AFD7ED558CCD, 0xD6E8FEB86659FD93, 0xBF58476D1CE4E5B9)
+_LETTER_BITS = 0x4040404040404040  # set in the bytes of a gram that are letters
 _TWO_GRAMS = f"[0-9a-f]{{{3 * GRAM - 1}}}"  # a value with such a run needs no hash
 
 Keys = tuple[int, ...]  # 64 bits each
@@ -61,18 +62,14 @@ def has_whole_ids(values: int, longest: int, grams: int) -> bool:
     return longest >= WHOLE_ID_GRAMS * GRAM and GRAM * grams >= WHOLE_ID_SHARE * longest * values
 
 
-def of_whole_ids(keys: Iterable[pa.Array]) -> bytes:
-    """The filter for a column that `has_whole_ids`. Its values are distinct, so few keys are repeated."""
-    joined = pa.concat_arrays(keys)
-    return of_size(joined, max(LEAST_BYTES, len(joined) * WHOLE_ID_BITS_PER_KEY // 8))
+def is_decimal(grams: pa.Array) -> pa.Array:
+    """Whether each gram has no letter."""
+    return pc.equal(pc.bit_wise_and(grams, uint(_LETTER_BITS)), uint(0))
 
 
-def build(keys: Iterable[pa.Array]) -> bytes:
-    """The filter for some keys; empty if there are none."""
-    distinct = pa.concat_arrays(keys).unique()
-    if not len(distinct):
-        return b""
-    return of_size(distinct, max(LEAST_BYTES, len(distinct) * BITS_PER_KEY // 8))
+def build(keys: pa.Array, bits_per_key: int = BITS_PER_KEY) -> bytes:
+    """The filter for some distinct keys; empty if there are none."""
+    return of_size(keys, max(LEAST_BYTES, len(keys) * bits_per_key // 8)) if len(keys) else b""
 
 
 def of_size(keys: pa.Array, size: int) -> bytes:
@@ -99,6 +96,12 @@ def keys_of_word(word: str, room: int = GRAM - 1) -> list[Alternatives]:
         if all(starts):
             required.append(tuple(tuple(int.from_bytes(digits[i : i + GRAM], "little") for i in at) for at in starts))
     return required
+
+
+def without_decimal(required: Iterable[Alternatives]) -> list[Alternatives]:
+    """What is left of a result of `keys_of_word` for a filter that has only the grams with a letter."""
+    kept = (tuple(tuple(key for key in keys if key & _LETTER_BITS) for keys in run) for run in required)
+    return [alternatives for alternatives in kept if all(alternatives)]
 
 
 def keys_of_value(value: str) -> list[Alternatives]:

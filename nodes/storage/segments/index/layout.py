@@ -20,6 +20,8 @@ TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
 # The names of sections. The last three are followed by the name of a column, or by the number of a cube.
 SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "values ", "cube "
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
+# In a part that is full of numbers, these replace NUMBERS and the IDS of the texts, which then rule out nothing.
+LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
 
 ZSTD_LEVEL = 3
 LEAST_COMPRESSED = 150  # bytes
@@ -116,7 +118,9 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     """Compress and join the sections of a part."""
     data, placed, codec = bytearray(), {}, pa.Codec("zstd", ZSTD_LEVEL)
     for name, content in sections.items():
-        is_compressible = len(content) >= LEAST_COMPRESSED and not name.startswith((IDS, NUMBERS))
+        is_compressible = len(content) >= LEAST_COMPRESSED and not name.startswith(
+            (IDS, NUMBERS, LONG_NUMBERS, HEX_IDS)
+        )
         stored = min(content, codec.compress(content, asbytes=True), key=len) if is_compressible else content
         placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
         data += stored

@@ -2,6 +2,9 @@
 
 A text can contain a word only if all bits of the word are set, wherever the word begins in a longer number. Nearly all
 sequences of five digits occur in every part. A bitmap that would take too much space is shortened, and wraps around.
+
+Where each line has a long number, such as a block id, nearly all sequences of six digits occur too. Such a part has a
+bitmap of *long numbers* instead, with the sequences of seven. It also replaces the decimal grams of `id_filter`.
 """
 
 import bisect
@@ -17,7 +20,7 @@ import pyarrow.compute as pc
 from nodes.storage.segments.index.id_filter import EVERYTHING
 from nodes.storage.segments.index.masks import ByteMasks, array_of, bitmap_of, bits_of, bytes_of, run_starts, uint
 
-DIGITS = 6
+DIGITS, LONG_DIGITS = 6, 7
 FULL_BYTES = 10**DIGITS // 8
 MOST_WORD_KEYS = 16  # further ones would rule out little more, even in a nearly full bitmap
 # Of a field that has only numbers, the bitmap has so many first characters, because words find only whole numbers.
@@ -63,16 +66,27 @@ def build(bits: int, most_bytes: int) -> bytes:
         fill = wrapped.bit_count() / (8 * size)
         if fill > FULLEST:
             return EVERYTHING
-        bitmap = wrapped.to_bytes(size, "little")
-        pages = [_compressed(bitmap[start : start + PAGE_BYTES]) for start in range(0, size, PAGE_BYTES)]
-        if len(stored := msgspec.msgpack.encode((size, pages))) <= most_bytes:
+        if len(stored := _stored(wrapped, size)) <= most_bytes:
             return stored
         size = _shortened(size, fill, SHRINKING * most_bytes / len(stored))
 
 
-def keys_of_word(word: str) -> list[int]:
-    """The keys that the filter has if a text contains a folded word."""
-    return list(map(int, re.findall(f"(?=([0-9]{{{DIGITS}}}))", word)[-MOST_WORD_KEYS:]))
+def of_long_numbers(keys: Iterable[pa.Array], size: int) -> bytes:
+    """The filter of long numbers for some results of `keys_in`, which takes about `size` bytes or less."""
+    bits, long_keys = _int32(8 * size), [_NO_KEYS]
+    for some in keys:
+        # Seven digits are two consecutive keys that agree in five. Keys of different numbers rarely do.
+        tens = pc.divide(some, _int32(10))
+        heads = pc.multiply(pc.divide(some, _int32(10 ** (DIGITS - 1))), _int32(10 ** (DIGITS - 1)))
+        is_continued = pc.equal(pc.subtract(some, heads)[:-1], tens[1:])
+        numbers = pc.add(pc.multiply(heads[:-1], _int32(10)), some[1:]).filter(is_continued)
+        long_keys.append(pc.subtract(numbers, pc.multiply(pc.divide(numbers, bits), bits)))
+    return _stored(bitmap_of(pa.concat_arrays(long_keys), size), size)
+
+
+def keys_of_word(word: str, digits: int = DIGITS) -> list[int]:
+    """The keys that a filter of sequences of so many digits has if a text contains a folded word."""
+    return list(map(int, re.findall(f"(?=([0-9]{{{digits}}}))", word)[-MOST_WORD_KEYS:]))
 
 
 def may_have(stored: bytes, keys: Iterable[int]) -> bool:
@@ -106,6 +120,16 @@ def _shortened(size: int, fill: float, share: float) -> int:
         return -shorter * sum(part * math.log2(part) for part in (unset, 1 - unset) if part)
 
     return max(1, bisect.bisect_right(range(1, size), share * entropy(size), key=entropy))
+
+
+def _int32(number: int) -> pa.Scalar:
+    return pa.scalar(number, pa.int32())
+
+
+def _stored(bits: int, size: int) -> bytes:
+    bitmap = bits.to_bytes(size, "little")
+    pages = [_compressed(bitmap[start : start + PAGE_BYTES]) for start in range(0, size, PAGE_BYTES)]
+    return msgspec.msgpack.encode((size, pages))
 
 
 def _compressed(page: bytes) -> bytes:

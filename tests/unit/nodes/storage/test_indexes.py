@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager, nullcontext
 
 import duckdb
 import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 from msgspec.structs import replace
 
@@ -310,7 +311,7 @@ def as_in_0_4_0():
 @contextmanager
 def as_in_0_3_0():
     """Within the block, indexes are also written without numbers, addresses and `array_columns`."""
-    pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES)
+    pack, added = layout.pack, (layout.NUMBERS, layout.ADDRESSES, layout.LONG_NUMBERS, layout.HEX_IDS)
 
     def without_added(entry, parts):
         return pack(replace(entry, array_columns=None), {name: parts[name] for name in parts if name not in added})
@@ -352,13 +353,17 @@ def test_filters_have_every_substring_within_their_size(count, most_bytes):
     masks = ByteMasks(pa.array(texts))
     bitmap = number_filter.build(number_filter.full_bitmap([number_filter.keys_in(masks)]), most_bytes)
     addresses = address_filter.build(address_filter.keys_in(address_filter.excerpt_of(masks)).unique(), most_bytes)
-    grams = id_filter.build([id_filter.grams_in(masks)])
+    grams = id_filter.build(all_grams := id_filter.grams_in(masks))
+    hex_grams = id_filter.build(all_grams.filter(pc.invert(id_filter.is_decimal(all_grams))))
+    long_numbers = number_filter.of_long_numbers([number_filter.keys_in(masks)], most_bytes)
 
     assert max(len(bitmap), len(addresses)) <= most_bytes
     for word in {text[rng.randrange(len(text)) :][:length] for text in texts for length in (6, 7, 9, 12, 20, 99)}:
         assert not (keys := number_filter.keys_of_word(word)) or number_filter.may_have(bitmap, keys), word
         assert not (keys := address_filter.keys_of_word(word)) or address_filter.may_have(addresses, keys), word
         assert id_filter.may_have(grams, id_filter.keys_of_word(word)), word
+        assert id_filter.may_have(hex_grams, id_filter.without_decimal(id_filter.keys_of_word(word))), word
+        assert number_filter.may_have(long_numbers, number_filter.keys_of_word(word, number_filter.LONG_DIGITS)), word
 
 
 def test_masks_find_what_regular_expressions_find():
@@ -379,7 +384,7 @@ def test_masks_find_what_regular_expressions_find():
 @pytest.mark.parametrize("longest", [32, 33, 38])
 def test_a_word_that_nearly_fills_the_longest_value_is_found_at_each_place(longest):
     value = f"{random.Random(longest).getrandbits(160):040x}"[:longest]
-    grams = id_filter.build([id_filter.grams_in(ByteMasks(pa.array(["1", value])))])
+    grams = id_filter.build(id_filter.grams_in(ByteMasks(pa.array(["1", value]))))
 
     for start in range(longest - 32 + 1):
         assert id_filter.may_have(grams, id_filter.keys_of_word(value[start : start + 32], longest - 32))
@@ -619,6 +624,27 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     assert {"web", "db"} == failures[0][1].keys()
     assert 7_199 == connections[0][0] + sum(levels["error"] for _, levels in bars.values())
     assert (7_200, 1) == (messages, fields["service"][1]["classified"])
+
+
+async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal):
+    """Each text has a block id. 0.4.0 knows only the other sections, which must then rule out no match."""
+    (message,) = (await search_page(journal, journal.secret_id, 1, search=NO_SEARCH)).entries
+    block = re.search(r"blk_(\d+)", message.msg)[1]
+
+    def allowed_by_earlier_sections(log):
+        parts = [part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes]
+        for part in parts:
+            sections = dict(part.entry.sections)
+            del sections[layout.LONG_NUMBERS], sections[layout.HEX_IDS]
+            part.entry = replace(part.entry, sections=sections)
+        return [part.may_contain("msg", f"blk_{block}") for part in parts]
+
+    for query in (f"blk_{block}", block, block[3:16]):
+        with columns_read() as names:
+            assert [message.id] == await searched(journal, Search.of(parse(query)))
+        assert len(names) <= 1, query
+    assert [message.id] == await searched(journal, Search.of(parse(f'"_{block[:6]}"')))
+    assert [True] * 3 == await journal.engine.in_background(allowed_by_earlier_sections)
 
 
 async def test_indexes_serve_labels_like_the_fields_behind_them(journal):

@@ -1,0 +1,67 @@
+"""Builds the filters of numbers and of addresses, which all columns of a part share."""
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from nodes.storage.segments.index import address_filter, id_filter, layout, number_filter
+from nodes.storage.segments.index.masks import ByteMasks
+
+# Limit on both filters together: bytes for each row, and for a part with very few rows.
+ROW_BYTES, LEAST_BYTES = 1.4, 200
+ADDRESS_SHARE = 2 / 3  # of that limit may go to addresses
+BITS_PER_DECIMAL_GRAM = 4  # are added to it for each gram that the filter of long numbers takes over
+# Limits on what is collected before it is added to a filter, which costs much for each call, and little for each key.
+EXCERPT_BYTES, NUMBER_KEYS = 1_000_000, 2_000_000
+
+
+class SharedFilters:
+    """Collects the keys of a part with so many rows."""
+
+    def __init__(self, rows: int) -> None:
+        self._most_bytes = max(LEAST_BYTES, int(ROW_BYTES * rows))
+        self._address_bytes = int(ADDRESS_SHARE * self._most_bytes)
+        self._address_keys = id_filter.NO_KEYS
+        self._excerpts: list[bytes] = []  # whose keys are not among those yet
+        self._number_bits = 0
+        self._number_keys: list[pa.Array] = []  # that are not in those bits yet
+
+    def add_texts(self, masks: ByteMasks) -> None:
+        self._add_number_keys(masks)
+        if not address_filter.are_too_many(self._address_keys, self._address_bytes):
+            self._excerpts.append(address_filter.excerpt_of(masks))
+        if sum(map(len, self._excerpts)) > EXCERPT_BYTES:
+            self._add_excerpts()
+
+    def add_numbers(self, values: pa.Array) -> None:
+        """Add the values of a field that has only numbers and booleans."""
+        if pc.max(pc.binary_length(values)).as_py() >= number_filter.DIGITS:
+            self._add_number_keys(ByteMasks(pc.utf8_slice_codeunits(values, 0, number_filter.NUMBER_PREFIX)))
+
+    def is_full_of_numbers(self, decimal_grams: int) -> bool:
+        """True if the texts, which have so many distinct grams of decimal digits, need the filter of long numbers."""
+        has_all_keys = not self._number_bits
+        return has_all_keys and decimal_grams * id_filter.BITS_PER_KEY >= 8 * self._most_bytes
+
+    def sections(self, decimal_grams: int = 0) -> dict[str, bytes]:
+        """The sections of the filters. With `decimal_grams`, that of long numbers replaces so many grams."""
+        self._add_excerpts()
+        addresses = address_filter.build(self._address_keys, self._address_bytes)
+        size = self._most_bytes - len(addresses)
+        if not decimal_grams:
+            bits = self._number_bits | number_filter.full_bitmap(self._number_keys)
+            return {layout.ADDRESSES: addresses, layout.NUMBERS: number_filter.build(bits, size)}
+        size += decimal_grams * BITS_PER_DECIMAL_GRAM // 8
+        long_numbers = number_filter.of_long_numbers(self._number_keys, size)
+        return {layout.ADDRESSES: addresses, layout.NUMBERS: id_filter.EVERYTHING, layout.LONG_NUMBERS: long_numbers}
+
+    def _add_number_keys(self, masks: ByteMasks) -> None:
+        self._number_keys.append(number_filter.keys_in(masks))
+        if sum(map(len, self._number_keys)) > NUMBER_KEYS:
+            self._number_bits |= number_filter.full_bitmap(self._number_keys)
+            self._number_keys = []
+
+    def _add_excerpts(self) -> None:
+        if any(self._excerpts):
+            keys = address_filter.keys_in(b" ".join(self._excerpts))
+            self._address_keys = pa.concat_arrays([self._address_keys, keys]).unique()
+        self._excerpts = []
