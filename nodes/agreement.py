@@ -169,9 +169,10 @@ class Agreement:
 
     async def run(self) -> None:
         """Ask each new member at once, so that it is remembered however soon it leaves; until cancelled."""
+        core = self._replicator.core
         async with asyncio.TaskGroup() as tasks:
             while True:
-                members = self._replicator.core.in_sync.members
+                members = core.in_sync.members
                 # A node on a full disk may be unable to join, but its new limit must count, or nothing would make room.
                 absent = sorted(set(self.peers) - self._members())
                 for peer in absent:
@@ -180,7 +181,7 @@ class Agreement:
                 is_complete = await self._store() and not (absent or self._unasked())
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(None if is_complete else RETRY_S):
-                        await self._replicator.until(lambda: self._replicator.core.in_sync.members != members)  # noqa: B023
+                        await self._replicator.until_membership(lambda: core.in_sync.members != members)  # noqa: B023
 
     async def _ask(self, peer: Identity) -> bool:
         """Ask a peer, whose incarnation is 0 if it is not a member; True if it has answered."""

@@ -81,14 +81,18 @@ class InSyncSet(NamedTuple):
     term: Term
     members: Annotated[tuple[Member, ...], Meta(max_length=MEMBERS)]
 
-    def find(self, identity: Identity) -> Member | None:
+    def find(self, identity: tuple[str, int]) -> Member | None:
         """The member with this address and incarnation; None if there is none."""
-        return next((member for member in self.members if member.identity == identity), None)
+        address, incarnation = identity
+        for member in self.members:
+            if member.incarnation == incarnation and member.address == address:
+                return member
+        return None
 
     @property
     def listed(self) -> tuple[Member, ...]:
         """The members that lookups return to clients."""
-        return tuple(member for member in self.members if member.listed)
+        return tuple([member for member in self.members if member.listed])
 
 
 NO_SET = InSyncSet(0, ())

@@ -52,6 +52,7 @@ REQUEST_S = 5.0  # timeout for a peer's answer; a peer that is silent is fenced 
 FORWARD_S = HOLD_S + 1  # timeout for a forwarded append; the owner's own limit comes first, so the reply has a reason
 
 AppendResult = tuple[Sequence[int], FinishAppend]  # the indexes of the keyed messages of one append, and how it ended
+_Waiter = tuple[Callable[[], bool], "asyncio.Future[None]"]  # the future is resolved when the condition is true
 
 
 class Replicator:
@@ -88,7 +89,8 @@ class Replicator:
         self._watched: set[str] = set()  # peers whose connections are reported to the core
         self._refusing: set[str] = set()  # peers that have refused this version on their present connection
         self._forwards: dict[str, asyncio.Semaphore] = {}  # by the owners of the keys
-        self._waiting: list[tuple[Callable[[], bool], asyncio.Future[None]]] = []
+        self._waiting: list[_Waiter] = []
+        self._waiting_for_members: list[_Waiter] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self.broken = asyncio.Event()
         self._on_change = on_change
@@ -209,6 +211,16 @@ class Replicator:
             self._waiting.append((condition, waiting))
             await waiting
 
+    async def until_membership(self, condition: Callable[[], bool]) -> None:
+        """Like `until`, but the condition is checked only at each tick, and when the phase or the in-sync set changes.
+
+        Background jobs wait with this for as long as the node runs, so that no post pays for their conditions.
+        """
+        if not condition():
+            waiting: asyncio.Future[None] = self._loop.create_future()
+            self._waiting_for_members.append((condition, waiting))
+            await waiting
+
     # Life
 
     @contextlib.asynccontextmanager
@@ -261,6 +273,7 @@ class Replicator:
                 self.core.stood_still(late_s, now_s)
             else:
                 self.core.tick(now_s, late_s=min(late_s, standstill_s))
+            _resume_ready(self._waiting_for_members)
         except Exception as error:
             self._end_node(error)
         self._wake()
@@ -281,35 +294,26 @@ class Replicator:
         if self._stopped:
             return
         self._woken = False
+        core, replica = self.core, self.core.replica
         try:
-            for effect in self.core.take(self._loop.time()):
+            for effect in core.take(self._loop.time()):
                 self._execute(effect)
-            self._check_waiting()
+            if self._waiting:
+                _resume_ready(self._waiting)
+            seen = (replica.phase, replica.in_sync, replica.read_only)
+            if seen != self._seen:
+                self._seen = seen
+                self._announce_change()
         except Exception as error:
             self._end_node(error)
         if self._due:
             self._due.cancel()
-        due_s = self.core.due_s()
+        due_s = core.due_s()
         self._due = self._loop.call_at(due_s, self._wake) if due_s is not None else None
-        if self._idle and self.core.busy:
+        if self._idle and core.busy:
             self._schedule_tick()
-        seen = (self.core.phase, self.core.in_sync, self.core.replica.read_only)
-        if seen != self._seen:
-            self._seen = seen
-            self._log_change()
-            self._on_change()
 
-    def _check_waiting(self) -> None:
-        waiting, self._waiting = self._waiting, []
-        for condition, future in waiting:
-            if future.done():  # the waiting coroutine was cancelled
-                continue
-            if condition():
-                future.set_result(None)
-            else:
-                self._waiting.append((condition, future))
-
-    def _log_change(self) -> None:
+    def _announce_change(self) -> None:
         core = self.core
         log.info(
             "in-sync set",
@@ -319,13 +323,18 @@ class Replicator:
             joining=[member.address for member in core.in_sync.members if not member.listed],
             read_only=core.replica.read_only,
         )
+        _resume_ready(self._waiting_for_members)
+        self._on_change()
 
     def _execute(self, effect: Effect) -> None:
         match effect:
             case Send():
                 self._send(effect)
-            case AnswerPeer(token=token, message=message):
-                self._answers.pop(token)(message)  # type: ignore[call-overload]
+            case AnswerPeer():
+                self._answers.pop(effect.token)(effect.message)  # type: ignore[call-overload]
+            case FinishAppend() | Forward():
+                if (finish := self._finishes.get(effect.token)) and not finish.done():  # type: ignore[call-overload]
+                    finish.set_result(effect)
             case Commit():  # in the next turn: messages of this turn are sent first, so peers work during the flush
                 self._loop.call_soon(self._commit, effect)
             case LoadRecords():
@@ -336,9 +345,6 @@ class Replicator:
                 self._start(self._ask(effect))
             case NewIncarnation():
                 self._start(self._begin_incarnation())
-            case FinishAppend(token=token) | Forward(token=token):
-                if (finish := self._finishes.get(token)) and not finish.done():  # type: ignore[call-overload]
-                    finish.set_result(effect)
 
     def _start(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
@@ -487,6 +493,19 @@ class Replicator:
         """Draw a new incarnation and store it; after a failure the core asks again."""
         with contextlib.suppress(StoreError):
             self.core.begin_incarnation(await self._journal.new_incarnation(), self._loop.time())
+
+
+def _resume_ready(waiters: list[_Waiter]) -> None:
+    """Resume the waiters whose conditions are true, and remove them and the cancelled ones from the list."""
+    remaining = []
+    for condition, future in waiters:
+        if future.done():
+            continue
+        if condition():
+            future.set_result(None)
+        else:
+            remaining.append((condition, future))
+    waiters[:] = remaining
 
 
 def forwarded(owner: str, reply: Reply | PeerError, count: int, *, is_packed: bool = False) -> FinishAppend:

@@ -71,7 +71,7 @@ class SealingGate:
                 log.warning("the decision about sealing could not be stored", reason=str(error))
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(DECIDED_S if self._is_decided else DECIDE_S):
-                    await self._replicator.until(lambda: self._watched() != seen)  # noqa: B023 (awaited at once)
+                    await self._replicator.until_membership(lambda: self._watched() != seen)  # noqa: B023
 
     async def compact(self, _request: Compact) -> Compacted:
         """Seal and merge everything now; raises StoreError if that is not allowed, or fails."""

@@ -122,7 +122,7 @@ async def wait_for_source(
     if has_copied:
         await replicator.until(lambda: replica.phase is Phase.READY)
     while True:
-        await replicator.until(lambda: _lag(replica) >= least_lag)
+        await replicator.until_membership(lambda: _lag(replica) >= least_lag)
         source = replica.source
         with contextlib.suppress(PeerError, StoreError):
             theirs = expected(source, await transport.call(source, Inspect(), timeout_s=CHUNK_S), Report)

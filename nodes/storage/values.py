@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, get_type_hints
 
 import mmh3
+from msgspec import Struct
 
 from common.ids import AHEAD_MS, HIGHEST_MS, last_id, time_ms
 from common.protocol.content import Content, Message
@@ -358,8 +359,7 @@ class Opened:
     lineage: Lineage = field(default_factory=Lineage)
 
 
-@dataclass(frozen=True, slots=True)
-class Range:
+class Range(Struct, frozen=True):
     """The records of one origin in (after, upto]."""
 
     origin: int

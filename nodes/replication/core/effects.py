@@ -4,6 +4,8 @@ import enum
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
+from msgspec import Struct
+
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import LEASE_S, RENEWAL_S
 from common.protocol.replication import InSyncSet, Lineage, RegistryRequest
@@ -30,6 +32,7 @@ class Settings:
         source_s: a joiner that gets none of the records it lacks for this long asks another replica for them.
         contest_s: how long joiners try to reach the members of a contested set before they found another one.
         watermark_s: the longest delay of a watermark that a reader waits for, in case a Replicate carries it.
+        pause_s: after this time without a new watermark, a heartbeat carries it, because no Replicate may follow.
         standstill_s: a tick that is later than this means that the process stood still.
         suspend_s: after a standstill of this length others may have fenced this replica: it accepts, acknowledges and
             shows nothing before a registry, or every member, has answered.
@@ -60,6 +63,7 @@ class Settings:
     source_s: float = 5.0
     contest_s: float = 5.0
     watermark_s: float = 0.001
+    pause_s: float = 0.025
     standstill_s: float = 0.15
     suspend_s: float = 0.25
     stuck_s: float = 1.0
@@ -76,8 +80,7 @@ class Settings:
     newcomer: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Send:
+class Send(Struct, frozen=True):
     """Send a request to a peer; pass its answer, or None for none, to `Core.answered` with the number."""
 
     address: str
@@ -85,16 +88,14 @@ class Send:
     message: Request
 
 
-@dataclass(frozen=True, slots=True)
-class AnswerPeer:
+class AnswerPeer(Struct, frozen=True):
     """Answer the request of a peer that the token identifies."""
 
     token: Token
     message: Reply
 
 
-@dataclass(frozen=True, slots=True)
-class Commit:
+class Commit(Struct, frozen=True):
     """Store the ranges and the in-sync set, if any, in one flushed transaction; then call `Core.committed`.
 
     A `lineage` must be stored before the set.
@@ -105,8 +106,7 @@ class Commit:
     lineage: Lineage | None = None
 
 
-@dataclass(frozen=True, slots=True)
-class LoadRecords:
+class LoadRecords(Struct, frozen=True):
     """Read the records of one origin in (after, upto], as many as fit one Replicate; then call `Core.loaded`."""
 
     address: str
@@ -115,15 +115,13 @@ class LoadRecords:
     upto: int
 
 
-@dataclass(frozen=True, slots=True)
-class FindKeys:
+class FindKeys(Struct, frozen=True):
     """Look up the claims of some idempotency keys; then call `Core.keys_found`."""
 
     keys: Sequence[str]
 
 
-@dataclass(frozen=True, slots=True)
-class Forward:
+class Forward(Struct, frozen=True):
     """Tell the caller to split a keyed append: `places` has the indexes of its messages by the owner of their keys.
 
     `owners` are the listed replicas, among which these were chosen.
@@ -134,15 +132,13 @@ class Forward:
     owners: tuple[str, ...] = ()
 
 
-@dataclass(frozen=True, slots=True)
-class AskRegistries:
+class AskRegistries(Struct, frozen=True):
     """Send a request to the registries, a Renew to each of them; pass the answer to `Core.registry_answered`."""
 
     message: RegistryRequest
 
 
-@dataclass(frozen=True, slots=True)
-class NewIncarnation:
+class NewIncarnation(Struct, frozen=True):
     """Draw an incarnation and commit it; then call `Core.begin_incarnation`."""
 
 
@@ -155,8 +151,7 @@ class AppendOutcome(enum.Enum):
     UNKNOWN = "unknown"  # the message may be stored
 
 
-@dataclass(frozen=True, slots=True)
-class FinishAppend:
+class FinishAppend(Struct, frozen=True):
     """Report the outcome of an append to its caller.
 
     Attributes:

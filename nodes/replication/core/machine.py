@@ -307,6 +307,7 @@ class Core:
             self._retry_write_s = now_s + replica.settings.heartbeat_s
             replica.effects.append(NewIncarnation())
         self.membership.tick()
+        self.records.advance_stable()
         self._watches = True
         if replica.phase is Phase.LEAVING and self.records.idle:
             self.membership.request_removal()
@@ -343,9 +344,10 @@ class Core:
         """True if a peer has records of this incarnation that it has not made yet, as after a restored snapshot."""
         replica, own = self.replica, self.replica.incarnation
         made = replica.pending.get(own, 0)
-        return not (replica.read_only or self._committing) and any(
-            peer.vector.get(own, 0) > made for peer in replica.peers.values()
-        )
+        for peer in replica.peers.values():
+            if peer.vector.get(own, 0) > made:
+                return not (replica.read_only or self._committing)
+        return False
 
     def _commit(self) -> None:
         """Commit what waits. Without room for records, a new set is still stored: the journal has a place for that."""

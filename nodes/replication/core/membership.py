@@ -80,10 +80,13 @@ class Membership:
                 self.request_removal()
         # While clients post, a member that hangs must be noticed soon, even if it has taken all their posts itself.
         in_use = any(replica.now_s - peer.stored_s < 2 * replica.settings.heartbeat_s for peer in replica.members)
-        pause_s = replica.settings.retry_s if replica.suspended or in_use else replica.settings.heartbeat_s
+        interval_s = replica.settings.retry_s if replica.suspended or in_use else replica.settings.heartbeat_s
+        # While appends follow each other, each Replicate carries the watermark of the one before.
+        has_paused = replica.now_s - replica.confirmed_s >= replica.settings.pause_s
         for peer in replica.members:
             peer.asked.clear()  # so that readers that still wait ask again
-            if replica.now_s - peer.contacted_s >= pause_s or peer.watermark_sent < replica.watermark:
+            lacks_watermark = has_paused and peer.watermark_sent < replica.watermark
+            if lacks_watermark or replica.now_s - peer.contacted_s >= interval_s:
                 replica.heartbeat(peer)
 
     def renew(self) -> None:
@@ -137,6 +140,7 @@ class Membership:
         replica = self.replica
         if in_sync.term <= replica.in_sync.term:
             return
+        self._records.advance_stable()  # a new member lacks records that are stable already
         before, replica.in_sync, replica.last = replica.in_sync, in_sync, in_sync
         if replica.adopting and replica.adopting.term <= in_sync.term:
             replica.adopting = None

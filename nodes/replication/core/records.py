@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from common.protocol.content import Message, content_bytes
 from common.protocol.packed import Packed, wire_fields
-from common.protocol.replication import Identity, PackedRecords, Record, Replicate, Replicated
+from common.protocol.replication import PackedRecords, Record, Replicate, Replicated
 from nodes.replication.core import lineages
 from nodes.replication.core.effects import AnswerPeer, AppendOutcome, FinishAppend, LoadRecords, Token
 from nodes.replication.core.state import Peer, Phase, Replica, merge
@@ -156,8 +156,8 @@ class Records:
     def receive(self, token: Token, request: Replicate) -> None:
         """Accept the records of a peer; it is answered when they are on the disk."""
         replica = self.replica
-        sender = replica.in_sync.find(Identity(request.node, request.incarnation))
-        if 0 < request.term <= replica.in_sync.term and replica.member() and not sender:
+        sender = replica.in_sync.find((request.node, request.incarnation))
+        if not sender and 0 < request.term <= replica.in_sync.term and replica.member():
             self._answer(token, request)  # the sender is fenced; the set in the answer says so
             return
         have = replica.pending.get(request.origin, 0)
@@ -177,10 +177,10 @@ class Records:
 
     def _answer(self, token: Token, request: Replicate) -> None:
         replica = self.replica
-        sender = replica.in_sync.find(Identity(request.node, request.incarnation))
+        sender = replica.in_sync.find((request.node, request.incarnation))
         # Without a registry two sets may have one term: a sender that is not in this set gets it at an equal term, too.
         lowest = request.term + 1 if sender else request.term
-        newer = replica.in_sync if replica.member() and replica.in_sync.term >= lowest and request.term > 0 else None
+        newer = replica.in_sync if request.term > 0 and replica.in_sync.term >= lowest and replica.member() else None
         replica.effects.append(
             AnswerPeer(
                 token,
@@ -210,21 +210,18 @@ class Records:
             self._unstable.add(origin)
 
     def advance(self) -> None:
-        """Acknowledge the appends that all members have confirmed, and raise the stable numbers."""
+        """Acknowledge the appends that all members have confirmed."""
         replica = self.replica
-        if self._unstable:
-            self._advance_stable()
         if replica.phase is Phase.JOINING or replica.suspended:
             return
         own = replica.incarnation
-        confirmed = min([replica.vector.get(own, 0), *(peer.vector.get(own, 0) for peer in replica.members)])
+        confirmed = replica.on_all_members(own)
         if confirmed <= self.replica.watermark:
             return
-        if not any(map(self.lacks_watermark, replica.members)):
+        if self.watermark_due_s() is None:
             self._advanced_s = replica.now_s
-        self.replica.watermark = confirmed
+        replica.watermark, replica.confirmed_s = confirmed, replica.now_s
         self._unstable.add(own)
-        self._advance_stable()
         few = replica.too_few()  # replicas may have left since the message was accepted
         while self._appends and self._appends[0].finish.upto <= confirmed:
             finish, size = self._appends.popleft()
@@ -232,20 +229,25 @@ class Records:
             replica.effects.append(FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=few) if few else finish)
         drop_upto(self.recent, max(confirmed, self.next_sequence - 1 - RECENT_RECORDS))
 
-    def _advance_stable(self) -> None:
-        """Raise the stable number of each origin to its watermark, or to the lowest number that a member reports."""
+    def advance_stable(self) -> None:
+        """Raise the stable number of each origin to its watermark, or to the lowest number that a member reports.
+
+        Only readers need these numbers, so it is not done for each append. Call it before the members change.
+        """
         replica = self.replica
         for origin in tuple(self._unstable):
             have = replica.vector.get(origin, 0)
-            everywhere = min([have, *(peer.vector.get(origin, 0) for peer in replica.members)])
-            watermark = self.replica.watermark if origin == replica.incarnation else replica.watermarks.get(origin, 0)
-            stable = max(everywhere if origin != replica.incarnation else 0, min(watermark, have))
-            self._stable[origin] = max(stable, self._stable.get(origin, 0))
-            if self._stable[origin] >= replica.pending.get(origin, 0):
+            if origin == replica.incarnation:
+                stable = min(replica.watermark, have)
+            else:
+                stable = max(replica.on_all_members(origin), min(replica.watermarks.get(origin, 0), have))
+            self._stable[origin] = stable = max(stable, self._stable.get(origin, 0))
+            if stable >= replica.pending.get(origin, 0):
                 self._unstable.discard(origin)
 
     def is_stable(self, versions: Mapping[int, int]) -> bool:
         """True if all records that the vector covers are on the disks of a whole in-sync set."""
+        self.advance_stable()
         return all(
             self._stable.get(origin, 0) >= versions.get(origin, 0) for origin in self._unstable if origin in versions
         )
@@ -254,7 +256,7 @@ class Records:
         """Compute the stable numbers of all origins from the vectors of the members, before this replica serves."""
         self._stable.clear()  # while it was in no set, everything looked stable
         self._unstable.update(self.replica.vector)
-        self._advance_stable()
+        self.advance_stable()
 
     # Sending
 
@@ -274,7 +276,7 @@ class Records:
                     self._load(peer, own, after)
                 else:
                     return
-            elif not self._load_next(peer):
+            elif not (peer.origins and self._load_next(peer)):
                 return
 
     def _load_next(self, peer: Peer) -> bool:
@@ -304,7 +306,7 @@ class Records:
         batch = part.records if type(part.records) is PackedRecords else None
         peer.sent[part.origin] = part.upto
         peer.watermark_sent = replica.watermark
-        member = replica.in_sync.find(peer.identity)
+        member = replica.in_sync.find((peer.address, peer.incarnation))
         replica.send(
             peer,
             Replicate(
@@ -326,6 +328,7 @@ class Records:
 
     def ask_whether_confirmed(self, versions: Mapping[int, int]) -> bool:
         """Ask listed origins for their watermarks, all members about other origins; False if all were asked already."""
+        self.advance_stable()
         replica, listed = self.replica, {member.incarnation for member in self.replica.in_sync.listed}
         unconfirmed = {
             origin: upto
@@ -353,18 +356,22 @@ class Records:
 
     def lacks_watermark(self, peer: Peer) -> bool:
         """True if the readers of a peer wait for a watermark that it has not been sent."""
-        return peer.watermark_sent < min(peer.watermark_wanted, self.replica.watermark)
+        return peer.watermark_sent < peer.watermark_wanted and peer.watermark_sent < self.replica.watermark
 
     def watermark_due_s(self) -> float | None:
         """The latest time to send the watermark to members whose readers wait for it; None if no reader waits."""
-        waits = any(map(self.lacks_watermark, self.replica.members))
-        return self._advanced_s + self.replica.settings.watermark_s if waits else None
+        for peer in self.replica.members:
+            if self.lacks_watermark(peer):
+                return self._advanced_s + self.replica.settings.watermark_s
+        return None
 
 
 def leading(ranges: Iterable[Range], after: int, most: int, most_bytes: int) -> Sequence[Record]:
     """The first records after a number in consecutive ranges: one whole packed batch, or others `within` the limits."""
     records: list[Record] = []
-    for part in itertools.dropwhile(lambda part: part.upto <= after, ranges):
+    for part in ranges:
+        if part.upto <= after:
+            continue
         if type(part.records) is PackedRecords and part.after >= after:
             return within(records, most, most_bytes) if records else part.records
         records += part.records[max(after - part.after, 0) :]
@@ -384,6 +391,8 @@ def drop_upto(ranges: deque[Range], upto: int) -> None:
 def within(records: Iterable[Record], most: int, most_bytes: int) -> tuple[Record, ...]:
     """The first records, at most `most` with at most `most_bytes` of content in total; at least one, however large."""
     first = tuple(itertools.islice(records, most))
+    if len(first) == 1:
+        return first
     sizes = list(itertools.accumulate(_sizes(first)))
     return first[: bisect.bisect(sizes, most_bytes) or 1]
 

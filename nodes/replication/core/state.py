@@ -152,6 +152,7 @@ class Replica:
         watermarks: for each origin, the watermark that it has reported.
         changed: the origins with new records since this process started.
         watermark: the sequence number up to which all members have confirmed its own records.
+        confirmed_s: when the watermark last rose.
         source: the address of the peer from which it catches up; empty for none.
         registry_s: when a registry answered last.
         late_s: how late the ticks of this process were in the last seconds, which shows how busy the machine is.
@@ -179,6 +180,7 @@ class Replica:
         self.watermarks: Versions = {}
         self.changed: set[int] = {opened.incarnation}
         self.watermark = 0
+        self.confirmed_s = now_s
         self.source = ""
         self.registry_s = float("-inf")
         self.late_s = self.commit_s = 0.0
@@ -200,13 +202,18 @@ class Replica:
 
     @property
     def busy(self) -> bool:
-        """True if it waits for a peer, a registry or the disk, so that it needs frequent ticks."""
-        unanswered = any(peer.unanswered for peer in self.peers.values())
-        return unanswered or self.phase is not Phase.READY or self.suspended or bool(self.read_only)
+        """True if it needs frequent ticks: it waits for a peer, a registry or the disk, or has a watermark to send."""
+        for peer in self.members:
+            if peer.watermark_sent < self.watermark:
+                return True
+        for peer in self.peers.values():
+            if peer.unanswered:
+                return True
+        return self.phase is not Phase.READY or self.suspended or bool(self.read_only)
 
     def member(self) -> Member | None:
         """Its entry in the current in-sync set."""
-        return self.in_sync.find(self.identity)
+        return self.in_sync.find((self.own, self.incarnation))
 
     def peer(self, address: str) -> Peer:
         """The peer at an address; created if it does not exist."""
@@ -251,6 +258,14 @@ class Replica:
         if peer.failing and not self.read_only and self.now_s - min(peer.failing.values()) > patience_s:
             return "it refuses records"
         return ""
+
+    def on_all_members(self, origin: int) -> int:
+        """The number up to which this replica and all members are known to have the records of an origin on disk."""
+        lowest = self.vector.get(origin, 0)
+        for peer in self.members:
+            if (upto := peer.vector.get(origin, 0)) < lowest:
+                lowest = upto
+        return lowest
 
     def too_few(self) -> str:
         """Why there are too few listed replicas for an acknowledgement; empty if there are enough."""

@@ -91,6 +91,8 @@ class Cluster:
         while not condition():
             await asyncio.sleep(0.001)
 
+    until_membership = until
+
     async def may_be_shown(self, _versions):
         pass
 

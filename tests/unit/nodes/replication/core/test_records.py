@@ -26,6 +26,23 @@ def test_a_record_is_acknowledged_when_the_disk_and_all_members_have_it():
     assert [AppendOutcome.STORED] == driven.outcomes()
 
 
+def test_a_heartbeat_carries_the_watermark_only_when_appends_pause():
+    """The next Replicate would carry it for free. Ticks stay frequent until it is sent."""
+    driven = DrivenCore.in_sync()
+    driven.after(0.0)
+    driven.peers_answer()
+    driven.append()
+    driven.confirms(A)
+    driven.confirms(C)
+    driven.clear_effects()
+    driven.after(DEFAULT.pause_s / 2)
+    assert [] == driven.effects_of(Send)
+    assert driven.core.busy
+
+    driven.after(DEFAULT.pause_s)
+    assert [(A, 1), (C, 1)] == [(send.address, send.message.watermark) for send in driven.effects_of(Send)]
+
+
 def test_a_record_is_sent_while_it_is_being_committed():
     """The confirmations of the members count only once the own disk has the record, too."""
     driven = DrivenCore.in_sync()
