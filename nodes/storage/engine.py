@@ -64,7 +64,9 @@ START_MESSAGES = 10_000  # newest messages that the opening reads, because a cra
 START_S = 0.05  # and its time for them in seconds
 START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
 START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
-SHORT_S = 0.002  # duration of the last transaction up to which the event loop's thread commits: it saves a hand-over
+# The event loop's thread commits, which saves a hand-over, while one of the last RECENT_COMMITS took at most SHORT_S,
+# and the very last one at most LATE_FACTOR times that. On a busy machine, many commits wait for a core, not the disk.
+SHORT_S, RECENT_COMMITS, LATE_FACTOR = 0.002, 8, 10
 ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
 REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
@@ -121,7 +123,8 @@ class StorageEngine:
         self.local_bytes = math.inf
         self.flushed_ms = 0
         self._checks_structure = False
-        self._commit_s = float("inf")  # duration of the last transaction; infinite if it failed
+        self._commit_s = math.inf  # duration of the last transaction; infinite if it failed
+        self._slow_commits = RECENT_COMMITS  # transactions since the last one that took at most `short_s`
         self._checkpoint: asyncio.Future[None] | None = None
         self.broken = asyncio.Event()
         self.why = ""
@@ -334,7 +337,8 @@ class StorageEngine:
 
     def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
         """Store short ranges in the calling thread while the disk is fast; False if nothing was done."""
-        if self._commit_s > self._short_s or self._wal.error or not commit.is_short(new, self.segments.last_id):
+        is_fast = self._slow_commits < RECENT_COMMITS and self._commit_s <= LATE_FACTOR * self._short_s
+        if not is_fast or self._wal.error or not commit.is_short(new, self.segments.last_id):
             return False
         self._require_usable()
         try:
@@ -420,10 +424,12 @@ class StorageEngine:
         """Run `work` in a transaction, unless the last checkpoint failed and fails again."""
         if not self._writer.in_place():
             raise UnusableError("the file is gone or was replaced")
-        self._reserve.cover(partial(self._wal.require, connection))
-        began_s, self._commit_s = time.perf_counter(), float("inf")
+        if self._wal.error:
+            self._reserve.cover(partial(self._wal.require, connection))
+        began_s, self._commit_s = time.perf_counter(), math.inf
         result = self._with_room(connection, partial(in_transaction, work=work), share)
         self._commit_s = time.perf_counter() - began_s
+        self._slow_commits = 0 if self._commit_s <= self._short_s else self._slow_commits + 1
         self._on_commit(self._commit_s)
         self.flushed_ms = ids.now_ms()
         return result
@@ -546,8 +552,10 @@ class StorageEngine:
 
 def _only_removals(new: Sequence[Range]) -> bool:
     """True if all records are erasures, cut-offs, or messages of the URGENT_TOPICS."""
-    return all(
-        type(received.records) is not PackedRecords
-        and all(record.term < 0 or record.topic in URGENT_TOPICS for record in received.records)
-        for received in new
-    )
+    for received in new:
+        if type(received.records) is PackedRecords:
+            return False
+        for record in received.records:
+            if record.term >= 0 and record.topic not in URGENT_TOPICS:
+                return False
+    return True

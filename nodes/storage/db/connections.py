@@ -68,7 +68,7 @@ class Database:
     """
 
     def __init__(self, path: Path, *, read_only: bool = False, uri: str = "") -> None:
-        self._path = path
+        self._path = str(path)
         uri = uri or f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
         self.connection = sqlite3.connect(
             uri, isolation_level=None, check_same_thread=False, uri=True, cached_statements=STATEMENTS
@@ -122,7 +122,7 @@ class Database:
     def in_place(self) -> bool:
         """True if the path still leads to the open file; writes to a removed file would be lost. Takes 2 us."""
         try:
-            return os.path.samestat(self._path.stat(), self._file)
+            return os.path.samestat(os.stat(self._path), self._file)  # noqa: PTH116 (each commit calls this)
         except OSError:
             return False
 

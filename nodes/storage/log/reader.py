@@ -140,6 +140,8 @@ class Log:
 
         A message has one place, so a damaged segment matters only if an id within its bounds is found nowhere else.
         """
+        if not (candidates := self.containing(message_ids, self.tiers)):
+            return {}
         probe, damaged = Probe(message_ids), list[tuple[Segment, DamagedError]]()
 
         def find_in(segment: Segment) -> list[tuple[str, Place]]:
@@ -149,7 +151,7 @@ class Log:
                 damaged.append((segment, error))
                 return []
 
-        places = dict(itertools.chain.from_iterable(together(find_in, self.containing(message_ids, self.tiers))))
+        places = dict(itertools.chain.from_iterable(together(find_in, candidates)))
         for segment, error in damaged:
             if within(segment, sorted(set(message_ids) - places.keys())):
                 raise error

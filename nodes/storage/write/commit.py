@@ -205,9 +205,13 @@ def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Nu
 
 def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
     """True for a few small, plain records. Keys and removals may delete many rows; old ids are screened."""
-    if sum(len(received.records) for received in ranges) > SHORT_RECORDS:
-        return False
-    records = [record for received in ranges for record in received.records]
-    if any(record.key or record.term or record.id <= last_sealed_id for record in records):
-        return False
-    return sum(len(record.msg) + len(record.fields) for record in records) <= SHORT_CHARACTERS
+    records = characters = 0
+    for received in ranges:
+        records += len(received.records)
+        if records > SHORT_RECORDS:
+            return False
+        for record in received.records:
+            if record.key or record.term or record.id <= last_sealed_id:
+                return False
+            characters += len(record.msg) + len(record.fields)
+    return characters <= SHORT_CHARACTERS

@@ -1,10 +1,12 @@
 """Tests of nodes.storage.journal beyond the contract in test_contract.py."""
 
 import asyncio
+import itertools
 import sqlite3
 import threading
 from contextlib import closing
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -243,6 +245,20 @@ async def test_a_short_commit_is_done_within_the_call(tmp_path):
         assert 3 == journal.opened.vector[ORIGIN]
         await journal.commit([range_of(numbered_entries(1), after=3)], None)
         assert not journal.commit_now([range_of(numbered_entries(1), after=4)], None)  # the commit before was slow
+
+
+async def test_a_few_late_commits_do_not_make_the_disk_slow(tmp_path, monkeypatch):
+    """On a busy machine they have waited for a core. After many in a row, or a very late one, the thread commits."""
+    with opened(tmp_path / "x.sqlite", short_s=1.0) as journal:
+
+        def commits_now(took_s):
+            monkeypatch.setattr(engine, "time", SimpleNamespace(perf_counter=itertools.count(0.0, took_s).__next__))
+            return journal.commit_now([range_of(numbered_entries(1))], None)
+
+        for slow_s, tolerated in ((2.0, engine.RECENT_COMMITS), (engine.LATE_FACTOR + 1.0, 1)):
+            monkeypatch.setattr(engine, "time", SimpleNamespace(perf_counter=float))
+            await journal.commit([range_of(numbered_entries(1))], None)
+            assert [True] * tolerated + [False] == [commits_now(slow_s) for _ in range(tolerated + 1)]
 
 
 def test_a_half_read_query_does_not_keep_its_snapshot(tmp_path):
