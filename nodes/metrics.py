@@ -4,11 +4,9 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Callable, Coroutine, Iterator, Mapping
-from functools import cache
-from typing import Any, TypeVar
+from typing import Any, TypeVar, get_args
 
 import prometheus_client
-from prometheus_client import Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -19,12 +17,13 @@ from common.protocol.admin import Health, Report
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Failure, State
 from common.rpc.server import DirectHandler, Handler
-from common.telemetry.metrics import new_registry
+from common.telemetry.metrics import DurationHistogram, RequestMetrics, new_registry
 
 REPORT_S = 1.0  # timeout for the node's report; after it a scrape has only counters and histograms
 SILENT_S = 3.0  # a client that sends nothing for so long is disconnected, because it holds a thread
 # Upper limits of the histogram buckets; a request with a ticket is answered within about 0.6 s.
 SECONDS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0)
+_TYPE_NAMES = {kind: str(kind.__struct_config__.tag) for kind in get_args(Request)}
 
 T = TypeVar("T")
 AskReport = Callable[[], Coroutine[Any, Any, Report]]
@@ -37,44 +36,35 @@ class NodeMetrics:
     def __init__(self) -> None:
         self.registry = new_registry()
         self._state: _State | None = None
-        self._requests = Counter(
-            "threefold_node_requests", "Requests by type and outcome", ["type", "outcome"], registry=self.registry
+        self._requests = RequestMetrics(
+            "threefold_node",
+            ["type", "outcome"],
+            SECONDS,
+            counted="Requests by type and outcome",
+            timed="Time to answer a request",
         )
-        self._request_s = Histogram(
-            "threefold_node_request_duration_seconds",
-            "Time to answer a request",
-            ["type"],
-            buckets=SECONDS,
-            registry=self.registry,
-        )
-        # Cached, because looking up labels is slow.
-        self._counter_of, self._histogram_of = cache(self._requests.labels), cache(self._request_s.labels)
-        self._in_flight = Gauge(
-            "threefold_node_requests_in_flight", "Requests that are being answered", registry=self.registry
-        )
-        self.commit_s = Histogram(
+        self.commit_s = DurationHistogram(
             "threefold_journal_commit_duration_seconds",
             "Time of a commit of the journal with its flush to the disk",
-            buckets=SECONDS,
-            registry=self.registry,
+            SECONDS,
         )
-        self.map_s = Histogram(
-            "threefold_map_append_duration_seconds",
-            "Time for the Hazelcast map to take messages",
-            buckets=SECONDS,
-            registry=self.registry,
+        self.map_s = DurationHistogram(
+            "threefold_map_append_duration_seconds", "Time for the Hazelcast map to take messages", SECONDS
         )
+        for collector in (self._requests, self.commit_s, self.map_s):
+            self.registry.register(collector)
 
     def measured(self, handler: Handler) -> Handler:
         """A handler that calls the given one, and counts and times its answers."""
 
         async def handle(request: Request) -> Reply:
-            ended, reply = self._began(request), None
+            began_s, reply = time.perf_counter(), None
+            self._requests.began()
             try:
                 reply = await handler(request)
                 return reply
             finally:
-                ended(reply)
+                self._ended(request, reply, began_s)
 
         return handle
 
@@ -82,28 +72,21 @@ class NodeMetrics:
         """A direct handler (without tasks) that calls the given one, and counts and times its answers."""
 
         def take(request: Request, reply: Callable[[Reply], None]) -> None:
-            ended = self._began(request)
+            began_s = time.perf_counter()
+            self._requests.began()
 
             def answer(message: Reply) -> None:
-                ended(message)
+                self._ended(request, message, began_s)
                 reply(message)
 
             direct.take(request, answer)
 
         return DirectHandler(direct.kinds, take)
 
-    def _began(self, request: Request) -> Callable[[Reply | None], None]:
-        """Count a request in flight; the caller passes its reply, None if it failed, to the returned function."""
-        name, began_s = str(type(request).__struct_config__.tag), time.perf_counter()
-        self._in_flight.inc()
-
-        def ended(reply: Reply | None) -> None:
-            self._in_flight.dec()
-            outcome = "failed" if reply is None else str(reply.code) if isinstance(reply, Failure) else "ok"
-            self._counter_of(name, outcome).inc()
-            self._histogram_of(name).observe(time.perf_counter() - began_s)
-
-        return ended
+    def _ended(self, request: Request, reply: Reply | None, began_s: float) -> None:
+        """Count a request with its reply, which is None if the handler raised."""
+        outcome = "failed" if reply is None else str(reply.code) if isinstance(reply, Failure) else "ok"
+        self._requests.ended((_TYPE_NAMES[type(request)], outcome), time.perf_counter() - began_s)
 
     def watch(
         self, report: AskReport, health: AskHealth, refused: Callable[[], Mapping[str, int]], reads: Mapping[str, int]

@@ -9,6 +9,7 @@ it. The ADDED fields of a reply are also withheld from some senders; see `for_se
 on the release of the other side.
 """
 
+import copy
 import re
 from collections.abc import Mapping
 from operator import attrgetter
@@ -206,13 +207,16 @@ _encoder = msgspec.msgpack.Encoder(enc_hook=attrgetter("data"))
 
 
 def encode(message: Request | Reply, context: RequestContext | None = None) -> bytes:
-    framed = replace(message, v=OLDEST_WIRE, context=context or UNSET)
-    if type(message) in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
+    kind = type(message)
+    framed = copy.copy(message)  # `replace` would validate the message again
+    force_setattr(framed, "v", OLDEST_WIRE)
+    force_setattr(framed, "context", context or UNSET)
+    if kind in _REQUESTS_WITH_WIRE and message.wire is UNSET:  # type: ignore[union-attr]
         force_setattr(framed, "wire", WIRE)
-    for name in _LISTS_WITH_TOPICS.get(type(message), ()):  # programs that know no topics expect the shorter list
+    for name in _LISTS_WITH_TOPICS.get(kind, ()):  # programs that know no topics expect the shorter list
         force_setattr(framed, name, [item if item.topic else item[:-1] for item in getattr(message, name)])
-    for name in message.ADDED:
-        if getattr(framed, name) == ADDED_DEFAULTS[type(message)][name]:
+    for name, default in ADDED_DEFAULTS.get(kind, {}).items():
+        if getattr(framed, name) == default:
             force_setattr(framed, name, UNSET)
     return _encoder.encode(framed)
 

@@ -95,9 +95,12 @@ class ClientSocket:
         except zmq.ZMQError as error:
             raise UnreachableError(self.address, "the connection is not ready to send") from error
 
+    def has_reply(self) -> bool:
+        return not self.socket.closed and readable(self.socket)
+
     def receive(self) -> list[bytes] | None:
         """The frames of the next reply; None if none has arrived."""
-        if self.socket.closed or not readable(self.socket):
+        if not self.has_reply():
             return None
         try:
             return sockets.receive_frames(self.socket)

@@ -48,7 +48,6 @@ class Pipeline:
         self._numbers = 0
         self._waiting: dict[int, asyncio.Future[bytes]] = {}
         self._unsent: dict[int, bytes] = {}
-        self._receive_scheduled = False
         self._channel = Channel(
             loop,
             dialer,
@@ -113,9 +112,8 @@ class Pipeline:
         try:
             self._channel.send(_NUMBER.pack(number), b"", frame)
         finally:
-            if not self._receive_scheduled:  # the descriptor is edge-triggered, and a send may clear its edge
-                self._receive_scheduled = True
-                self._loop.call_soon(self._receive)
+            if self._channel.has_reply():  # the descriptor is edge-triggered, and a send may clear its edge
+                self._loop.call_soon(self._channel.take_replies)
 
     def _fail_unsent(self, number: int) -> None:
         """Fail a request that still waits for the first connection."""
@@ -130,10 +128,6 @@ class Pipeline:
     def _time_out(self, number: int, timeout_s: float) -> None:
         self._fail_unsent(number)
         self._fail(number, TimedOutError(self._address, f"no reply in {timeout_s:.3g} s"))
-
-    def _receive(self) -> None:
-        self._receive_scheduled = False
-        self._channel.take_replies()
 
     def _on_reply(self, _channel: Channel, frames: list[bytes]) -> None:
         if len(frames) == 3 and len(frames[0]) == _NUMBER.size:  # noqa: PLR2004 (number, delimiter, frame)

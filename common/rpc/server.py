@@ -5,7 +5,6 @@ import contextlib
 import socket
 import sys
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
@@ -124,7 +123,7 @@ class Server:
         self._has_refused = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
         self._unanswered = 0
-        self._unanswered_by_peer: Counter[bytes] = Counter()
+        self._unanswered_by_peer: dict[bytes, int] = {}
         self._receive_scheduled = False
         self._stopping = False
 
@@ -231,7 +230,7 @@ class Server:
         self._schedule_receive()
 
     def _schedule_receive(self) -> None:
-        """Receive in the next iteration of the loop; needed after each send: the descriptor is edge-triggered."""
+        """Receive in the next iteration of the loop."""
         if not self._receive_scheduled:
             self._receive_scheduled = True
             asyncio.get_running_loop().call_soon(self._receive)
@@ -256,7 +255,7 @@ class Server:
             self._send(envelope, refusal)
             return
         self._unanswered += 1
-        self._unanswered_by_peer[peer] += 1
+        self._unanswered_by_peer[peer] = self._unanswered_by_peer.get(peer, 0) + 1
 
         def reply(message: Reply) -> None:
             self._unanswered -= 1
@@ -282,7 +281,7 @@ class Server:
         """The refusal of one more request, None if it is accepted."""
         if self._unanswered >= self._in_flight:
             return failure(Code.OVERLOADED, f"{self._in_flight} requests are in flight")
-        if self._unanswered_by_peer[peer] >= self._peer_in_flight:
+        if self._unanswered_by_peer.get(peer, 0) >= self._peer_in_flight:
             return failure(Code.OVERLOADED, f"{self._peer_in_flight} requests of yours are in flight")
         return None
 
@@ -292,11 +291,15 @@ class Server:
             sockets.send_frames(self._socket, [*envelope, codec.encode(reply)])
         except zmq.ZMQError as error:
             log.warning("reply dropped", reason=error.strerror)
-        self._schedule_receive()
+        # The descriptor is edge-triggered, and a send may clear its edge.
+        if not (self._receive_scheduled or self._stopping) and readable(self._socket):
+            self._schedule_receive()
 
 
 def _forbidden(caller: str | None, request: Request) -> Failure | None:
     """The refusal of a request that names a sender other than the caller; None if the request is permitted."""
+    if caller is None:
+        return None
     if caller == "":
         return Failure(code=Code.FORBIDDEN, reason="your public key has been removed from this host")
     if isinstance(request, Register | Deregister):
@@ -305,7 +308,7 @@ def _forbidden(caller: str | None, request: Request) -> Failure | None:
         sender = request.node
     else:
         return None
-    if caller is None or sender == caller:
+    if sender == caller:
         return None
     return Failure(code=Code.FORBIDDEN, reason=f"the key of {caller} cannot be used for {sender}")
 

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import structlog
 import zmq
+import zmq.backend
 from zmq.auth.thread import ThreadAuthenticator
 
 from common.errors import UnreachableError
@@ -17,6 +18,7 @@ log = structlog.get_logger()
 
 # Plain ints: arithmetic on pyzmq's enums is slower than the calls that take them.
 _POLLIN, _NOBLOCK, _MORE = int(zmq.POLLIN), int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+_send = zmq.backend.Socket.send  # zmq.Socket.send wraps this in Python, for options that we do not use
 _monitor_numbers = itertools.count()
 HANDSHAKE_MS = 1_000  # a peer that does not finish the handshake is disconnected after once or twice this time
 HEARTBEAT_MS = 1_000  # detects a lost host on an idle connection ...
@@ -107,16 +109,18 @@ def readable(socket: "zmq.Socket[bytes]") -> bool:
 def send_frames(socket: "zmq.Socket[bytes]", frames: Sequence[bytes]) -> None:
     """Send a message without waiting, faster than `send_multipart`; raises zmq.ZMQError."""
     for frame in frames[:-1]:
-        socket.send(frame, _MORE)
-    socket.send(frames[-1], _NOBLOCK)
+        _send(socket, frame, _MORE)
+    _send(socket, frames[-1], _NOBLOCK)
 
 
 def receive_frames(socket: "zmq.Socket[bytes]") -> list[bytes]:
     """Receive a message without waiting, faster than `recv_multipart`; raises zmq.Again if there is none."""
-    frames = [socket.recv(_NOBLOCK, copy=False)]
-    while frames[-1].more:
-        frames.append(socket.recv(_NOBLOCK, copy=False))
-    return [frame.bytes for frame in frames]
+    frames = []
+    while True:
+        frame = socket.recv(_NOBLOCK, copy=False)
+        frames.append(frame.bytes)
+        if not frame.more:
+            return frames
 
 
 def monitor_of(socket: "zmq.Socket[bytes]", events: int) -> "zmq.Socket[bytes]":

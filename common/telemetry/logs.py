@@ -12,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from typing import TextIO
 
 import msgspec
@@ -29,16 +30,12 @@ def configure(service: str, stream: TextIO | None = None) -> None:
     global _writer, _service  # noqa: PLW0603 (structlog's configuration is global, too)
     _writer = writer = _LineWriter(stream)
     _service = service
-    shared: list[Processor] = [
-        structlog.processors.add_log_level,
-        _add_origin,
-        structlog.processors.TimeStamper(fmt="iso", utc=True, key="time"),
-    ]
+    shared: list[Processor] = [_add_origin]
     if stream.isatty():
         # `repr` of texts, so that escape codes in a client's message do not reach the terminal.
         rendering: list[Processor] = [structlog.dev.ConsoleRenderer(timestamp_key="time", repr_native_str=True)]
     else:
-        rendering = [structlog.processors.format_exc_info, structlog.processors.JSONRenderer(serializer=_json)]
+        rendering = [_json]
     structlog.configure(
         processors=[*shared, *rendering],
         wrapper_class=structlog.make_filtering_bound_logger(logging.INFO),
@@ -184,22 +181,30 @@ _writer: _LineWriter | None = None
 _service = ""  # global, because a fork inherits the loggers that its parent has used, with their processors
 _shows_writes = True
 _failures_due_s: dict[tuple[object, ...], float] = {}
-_LEADING_FIELDS = ("time", "level", "service", "event")
+_LEADING_FIELDS = dict.fromkeys(("time", "level", "service", "event"))  # for their order
+_LEVELS = {"warn": "warning", "exception": "error"}  # of the methods that are not named like their level
 _encoder = msgspec.json.Encoder(enc_hook=str)
 
 
-def _add_origin(_logger: WrappedLogger, _method: str, line: EventDict) -> EventDict:
-    """Add the service, and the current request context, unless the line names its requests itself."""
+def _add_origin(_logger: WrappedLogger, method: str, line: EventDict) -> EventDict:
+    """Add the level, the service, the time, and the current request context unless the line names its requests itself.
+
+    Each post writes two lines, so this is one processor instead of three of structlog's.
+    """
+    line["level"] = _LEVELS.get(method, method)
     line["service"] = _service
     if (found := request_context.current()) and "request_id" not in line and "request_ids" not in line:
         line.update(found.fields())
+    line["time"] = datetime.now(UTC).isoformat().replace("+00:00", "Z")
     return line
 
 
-def _json(line: EventDict, **_options: object) -> bytes:
+def _json(logger: WrappedLogger, method: str, line: EventDict) -> bytes:
     """A line as JSON; other values become texts, and lone surrogates are escaped, so that no line is lost."""
+    if "exc_info" in line:
+        line = structlog.processors.format_exc_info(logger, method, line)
     try:
-        return _encoder.encode({**{name: line[name] for name in _LEADING_FIELDS}, **line})
+        return _encoder.encode({**_LEADING_FIELDS, **line})
     except UnicodeEncodeError:
         return json.dumps(line, default=str).encode()
 

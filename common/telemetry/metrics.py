@@ -1,5 +1,9 @@
 """Figures of a process: its Prometheus metrics, quantiles, and the time of a request in each part of the system."""
 
+import bisect
+import itertools
+import math
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -7,7 +11,9 @@ from dataclasses import dataclass, field
 
 import prometheus_client
 from prometheus_client import CollectorRegistry
-from prometheus_client.core import GaugeMetricFamily, Metric
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
+from prometheus_client.registry import Collector
+from prometheus_client.utils import floatToGoString
 
 PARTS = ("queue", "registry", "node", "store")  # of the header `Server-Timing`
 
@@ -35,6 +41,81 @@ def gauges(descriptions: Mapping[str, str], label: str, rows: Mapping[str, Seque
             if value is not None:
                 family.add_metric([key], value)
         yield family
+
+
+class DurationHistogram(Collector):
+    """A Prometheus histogram of seconds. Any thread may use it.
+
+    Each post is timed seven times, and the classes of prometheus_client take five calls and two locks for each.
+
+    Args:
+        bounds_s: the upper limits of the buckets, ascending.
+        labels: the names of the labels.
+    """
+
+    def __init__(self, name: str, description: str, bounds_s: Sequence[float], labels: Sequence[str] = ()) -> None:
+        self._name, self._description, self._labels = name, description, labels
+        self._bounds_s = (*bounds_s, math.inf)
+        self._lock = threading.Lock()
+        # By the values of the labels: the count of each bucket, and then the sum of the seconds.
+        self._series: dict[tuple[str, ...], list[float]] = {} if labels else {(): self._new_series()}
+
+    def _new_series(self) -> list[float]:
+        return [0.0] * (len(self._bounds_s) + 1)
+
+    def observe(self, seconds: float, labels: tuple[str, ...] = ()) -> None:
+        with self._lock:
+            series = self._series.get(labels) or self._series.setdefault(labels, self._new_series())
+            series[bisect.bisect_left(self._bounds_s, seconds)] += 1
+            series[-1] += seconds
+
+    def collect(self) -> Iterator[Metric]:
+        family = HistogramMetricFamily(self._name, self._description, labels=self._labels)
+        with self._lock:
+            for labels, (*counts, sum_s) in self._series.items():
+                buckets = zip(map(floatToGoString, self._bounds_s), itertools.accumulate(counts), strict=True)
+                family.add_metric(labels, list(buckets), sum_s)
+        yield family
+
+
+class RequestMetrics(Collector):
+    """The requests of a server: their number, their durations, and how many are in flight. Any thread may use it.
+
+    Args:
+        prefix: of the names of the three metrics.
+        labels: the names of the labels of a request. The last one is its outcome, which durations do not have.
+        bounds_s: the upper limits of the buckets of the durations.
+        counted, timed: the descriptions of the counter and of the histogram.
+    """
+
+    def __init__(
+        self, prefix: str, labels: Sequence[str], bounds_s: Sequence[float], *, counted: str, timed: str
+    ) -> None:
+        self._prefix, self._labels, self._counted = prefix, labels, counted
+        self._durations = DurationHistogram(f"{prefix}_request_duration_seconds", timed, bounds_s, labels[:-1])
+        self._lock = threading.Lock()
+        self._counts: dict[tuple[str, ...], int] = {}
+        self._in_flight = 0
+
+    def began(self) -> None:
+        with self._lock:
+            self._in_flight += 1
+
+    def ended(self, labels: tuple[str, ...], seconds: float) -> None:
+        with self._lock:
+            self._in_flight -= 1
+            self._counts[labels] = self._counts.get(labels, 0) + 1
+        self._durations.observe(seconds, labels[:-1])
+
+    def collect(self) -> Iterator[Metric]:
+        requests = CounterMetricFamily(f"{self._prefix}_requests", self._counted, labels=self._labels)
+        with self._lock:
+            for labels, count in self._counts.items():
+                requests.add_metric(labels, float(count))
+        yield requests
+        yield from self._durations.collect()
+        name = f"{self._prefix}_requests_in_flight"
+        yield GaugeMetricFamily(name, "Requests that are being answered", float(self._in_flight))
 
 
 @dataclass(slots=True)
@@ -69,7 +150,7 @@ class Timing:
 
     def header(self) -> str:
         """The value of the header, in milliseconds, such as `registry;dur=0.1, node;dur=0.9, store;dur=0.6`."""
-        return ", ".join(f"{part};dur={1_000 * seconds:.3f}" for part, seconds in self.spent_s.items())
+        return ", ".join([f"{part};dur={1_000 * seconds:.3f}" for part, seconds in self.spent_s.items()])
 
 
 def ms_since(began_s: float) -> float:

@@ -60,6 +60,8 @@ class Origins:
             MisdirectedError: the host is not known.
             CrossSiteError: a page of another site opens a WebSocket, or may change something.
         """
+        if not has_browser_headers(header):
+            return
         host, origin = header("Host"), header("Origin")
         is_checked = not any_host and is_of_browser(header)
         if host is not None and is_checked and not self._is_known(host_name(host)):
@@ -118,6 +120,11 @@ def is_of_browser(header: Header) -> bool:
     """
     if header("Sec-Fetch-Mode") is not None and header("Sec-Fetch-Site") is None:
         return False
+    return has_browser_headers(header)
+
+
+def has_browser_headers(header: Header) -> bool:
+    """False for most programs. Such a request is neither from a browser nor from another site."""
     return any(header(name) is not None for name in ("Accept-Language", "Origin", "Referer", "Sec-Fetch-Site"))
 
 

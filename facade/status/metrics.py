@@ -1,16 +1,15 @@
 """The Prometheus metrics of a facade."""
 
 from collections.abc import Callable, Iterable, Iterator
-from functools import cache, partial
+from functools import partial
 
 import prometheus_client
-from prometheus_client import Counter, Gauge, Histogram
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.openmetrics import exposition as openmetrics
 from prometheus_client.registry import Collector
 
 from common.cluster.topic_metrics import topic_metrics
-from common.telemetry.metrics import gauges, new_registry
+from common.telemetry.metrics import RequestMetrics, gauges, new_registry
 from facade.client.client import Client
 from facade.status.alerts import alert_metrics
 from facade.status.collector import StatusCollector
@@ -41,24 +40,15 @@ class FacadeMetrics:
 
     def __init__(self, collector: StatusCollector) -> None:
         self._request_rate = collector.request_rate
-        self._series = cache(self._find_series)  # looking them up by labels takes as long as counting
         self._registry = new_registry()
-        self._requests = Counter(
-            "threefold_http_requests",
-            "Requests by method, route and status",
+        self._requests = RequestMetrics(
+            "threefold_http",
             ["method", "route", "status"],
-            registry=self._registry,
+            SECONDS,
+            counted="Requests by method, route and status",
+            timed="Time to answer a request; for a stream, up to its first byte",
         )
-        self._request_s = Histogram(
-            "threefold_http_request_duration_seconds",
-            "Time to answer a request; for a stream, up to its first byte",
-            ["method", "route"],
-            buckets=SECONDS,
-            registry=self._registry,
-        )
-        self._in_flight = Gauge(
-            "threefold_http_requests_in_flight", "Requests that are being answered", registry=self._registry
-        )
+        self._registry.register(self._requests)
         self.add(partial(_of_client, collector.client))
         self.add(partial(_of_cluster, collector))
 
@@ -67,20 +57,13 @@ class FacadeMetrics:
         self._registry.register(_Scraped(metrics))
 
     def request_began(self) -> None:
-        self._in_flight.inc()
+        self._requests.began()
 
     def request_ended(self, method: str, route: str | None, status: int, seconds: float, *, in_history: bool) -> None:
         """Count an answered request; `route` is the template of its path, None for an unknown path."""
-        route = route or "none"
-        requests, request_s = self._series(method if method in METHODS else "other", route, status)
-        self._in_flight.dec()
-        requests.inc()
-        request_s.observe(seconds)
+        self._requests.ended((method if method in METHODS else "other", route or "none", str(status)), seconds)
         if in_history:
             self._request_rate.record(seconds)
-
-    def _find_series(self, method: str, route: str, status: int) -> tuple[Counter, Histogram]:
-        return self._requests.labels(method, route, str(status)), self._request_s.labels(method, route)
 
     def text(self, media_type: str = TEXT) -> bytes:
         """All metrics in one of FORMATS; the two versions of the text differ only in names that we do not use."""

@@ -1,5 +1,6 @@
 """Handles an Append: validates it, leaves out the ids that are known, and replicates the other messages."""
 
+import contextlib
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
@@ -125,7 +126,7 @@ class AppendHandler:
         places = stored_places(request, reply)
         stored_as = reply.stored_as or ids_of(request.messages)
         if request.contexts or len(places) == 1:
-            with logs.in_one_write():
+            with logs.in_one_write() if len(places) > 1 else contextlib.nullcontext():
                 for place in places:
                     is_shown = self._logs_texts and not request.messages[place].topic
                     text = {"msg": request.messages[place].msg[:LOGGED_CHARACTERS]} if is_shown else {}
@@ -186,6 +187,8 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 
 def appended(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
     """The reply to a request whose messages were appended with these results."""
+    if len(results) == 1 and not (finish := results[0][1]).stored_as and not finish.conflicts:  # as without keys
+        return Appended(node=node, vector=vector_of([finish]))
     stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in results) else []
     for places, finish in results:
         for place, message_id in zip(places, finish.stored_as, strict=bool(finish.stored_as)):

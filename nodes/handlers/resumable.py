@@ -52,7 +52,7 @@ class ResumableRequests:
         elif work.expiry:
             work.expiry.cancel()
         try:
-            await asyncio.wait([work.task], timeout=PENDING_S)
+            await _wait_for_end(work.task, PENDING_S)
         except asyncio.CancelledError:  # the server stops, and the journal is closed next
             self._end(ticket)
             raise
@@ -102,6 +102,24 @@ class ResumableRequests:
         if work.expiry:
             work.expiry.cancel()
         work.task.cancel()
+
+
+async def _wait_for_end(task: "asyncio.Future[Reply]", timeout_s: float) -> None:
+    """Return when a task has ended, or after a timeout. Each post calls this, so it avoids the work of asyncio.wait."""
+    loop = asyncio.get_running_loop()
+    waiting: asyncio.Future[None] = loop.create_future()
+
+    def resume(_task: object = None) -> None:
+        if not waiting.done():
+            waiting.set_result(None)
+
+    timer = loop.call_later(timeout_s, resume)
+    task.add_done_callback(resume)
+    try:
+        await waiting
+    finally:
+        timer.cancel()
+        task.remove_done_callback(resume)
 
 
 def _silence(task: "asyncio.Future[Reply]") -> None:

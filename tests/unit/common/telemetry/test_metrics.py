@@ -3,11 +3,30 @@
 from contextlib import suppress
 
 import prometheus_client
-from prometheus_client import Counter
+from prometheus_client import Counter, Gauge, Histogram
 
-from common.telemetry.metrics import Timing, new_registry, quantile
+from common.telemetry.metrics import RequestMetrics, Timing, new_registry, quantile
 from tests.support.servers import metric_values
 from tests.support.waiting import ManualClock
+
+
+def test_request_metrics_are_written_like_those_of_the_library():
+    """Also for a duration that equals the limit of a bucket, and for one above all limits."""
+    ours, theirs, bounds_s = prometheus_client.CollectorRegistry(), prometheus_client.CollectorRegistry(), (0.001, 1.0)
+    new_registry()  # switches creation times off
+    requests = RequestMetrics("x", ["type", "outcome"], bounds_s, counted="Counted", timed="Timed")
+    ours.register(requests)
+    counter = Counter("x_requests", "Counted", ["type", "outcome"], registry=theirs)
+    histogram = Histogram("x_request_duration_seconds", "Timed", ["type"], buckets=bounds_s, registry=theirs)
+    Gauge("x_requests_in_flight", "Requests that are being answered", registry=theirs).inc()
+    requests.began()
+    for kind, outcome, seconds in [("a", "ok", 0.001), ("a", "failed", 0.5), ("b", "ok", 7.0), ("a", "ok", 0.0)]:
+        requests.began()
+        requests.ended((kind, outcome), seconds)
+        counter.labels(kind, outcome).inc()
+        histogram.labels(kind).observe(seconds)
+
+    assert prometheus_client.generate_latest(theirs) == prometheus_client.generate_latest(ours)
 
 
 def test_a_registry_has_the_figures_of_this_process():
