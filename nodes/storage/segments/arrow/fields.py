@@ -23,6 +23,8 @@ _CHARACTER = r'[^"\\\x00-\x1f]'
 _ESCAPE = r'\\(["\\bfnrt]|u00(0[0-7bef]|1[0-9a-f]))'  # only those that `canonical` writes
 _MEMBER = rf'^{_CHARACTER}*":("({_CHARACTER}|{_ESCAPE})*"|-?[0-9][0-9.e+-]*|true|false)$'  # without its first quote
 
+_FIRST_OFFSET = pa.array([0], pa.int32())
+
 _dumps = partial(json.dumps, ensure_ascii=False, separators=(",", ":"))
 
 
@@ -48,7 +50,7 @@ def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
     """The members of JSON objects, and the indices of the texts that `join` would not restore exactly."""
     is_object = pc.and_(pc.starts_with(fields, '{"'), pc.ends_with(fields, "}"))
     objects = pc.if_else(is_object, fields, None) if is_object.false_count else fields
-    lists = pc.split_pattern(pc.utf8_slice_codeunits(objects, 2, -1), ',"')
+    lists = pc.split_pattern(pc.binary_slice(objects.view(pa.binary()), 2, -1).view(pa.string()), ',"')
     members = lists.flatten().dictionary_encode()
     is_invalid = pc.invert(pc.match_substring_regex(members.dictionary, _MEMBER))
     odd = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())
@@ -85,7 +87,9 @@ def join(members: FieldArrays, count: int) -> pa.Array:
 
 def offsets(rows: pa.Array, count: int) -> pa.Array:
     """The offsets of a list array with `count` lists, whose elements belong to these ascending rows."""
-    return pc.search_sorted(rows, pa.arange(0, count + 1)).cast(pa.int32())
+    runs = pc.run_end_encode(rows)
+    ends = pc.scatter(runs.run_ends, runs.values, max_index=count - 1) if count else runs.run_ends
+    return pc.fill_null_forward(pa.concat_arrays([_FIRST_OFFSET, ends]))  # an empty list ends where the last one did
 
 
 def _member(name: str, value: object) -> bytes:

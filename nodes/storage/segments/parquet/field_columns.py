@@ -117,19 +117,20 @@ def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
 
 def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> dict[str, pa.Array]:
     """The field columns, `layout` and `overflow` of `count` messages."""
-    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string())).take(parsed.names.indices)
-    cells = pc.add(pc.multiply(numbers, count), parsed.rows)
+    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string()))  # of the distinct names
+    cells = pc.add(pc.multiply(numbers, count).take(parsed.names.indices), parsed.rows)
     grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
     columns = {
         FIELD + name: parsed.values.dictionary.take(grid.slice(number * count, count))
         for number, name in enumerate(names)
     }
 
-    codes = pc.add(pc.multiply(numbers.fill_null(OVERFLOW), 2), parsed.is_text.cast(pa.int8())).cast(pa.uint8())
+    doubled = pc.multiply(numbers.fill_null(OVERFLOW), 2).cast(pa.uint8())
+    codes = pc.add(doubled.take(parsed.names.indices), parsed.is_text.cast(pa.uint8()))
     buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
     columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
 
-    others = parsed.filter(numbers.is_null())
+    others = parsed.filter(cells.is_null())
     members = [others.names.dictionary_decode(), others.values.dictionary_decode(), others.is_text]
     entries = pa.StructArray.from_arrays(members, type=OVERFLOW_TYPE.value_type)
     columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(others.rows, count), entries)
