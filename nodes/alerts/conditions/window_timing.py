@@ -103,10 +103,11 @@ class WindowTiming:
         oldest_ms, reach_ms = self.oldest_ms, self.rule.reach_ms
         steps = {self.step_at(tally.first_ms) for tally in tallies}
         self.stale.add(((step_ms, step_ms + reach_ms) for step_ms in steps), oldest_ms)
+        groups = {group: self._tallied(group) for group in {tally.group for tally in tallies}}
         for tally in tallies:
             self._newest_ms = max(self._newest_ms, tally.last_ms)
             if tally.last_ms + reach_ms > oldest_ms:  # else it is in no window that is still evaluated
-                group = self._tallied(tally.group)
+                group = groups[tally.group]
                 step_ms = self.step_at(tally.first_ms)
                 self._arrivals.append((group, (tally.first_ms, tally.last_ms)))
                 self.stale.note_cause(group, (step_ms, step_ms + reach_ms))
