@@ -207,7 +207,7 @@ class Uploader:
             return False
         if merge.is_large and not eager and not self._large_pace.allows(len(merge.sources)):
             return False
-        return await self._replace(merge)
+        return await self._replace(merge, only_wasteful=False)
 
     async def add_index(self) -> bool:
         """Rewrite an object of an earlier version, which gives it a search index; False if none is left."""
