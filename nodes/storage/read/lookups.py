@@ -20,8 +20,17 @@ def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
     """The first messages with an arrival number in (after, upto], and the number up to which these are all."""
     if after < meta_number(log.sql, ARCHIVED_ARRIVAL):
         raise StoreError(f"messages that arrived after number {after} are archived, and have lost their numbers")
-    messages, last = _fill(log, log.arrivals(after, upto), PAGE_MESSAGES)
-    return messages, last.arrival if last else upto
+    arrived = log.arrivals(after, upto)
+    messages, last = _fill(log, arrived, PAGE_MESSAGES)
+    if not last:
+        return messages, upto
+
+    # A repaired segment has new numbers, which one that overlaps it may have too. The next page would skip those.
+    if (following := next(arrived, None)) and following.arrival == last.arrival:
+        earlier, _ = _fill(log, log.arrivals(after, last.arrival - 1), PAGE_MESSAGES)
+        if earlier:
+            return earlier, last.arrival - 1
+    return messages, last.arrival
 
 
 def _fill(log: Log, source: Iterable[Stored], limit: int) -> tuple[list[Message], Stored | None]:

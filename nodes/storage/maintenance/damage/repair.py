@@ -20,7 +20,7 @@ from nodes.storage.maintenance.compaction.merge_policy import Merge, is_large
 from nodes.storage.maintenance.damage.patrol import verify_listed
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import SEALED, Segment, Span
+from nodes.storage.segments.catalog import SEALED, Segment, Span, Tier
 from nodes.storage.values import ALL_IDS, RECORD_COLUMNS, IdRange, Range, SegmentLimits
 from nodes.storage.write import aliases, retention
 
@@ -107,13 +107,21 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
             log.segments.write(piece.segment.name, piece.data)
             readers.append(log.file_reader(piece.segment))
         if readers:
-            merge = Merge([old], is_large=True, run_set=old.run_set)
+            # With the records of other runs it becomes a new set, which keeps their sources apart.
+            merge = Merge([old], is_large=True, run_set="" if _has_damaged_sibling(log, old) else old.run_set)
             written += filter(None, rewriting.encode_merge(merge, readers, limits, lambda: None, renumbered))
     else:
         written += rewriting.encode(map(renumbered, numbered(merged)), limits, lambda: None)
     for new in written:
         log.segments.folder.write(new.segment.name, new.data)
     return written
+
+
+def _has_damaged_sibling(log: Log, run: Segment) -> bool:
+    """True if another run of the same set is damaged, too."""
+    overlapping = catalog.overlapping(log.sql, run.first_id, run.last_id, tiers=[Tier.FILE], topic=run.topic)
+    siblings = (other for other in overlapping if other.run_set == run.run_set and other.name != run.name)
+    return any(other.name in log.segments.damaged for other in siblings)
 
 
 def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None:
