@@ -43,12 +43,11 @@ PLACES = 5  # that a round reads, each in another segment
 @click.command()
 @click.option("--data", type=click.Path(path_type=Path), help="Folder that keeps the journals for the next run.")
 @click.option("--counts", default="512000,2200000", show_default=True, help="Records of each log.")
-@click.option("--unmerged", type=int, help="Newest segments that stay; by default 256, or 16 below 20,000,000 records.")
+@click.option("--unmerged", default=DEFAULT_LIMITS.unmerged, show_default=True, help="Newest segments that stay.")
 @click.option("--rounds", default=3, show_default=True, help="Starts of each log.")
 def main(*, data, counts, unmerged, rounds):
     """Print medians of the CPU time in ms, and peak memory in MB."""
     counts = [int(count) // ROWS * ROWS for count in counts.split(",")]
-    unmerged = (DEFAULT_LIMITS.unmerged if max(counts) > 20e6 else 16) if unmerged is None else unmerged
     with tempfile.TemporaryDirectory() as temporary:
         paths = {count: Path(data or temporary, f"large-{count}", "journal.sqlite") for count in counts}
         for count, path in paths.items():

@@ -1,7 +1,8 @@
 """`python -m tests.bench.long_log`: what the length of the log costs a real node, by a synthetic history.
 
-The last two hours have real records. Before them, the catalog lists files or objects that claim the rest. They are hard
-links to one file, which the node verifies and no question reads. So no figure tells how fast history is searched.
+The last two hours have real records. Before them, the catalog lists files or objects that claim the rest, in sets of
+eight runs. They are hard links to one file, which the node verifies and no question reads. So no figure tells how fast
+history is searched.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.db.files import segments_of
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.maintenance import backup
-from nodes.storage.values import HOUR_MS
+from nodes.storage.values import DEFAULT_LIMITS, HOUR_MS
 from tests.bench.load.records import BATCH, PER_HOUR, RARE, batches, generated
 from tests.support.history import HistoryCluster
 from tests.support.nodes import long_log
@@ -106,10 +107,13 @@ def cpu_s(process: psutil.Process):
 async def fill(cluster, count, rows, url):
     """Make the node's journal; returns the figures of its restore or backups, and the id of an early real record."""
     path, name = cluster.journal(1), cluster.settings.hazelcast.cluster_name
-    address, content, figures = cluster.settings.service_ips.logging_service[0], os.urandom(rows), {}
+    address, figures = cluster.settings.service_ips.logging_service[0], {}
+    runs = long_log.RUNS if rows > DEFAULT_LIMITS.segment_rows else 1
+    content = os.urandom(rows // runs) + long_log.CONTENT
     step_ms = YEARS * 365 * 24 * HOUR_MS * rows // 10**10
     until_ms = ids.now_ms() - 24 * HOUR_MS
-    listed = list(long_log.entries(count, rows, until_ms, step_ms=step_ms, content=content, is_archived=bool(url)))
+    layout = {"runs": runs, "step_ms": step_ms, "content": content, "is_archived": bool(url)}
+    listed = list(long_log.entries(count, rows, until_ms, **layout))
     root = Path(url.removeprefix("file://")) if url else segments_of(path)
     files = [root / segment.name for segment, _, _ in listed]
     if url:
@@ -156,7 +160,8 @@ def write_manifests(root, manifests):
     for new in manifests:
         portable = msgspec.structs.replace(new, slots=[slot.portable() for slot in new.slots])
         (root / manifest.name_of(new.head.number)).write_bytes(gzip.compress(msgspec.json.encode(portable)))
-    if covered := manifests[: -checkpoints.interval(len(manifests)) // 2]:
+    objects = sum(len(new.slots) for new in manifests)
+    if covered := manifests[: -checkpoints.interval(objects) // 2]:
         checkpoints.store(Bucket(f"file://{root}"), checkpoints.combined(covered))
 
 

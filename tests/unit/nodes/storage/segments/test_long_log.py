@@ -37,7 +37,7 @@ def opened(tables):
 
 
 async def history(count):
-    """The tables of a log with `count` synthetic files, and the REAL messages in one more."""
+    """The tables of a log with `count` synthetic sets of runs, and the REAL messages in one more file."""
     journal = opened(tables := MemoryTables())
     listed = list(long_log.entries(count, ROWS, BEGIN_MS - 48 * HOUR_MS))
     tables.folder.files.update((segment.name, long_log.CONTENT) for segment, _, _ in listed)
@@ -100,7 +100,7 @@ async def costs(count):
 @in_virtual_time
 async def test_no_work_grows_with_the_catalog():
     """Four times the segments cost a start, a status, a short read, the jobs and retention about the same."""
-    short, long = await costs(2_500), await costs(10_000)
+    short, long = await costs(320), await costs(1_280)
     assert {} == {name: (short[name], cost) for name, cost in long.items() if cost > 1.3 * short[name] + 5}
 
 
@@ -121,7 +121,7 @@ async def test_the_jobs_of_an_idle_journal_sleep():
 @in_virtual_time
 async def test_damage_anywhere_in_a_long_log_is_found():
     """A missing, a truncated and an altered file. A stray one is deleted, but only when no file is missing."""
-    files = (tables := await history(3 * patrol.STEP_FILES)).folder.files
+    files = (tables := await history(3 * patrol.STEP_FILES // long_log.RUNS)).folder.files
     missing, truncated, altered = sorted(files)[: 3 * patrol.STEP_FILES : patrol.STEP_FILES]
     del files[missing]
     files |= {truncated: b"", altered: b"x" + long_log.CONTENT[1:], "0-stray.parquet": b""}
@@ -139,7 +139,7 @@ async def test_damage_anywhere_in_a_long_log_is_found():
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
 async def test_a_damaged_long_catalog_reaches_no_peer(damage):
     """The opening does not read it, but the node neither sends records nor removes any."""
-    tables = await history(engine.START_SEGMENTS + 1)
+    tables = await history(engine.START_SEGMENTS // long_log.RUNS + 1)
     for use in (
         lambda one: one.load(long_log.ORIGIN, 0, 9),
         lambda one: one.find_excess("", 10**9, seals=True),
@@ -163,7 +163,7 @@ async def test_the_indexes_of_the_catalog_miss_no_segment():
         return Span(7, after := rng.randrange(10 ** rng.randrange(1, 12)), after + 10 ** rng.randrange(12))
 
     listed = []
-    for segment, _, sums in long_log.entries(200, 1, BEGIN_MS):
+    for segment, _, sums in long_log.entries(200, 1, BEGIN_MS, runs=1):
         first_id, last_id = sorted([some_id(), some_id()])
         listed.append((segment._replace(first_id=first_id, last_id=last_id), [some_span()], sums))
     await long_log.list_files(journal, listed)
