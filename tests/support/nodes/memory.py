@@ -47,12 +47,12 @@ class Connection(sqlite3.Connection):
 
 
 class MemoryFolder:
-    """Segment files in the dict `files`, on the same disk as a connection."""
+    """Segment files in the dict `files`, on the same disk as a connection. `written` has all names that it ever had."""
 
     path = Path("/nonexistent/journal.sqlite.segments")
 
     def __init__(self, connection):
-        self.files, self._connection = {}, connection
+        self.files, self.written, self._connection = {}, set(), connection
 
     def sizes(self, prefix=""):
         return {name: len(data) for name, data in self.files.items() if name[: name.rfind("/") + 1] == prefix}
@@ -85,6 +85,7 @@ class MemoryFolder:
         if self._connection.full:
             raise OSError(errno.ENOSPC, "the disk is full")
         self.files[name] = data
+        self.written.add(name)
 
     def remove(self, name):
         self.files.pop(name, None)

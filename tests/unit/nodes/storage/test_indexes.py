@@ -45,6 +45,7 @@ from nodes.storage.segments.parquet.columns import OVERFLOW_TYPE
 from nodes.storage.values import HOUR_MS, SegmentLimits
 from tests.support.nodes.journals import commit_own, execute, range_of, search_page
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.runs import divided_sets
 
 START_MS = 497_000 * HOUR_MS
 PIECES = [
@@ -130,7 +131,7 @@ def coloured(rng, message):
 def odd_message(rng, time_ms):
     """A message with few-valued, distinct, rare and absent fields."""
     fields = {
-        "service": rng.choice(FEW[:6]),
+        "service": rng.choices(FEW[:6], [12, 2, 5, 1, 1, 1])[0],
         "status": rng.choice(FEW[6:]),
         "level": rng.choice(["info", "ERROR", 40]),
         "trace_id": hex_id(rng),
@@ -140,6 +141,8 @@ def odd_message(rng, time_ms):
         "took": rng.choice([0, -1.5, 12, "7", "slow"]),
         rng.choice(["é", "e\u0301"]): rng.choice(FEW),
     }
+    if fields["service"] == "db-1":
+        fields["table"] = rng.choice(FEW)
     fields = {name: value for name, value in fields.items() if rng.random() < 0.8}
     if rng.random() < 0.02:
         fields[rng.choice(["rare", "Service", "@service", "host"])] = odd_text(rng)
@@ -446,7 +449,7 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1))
 async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
-    """With odd text, erasures, pending retention, segments of 4a33425, and large and overlapping ones."""
+    """With odd text, erasures, pending retention, segments of 4a33425, a set of runs, and overlapping segments."""
     rng, messages, time_ms = random.Random(seed), [], START_MS
     if seed % 2:  # as in a part of the usual size: fields with many values are hashed, and random text has no shapes
         for limit in LOW_LIMITS:
@@ -465,6 +468,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             await journal.engine.sealer.seal_all()
         while number == 3 and await journal.engine.compactor.merge(eager=True):
             pass
+    assert divided_sets(journal.tables.folder.files)
     messages.sort()
     removed = [*messages[:20], *rng.sample(messages[20:], 2)]
     await commit_own(journal, await journal.plan_cutoffs(messages[19].id))

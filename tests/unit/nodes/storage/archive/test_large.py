@@ -18,6 +18,7 @@ from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
+from tests.unit.nodes.storage.segments.test_runs import SIZES, UNEVEN, assert_whole
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ALL = messages(120)
@@ -114,3 +115,24 @@ async def test_an_upgrade_does_not_rewrite_objects_that_have_an_earlier_index(no
     first.open()
     await first.settle()
     assert earlier == objects(tmp_path)
+
+
+async def test_a_large_object_of_0_4_0_is_divided_in_the_background(node):
+    """Another node adopts its runs."""
+    earlier = node("first", leads=True, sizes=SIZES._replace(segment_rows=len(UNEVEN)))
+    await earlier.journal.commit([range_of(UNEVEN)], None)
+    await earlier.settle()
+    earlier.close()
+    second = node("second", sizes=SIZES)
+    await second.journal.commit([range_of(UNEVEN)], None)
+    await second.archiver.flush()
+    assert [128] == await lengths(second)
+
+    first = node("first", leads=True, sizes=SIZES)
+    while await first.archiver.step():
+        pass
+    await second.archiver.flush()
+
+    for one in (first, second):
+        assert [4, 4, 12, 108] == sorted(await lengths(one))
+        await assert_whole(one.journal, UNEVEN)

@@ -6,13 +6,11 @@ import pytest
 
 from nodes.storage.archive import restore_journal
 from nodes.storage.archive.bucket import Bucket
-from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal
-from tests.unit.nodes.storage.archive.nodes import archived_ids
+from tests.support.nodes.runs import strings_in
+from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import everything
-from tests.unit.nodes.storage.segments.test_model import NOW_MS, Model
-
-SIZES = SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3, large_parts=3, unmerged=1)
+from tests.unit.nodes.storage.segments.test_model import NOW_MS, SIZES, Model
 
 
 class ArchivedModel(Model):
@@ -53,9 +51,11 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
     model = ArchivedModel(seed, node)
     names = ["append", "back_date"] * 2 + ["seal", "repeat", "erase", "expire", "merge", "restart"]
     names += ["archive", "peer_archives", "change_uploader", "settle", "decide"]
-    for _ in range(4):
+    await model.append_history()
+    await model.archive()
+    for _ in range(3):
         for name in model.rng.sample(names, len(names)):
-            await getattr(model, name)()
+            await model.do(name)
         await model.compare()
     model.node.now_s += 3_600
     model.peer.now_s += 3_600
@@ -66,6 +66,8 @@ async def test_every_read_equals_that_of_a_list(seed, node, tmp_path):
 
     expected = await everything(model.journal)
     assert [message.id for message in expected] == archived_ids(tmp_path)
+    assert all(model.erased.isdisjoint(strings_in(file.read_bytes())) for file in objects(tmp_path))
+    assert model.sets
     for other in (model.peer, node("restored")):
         assert expected == await everything(other.journal)
         await check_journal(other.journal)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from common.errors import StoreError
 from common.protocol.alerts import Match, Watch
+from common.protocol.content import canonical
 from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
 from common.protocol.position import BEGINNING
 from common.protocol.search import Search
@@ -27,6 +28,10 @@ from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, TINY, erase, everything, files, messages, sealing
 
 ALL = messages(20)
+# They make a set of three runs. Only one service has the field `b`.
+FIELDS = [{"service": "web"}, {"service": "db", "b": 1}, {"service": "web"}, {}, {"service": "web"}]
+OF_SERVICES = [one._replace(fields=canonical({"a": one.msg} | FIELDS[n % 5])) for n, one in enumerate(ALL)]
+BY_ARRIVAL = 5  # the place of that read in `answers`
 FLIPS = os.environ.get("FLIPS", "30")
 
 
@@ -70,7 +75,7 @@ def damage(file, column="origin", group=0):
     raise AssertionError("Arrow notices every flip")
 
 
-async def answers(journal, caches):
+async def answers(journal, caches, sent=ALL):
     """The answer to each kind of read, or None for an error. No read knows of the damage that another has found."""
     word, field, vector = Search.of(parse('"<1"')), Search.of(parse('a="<7>"')), {ORIGIN: len(ALL)}
     for name in caches:
@@ -80,7 +85,7 @@ async def answers(journal, caches):
         journal.read("", 100),
         journal.read(ALL[3].id, 5, newest_first=True),
         journal.get([ALL[3].id]),
-        journal.lacking(messages(21)),
+        journal.lacking([*sent, messages(21)[20]]),
         journal.load(ORIGIN, 0, len(ALL)),
         journal.arrivals(0, len(ALL)),
         Scanner(journal).since(ReadSince(position=BEGINNING, limit=100), vector, []),
@@ -129,6 +134,33 @@ async def test_a_flipped_bit_never_changes_an_answer(is_earlier, was_read):
     await journal.repairs.verify()
     await journal.repairs.rebuild(name, [range_of(ALL)])
     assert right == await answers(journal, caches)
+
+
+@pytest.mark.slow
+async def test_a_flipped_bit_in_a_run_never_changes_an_answer():
+    """No read takes the other runs for the whole set. A repair brings all answers back."""
+    tables, sizes = MemoryTables(), LARGE._replace(segment_rows=10, group_rows=10, indexed_rows=0)
+    journal = MemoryJournal(tables, itertools.count(100).__next__, sizes=sizes, clock=lambda: BEGIN_S)
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
+    await journal.commit([range_of(OF_SERVICES)], None)
+    await journal.engine.compactor.compact()
+    runs, caches = dict(tables.folder.files), ["decoded", "hashes", "indexes", "footers", "checksums"]
+    right = await answers(journal, [], OF_SERVICES)
+    assert 3 == len(runs)
+    assert None not in right
+
+    for name, data in runs.items():
+        bits = range(8 * len(data))
+        for bit in bits if FLIPS == "all" else random.Random(0).sample(bits, int(FLIPS) // len(runs)):
+            tables.folder.files[name] = flipped(data, bit)
+            for answer, expected in zip(await answers(journal, caches, OF_SERVICES), right, strict=True):
+                assert answer in (None, expected), (name, bit)
+        await journal.repairs.verify()
+        await journal.repairs.rebuild(name, [range_of(OF_SERVICES)])
+        repaired = await answers(journal, caches, OF_SERVICES)
+        assert OF_SERVICES == sorted(repaired[BY_ARRIVAL][0])  # only the file had the arrival numbers
+        right[BY_ARRIVAL] = repaired[BY_ARRIVAL]
+        assert right == repaired
 
 
 @pytest.mark.slow

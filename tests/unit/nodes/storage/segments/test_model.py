@@ -16,26 +16,36 @@ from common.query.levels import level_of
 from common.query.text import as_text
 from nodes.query.scanner import Scanner
 from nodes.storage.log.windows import windows
+from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import SEALED
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, Range, SegmentLimits, checksum, hour_of
 from tests.support.nodes import matching
 from tests.support.nodes.journals import check_journal, commit_own, expire, packed_range
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.runs import divided_sets, merge_to_the_end, service_fields, strings_in, with_wrong_sums
 
 NOW_MS = 497_000 * HOUR_MS
 ORIGINS = (11, 12, 2**63 - 1)
 TEXTS = ["", "plain", "ERROR: x", "nul\0after", 'a,"b":', "ends,", "\\", "é😀\u2028", "two\nlines", "1", "warn"]
 VALUES = [*TEXTS, 1, 1.0, -0.0, 1e30, 2**70, True, False]
 NAMES = ["level", "Level", "id", "msg", "time", "overflow", "a", "a.b", "", "n\0", 'q"', "é"]
+SIZES = SegmentLimits(segment_rows=24, group_rows=9, step_rows=7, block_rows=3, large_parts=3, runs=4, unmerged=1)
 
 
 class Model:
-    """A journal, and the list of (origin, record) that it should have, in the order of their arrival."""
+    """A journal, and the list of (origin, record) that it should have, in the order of their arrival.
+
+    Attributes:
+        erased: the ids of the erased messages. Some messages have their id as the value of a field.
+        sets: the large segments with several runs that an operation has left.
+    """
 
     comparable = list  # makes two reads by position comparable
 
     def __init__(self, seed, sizes):
         self.rng, self.sizes, self.tables = random.Random(seed), sizes, MemoryTables()
         self.records, self.claims, self.gone = [], {}, []
+        self.erased, self.sets = set(), set()
         self.numbers, self.now_ms = itertools.count(100), NOW_MS
         self.open()
 
@@ -48,6 +58,7 @@ class Model:
         fields = {name: rng.choice(VALUES) for name in rng.sample(NAMES, rng.randrange(4))} | more_fields
         key = rng.choice([None, f"k{next(self.numbers)}"])
         message_id = ids.id_at(ms * 1_000_000, rng.getrandbits(60))
+        fields |= service_fields(message_id)
         return Record(0, message_id, rng.choice(TEXTS), key, 1 if key else 0, canonical(fields) if fields else "")
 
     async def commit(self, records):
@@ -74,6 +85,12 @@ class Model:
         self.now_ms += self.rng.randrange(HOUR_MS // 4)
         await self.commit([self.new_record(self.now_ms + n) for n in range(self.rng.randint(1, 15))])
 
+    async def append_history(self):
+        """Append as many messages as a large segment has."""
+        count, first_ms = self.sizes.large_parts * self.sizes.segment_rows, self.now_ms + 1_000
+        self.now_ms += HOUR_MS
+        await self.commit([self.new_record(first_ms + n * HOUR_MS // count) for n in range(count)])
+
     async def back_date(self):
         await self.commit([self.new_record(self.rng.randint(NOW_MS - HOUR_MS, self.now_ms)) for _ in range(8)])
 
@@ -88,6 +105,7 @@ class Model:
         for record in self.some(2):
             await commit_own(self.journal, await self.journal.plan_erasure(record.id))
             self.remove(record.id.__eq__)
+            self.erased.add(record.id)
             self.claims |= {record.key: (record.id, None)} if record.key else {}
 
     async def expire(self):
@@ -106,6 +124,17 @@ class Model:
 
     async def merge(self):
         await self.journal.engine.compactor.merge(eager=True)
+
+    async def merge_all(self):
+        await merge_to_the_end(self.journal, eager=self.rng.random() < 0.5)
+
+    async def compact(self):
+        """Merge all into large segments. No file keeps an erased value."""
+        await self.settle()
+        await self.journal.engine.sealer.seal_all()
+        await merge_to_the_end(self.journal, eager=True)
+        await self.journal.engine.compactor.compact()
+        assert all(self.erased.isdisjoint(strings_in(data)) for data in self.tables.folder.files.values())
 
     async def rewrite(self):
         await self.journal.engine.compactor.rewrite()
@@ -127,6 +156,11 @@ class Model:
         await self.compare_arrivals(arrived)
         await check_journal(self.journal)
         assert not self.journal.engine.segments.damaged
+        assert [] == await self.journal.engine.in_background(with_wrong_sums)
+
+    async def do(self, operation):
+        await getattr(self, operation)()
+        self.sets |= divided_sets(await self.journal.engine.in_background(sealed_names))
 
     async def compare_reads(self):
         arrived = list(dict.fromkeys(Message(r.id, r.msg, r.fields) for _, r in self.records))
@@ -197,6 +231,10 @@ class Model:
         return await self.journal.engine.in_background(read)
 
 
+def sealed_names(log):
+    return [segment.name for tier in SEALED for segment in catalog.in_tier(log.sql, tier)]
+
+
 def checked(batch):
     """The messages of a batch, after comparing them with its columns."""
     messages = batch.messages(list(range(len(batch))))
@@ -216,17 +254,18 @@ def checked(batch):
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_every_read_equals_that_of_a_list(seed):
-    """With odd texts, mixed field types, overlapping segments and repeated records."""
-    model = Model(
-        seed, SegmentLimits(segment_rows=40, group_rows=9, step_rows=7, block_rows=3, large_parts=3, unmerged=1)
-    )
+    """With odd texts, mixed field types, overlapping segments, sets of runs and repeated records."""
+    model = Model(seed, SIZES)
+    await model.append_history()
+    await model.compact()
     names = ["append", "back_date", "seal"] * 2 + ["repeat", "erase", "expire", "merge", "rewrite", "restart"]
-    names += ["append_packed", "settle", "decide"]
-    for _ in range(5):
+    names += ["append_packed", "settle", "decide", "merge_all", "compact"]
+    for _ in range(4):
         for name in model.rng.sample(names, len(names)):
-            await getattr(model, name)()
+            await model.do(name)
         await model.compare()
     assert (await model.journal.size()).sealed_messages
+    assert model.sets
 
 
 @pytest.mark.slow

@@ -1,0 +1,185 @@
+"""A large segment has a run for each large source, so that a question about one source reads only its share."""
+
+import pyarrow.parquet as pq
+import pytest
+
+from common.protocol.content import canonical
+from common.protocol.search import Search
+from common.query import tree
+from common.query.labels import Label
+from common.query.parser import parse
+from nodes.storage.read import lookups
+from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.values import SegmentLimits
+from tests.support.nodes.entries import bare
+from tests.support.nodes.journals import ORIGIN, check_journal, range_of, search_page
+from tests.support.nodes.runs import divided_sets, merge_to_the_end, strings_in, with_wrong_sums
+from tests.unit.nodes.storage.segments.journals import erase, everything, files, messages, sealing
+from tests.unit.nodes.storage.segments.test_merging import listed, seal_each
+
+SIZES = SegmentLimits(segment_rows=64, large_parts=2, indexed_rows=0)  # a source needs 4 messages for its own run
+SERVICES = ["proxy"] * 27 + ["checkout"] * 3 + ["mail", "small"]
+
+
+def with_fields(count, fields_of):
+    """Messages whose fields are a function of their numbers."""
+    return [message._replace(fields=canonical(fields_of(n))) for n, message in enumerate(messages(count))]
+
+
+def uneven(number):
+    service = SERVICES[number % len(SERVICES)]
+    service = f"job-{number}" if service == "small" else service
+    return {"service": service, "pod": f"{service}-7f9c", "order": f"<{number}>"}
+
+
+UNEVEN = with_fields(128, uneven)
+
+
+async def compacted(journal, entries):
+    await seal_each(journal, [entries])
+    await journal.engine.compactor.compact()
+
+
+def services_in(file):
+    return sorted(set(pq.ParquetFile(file).read(["field.service"])["field.service"].to_pylist()))
+
+
+def run_of(path, service):
+    (file,) = (file for file in files(path) if service in services_in(file))
+    return file
+
+
+async def arrived(journal):
+    read, after = [], 0
+    while after < journal.last_arrival():
+        page, after = await journal.arrivals(after, journal.last_arrival())
+        read += bare(page)
+    return read
+
+
+async def assert_whole(journal, entries):
+    assert entries == await everything(journal)
+    assert [] == await journal.engine.in_background(with_wrong_sums)
+    await check_journal(journal)
+
+
+async def test_large_sources_get_their_own_files_and_small_ones_share_one(path):
+    """The runs overlap, but are not merged again."""
+    with sealing(path, SIZES) as journal:
+        await compacted(journal, UNEVEN)
+
+        assert not await journal.engine.compactor.merge(eager=True)
+        await assert_whole(journal, UNEVEN)
+    small = ["job-127", "job-31", "job-63", "job-95"]
+    assert [["checkout"], small, ["mail"], ["proxy"]] == sorted(map(services_in, files(path)))
+    assert 1 == len({file.name.partition("-")[0].partition("_set")[2] for file in files(path)})
+
+
+async def test_the_smallest_sources_share_a_run_if_there_are_too_many(path):
+    with sealing(path, SIZES._replace(runs=3)) as journal:
+        await compacted(journal, UNEVEN)
+
+    assert ["checkout", "mail"] == services_in(run_of(path, "mail"))
+    assert ["proxy"] == services_in(run_of(path, "proxy"))
+
+
+async def test_thousands_of_sources_give_one_file(path):
+    with sealing(path, SegmentLimits(segment_rows=1_100)) as journal:
+        await compacted(journal, with_fields(2_200, lambda number: {"service": f"job-{number}"}))
+
+    (file,) = files(path)
+    assert 2_200 == len(services_in(file))
+
+
+async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
+    """However it names the source."""
+    with sealing(path, SIZES) as journal:
+        await compacted(journal, UNEVEN)
+    decoded, read = set(), FileReader._tables
+
+    def noting(reader, *arguments, **options):
+        decoded.add(reader.segment.name)
+        return read(reader, *arguments, **options)
+
+    monkeypatch.setattr(FileReader, "_tables", noting)
+    by_label = tree.Equals(Label("service_name").subject, "checkout")
+    for condition in (*map(parse, ["service=checkout", "@service=checkout", "pod=checkout-7f9c"]), by_label):
+        decoded.clear()
+        with sealing(path, SIZES) as journal:
+            page = await search_page(journal, "", 100, search=Search.of(condition))
+
+        assert [message for message in UNEVEN if "checkout" in message.fields] == bare(page.entries)
+        assert {run_of(path, "checkout").name} == decoded, condition
+
+
+async def test_a_field_moves_between_the_overflow_and_a_column(path):
+    """Two services have 120 fields together. Fields that are not canonical, or repeat a name, come back exactly."""
+
+    def wide(number):
+        service = "ab"[number % 2]
+        return {"service": service} | {f"{service}{k}": [k, str(k), 0.5][number % 3] for k in range(60)}
+
+    entries = with_fields(128, wide)
+    entries[4] = entries[4]._replace(fields='{"service": "a", "a1": "\\u0041"}')
+    entries[71] = entries[71]._replace(fields='{"service":"b","b1":1,"b1":2}')
+
+    def overflows():
+        return [any(pq.ParquetFile(file).read(["overflow"])["overflow"].to_pylist()) for file in files(path)]
+
+    with sealing(path, SIZES) as journal:
+        await seal_each(journal, [entries])
+        assert [True, True] == overflows()
+        await journal.engine.compactor.compact()
+        assert [False, False] == overflows()
+        await assert_whole(journal, entries)
+
+        late = [message._replace(id=message.id[:-3] + "fff") for message in entries[::2]]
+        await journal.commit([range_of(late, after=len(entries))], None)
+        await journal.engine.sealer.seal_all()
+        await journal.engine.compactor.merge(eager=True)
+        assert [True, True, True] == overflows()
+        await assert_whole(journal, sorted(entries + late))
+
+
+async def test_an_erasure_rewrites_one_run_which_stays_in_its_set(path):
+    with sealing(path, SIZES) as journal:
+        await compacted(journal, UNEVEN)
+        before, run = set(files(path)), run_of(path, "checkout")
+        await erase(journal, [UNEVEN[28]])
+        await journal.engine.compactor.compact()
+
+        assert {run} == before - set(files(path))
+        assert 1 == len({segment.run_set for segment in await listed(journal)})
+        assert not any("<28>" in strings_in(file.read_bytes()) for file in files(path))
+        await assert_whole(journal, UNEVEN[:28] + UNEVEN[29:])
+
+
+async def test_a_large_segment_of_0_4_0_is_divided_in_the_background(path):
+    """It is a file with more messages than a full segment, and without a set."""
+    with sealing(path, SIZES._replace(segment_rows=128)) as journal:
+        await compacted(journal, UNEVEN)
+    with sealing(path, SIZES) as journal:
+        await merge_to_the_end(journal)
+
+        assert ["checkout"] == services_in(run_of(path, "checkout"))
+        assert divided_sets(file.name for file in files(path))
+        await assert_whole(journal, UNEVEN)
+
+
+@pytest.mark.parametrize("services", [["checkout"], ["proxy", "checkout", "mail", "job-31"]], ids=["one", "all"])
+async def test_damaged_runs_are_repaired(path, services, monkeypatch):
+    """Sources stay apart. A follower misses no message, although two runs may now have the same arrival number."""
+    monkeypatch.setattr(lookups, "PAGE_MESSAGES", 36)
+    with sealing(path, SIZES) as journal:
+        await compacted(journal, UNEVEN)
+        for file in [run_of(path, service) for service in services]:
+            file.write_bytes(b"damaged")
+        await journal.repairs.verify()
+        for name in list(journal.repairs.damaged):
+            await journal.repairs.rebuild(name, [range_of(UNEVEN)])
+        await merge_to_the_end(journal)
+
+        assert range_of(UNEVEN) == await journal.load(ORIGIN, 0, len(UNEVEN))
+        assert ["checkout"] in map(services_in, files(path))
+        assert UNEVEN == sorted(await arrived(journal))
+        await assert_whole(journal, UNEVEN)
