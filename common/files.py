@@ -70,7 +70,9 @@ def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> It
             lines[0] = rest + lines[0] if longest is None or len(rest) < longest else rest
             rest = last
             # Files that were joined have a mark at the begin of each.
-            yield [line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r") for line in lines]
+            if any(mark in chunk or mark in lines[0] for mark in (codecs.BOM_UTF8[0], *b"\r")):
+                lines = [line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r") for line in lines]
+            yield lines
         elif longest is None or len(rest) < longest:
             rest += last
     if rest:

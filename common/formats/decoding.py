@@ -49,9 +49,16 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
         source = (chunk.replace(b"\r", b"\n") for chunk in source)
     try:
         for lines in files.arriving_lines(source, longest=LINE_BYTES):
-            yield list(map(_decoded, lines))
+            yield _decoded_lines(lines)
     except UnicodeDecodeError as error:
         raise RequestError(f"the input is not valid {error.encoding}: save it as UTF-8") from error
+
+
+def _decoded_lines(lines: list[bytes]) -> list[str]:
+    joined = b"\n".join(lines)
+    if any(byte in joined for byte in b"\0\r\x1a"):
+        return list(map(_decoded, lines))
+    return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")
 
 
 def _decoded(line: bytes) -> str:

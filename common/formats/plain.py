@@ -66,6 +66,7 @@ _LAST_PAIR = (
     rf'|{_BEFORE_COMMA}|{_NAME}=(?!")\S*?{_BLANK_FOLLOWS})'
 )
 _LAST_PAIRS = lazy_regex(rf"({_LAST_PAIR})[,;]?\s*+", re.ASCII)
+_SIMPLE_PAIRS = lazy_regex(r"(?:[A-Za-z_][\w.-]{0,99}+=[\w.:/@%+#*|-]*+(?:,? ++|\Z))++", re.ASCII)
 _STRAY_QUOTE = r'(?<=\d)"|(?<=\w)"(?!\S)'  # opens nothing, as in 5" disk
 _OUTSIDE_QUOTES = lazy_regex(rf'(?>(?:[^"]++|{_STRAY_QUOTE}|"{_QUOTED}")*)', re.ASCII)
 # Each round takes the pairs before a word, and that word. What remains are the pairs that no word follows.
@@ -133,7 +134,7 @@ def pairs_at_end(text: str) -> dict[str, Any]:
     The pairs may have commas between them, and brackets around them. Pairs in an SQL statement are ignored.
     """
     line = without_colours(text.partition("\n")[0]).rstrip()
-    if "=" not in line or len(line) > LINE_CHARACTERS:
+    if "=" not in line.replace(" =", "") or len(line) > LINE_CHARACTERS:  # `total = 7` is no pair
         return {}
     if line[-1].isalnum() and "=" not in line.rpartition(" ")[2]:  # a word follows, as in most sentences
         return {}
@@ -141,6 +142,26 @@ def pairs_at_end(text: str) -> dict[str, Any]:
         line = line[:-1]
     if line.endswith("'") and _ENDS_WITH_QUOTATION.search(line):
         return {}
+    before, rest = _split_simple_pairs(line) or _split_pairs(line)
+    if not rest or SQL.search(before):
+        return {}
+    fields = _fields_of(_PAIRS.findall(rest))
+    if "" in fields or "" in fields.values():
+        return {name: value for name, value in fields.items() if name and value != ""}
+    return fields
+
+
+def _split_simple_pairs(line: str) -> tuple[str, str] | None:
+    """A shortcut of `_split_pairs` for a line without quotes, whose pairs are all at its end and have plain values."""
+    start = line.rfind(" ", 0, line.find("=")) + 1
+    before = line[:start].rstrip(" \t,;")
+    if '"' in before or before[-1:] in _OPENING or not _SIMPLE_PAIRS.fullmatch(line, start):
+        return None
+    return before, line[start:].replace(", ", " ")
+
+
+def _split_pairs(line: str) -> tuple[str, str]:
+    """The text before the pairs at the end of a line, and these pairs with only blanks between them."""
     groups: list[str] = []  # from the last to the first
     before = line
     while len(groups) < MOST_GROUPS:
@@ -148,15 +169,8 @@ def pairs_at_end(text: str) -> dict[str, Any]:
         groups.append(pairs)
         if not pairs or not may_follow_pairs:
             break
-    if not groups[0] or SQL.search(before):
-        return {}
-    rest = " ".join(reversed(groups)).lstrip()
-    if "," in rest or ";" in rest:
-        rest = " ".join(_LAST_PAIRS.findall(rest))
-    fields = _fields_of(_PAIRS.findall(rest))
-    if "" in fields or "" in fields.values():
-        return {name: value for name, value in fields.items() if name and value != ""}
-    return fields
+    rest = " ".join(reversed(groups)).lstrip() if groups[0] else ""
+    return before, " ".join(_LAST_PAIRS.findall(rest)) if "," in rest or ";" in rest else rest
 
 
 def _last_group(line: str) -> tuple[str, str, bool]:

@@ -5,8 +5,9 @@ import functools
 import json
 import re
 from collections.abc import Mapping
+from typing import Any
 
-from common.formats.colours import without_colours
+from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import SQL, access_line, logfmt_line
 from common.formats.prefixes import split_prefix
 from common.formats.wrappers import MAY_WRAP, unwrapped
@@ -96,10 +97,11 @@ _HAS_STACK = lazy_regex(
 CRASH_CHARACTERS = 2_000  # of a text are searched for a stack frame
 
 # An RE2 pattern that finds at least the same texts, so that scans can rule out most others without Python.
-MAY_NAME_LEVEL = (
-    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|[\x1b\n]|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
+_MAY_NAME_LEVEL_IN_LINE = (
+    rf"^(?:[IWEF<]\d|\d\d-\d\d |{_FATAL_START}|{_ERROR_START})|\x1b|DBG|INF|WRN|FTL|LOG:|PHP |trce|dbug|fail: "
     rf"|VRB|(?i:{_WORDS}|err|crit|alert|emerg|verbose|level|lvl|severity)|{MAY_WRAP}"
 )
+MAY_NAME_LEVEL = rf"{_MAY_NAME_LEVEL_IN_LINE}|\n"
 _NUMBER_IN_PAIR = lazy_regex(r'(?:level|lvl|severity)="?\d', re.IGNORECASE)
 _LEAD = r'(?>(?:\d[^\s"]*+|\[[^]"]*+\]:?|[^\s"]+:|[\w.@]++=[^\s"]*+)\ ++){0,8}?'  # times, tags and pairs
 _NAME = r"(?P<name>(?i:(?:log[._]?)?level|lvl|severity))"
@@ -117,6 +119,27 @@ def level_of(text: str, fields: Mapping[str, object]) -> str:
         return level
     of_line, overrules = stated_by_line(text)
     return of_line if overrules else level or of_line
+
+
+def texts_that_may_name_level(texts: list[str]) -> list[int]:
+    """The indexes of the texts for which `level_of` may find a level. One search rules out most of the others."""
+    lines = [text.replace("\n", ESCAPE) for text in texts]  # either makes a text a candidate
+    data = "\n".join(lines).encode(errors="replace")
+    indexes: list[int] = []
+    index = position = 0
+    while position <= len(data) and (match := _may_name_level_in_lines().search(data, position)):
+        index += data.count(b"\n", position, match.start())
+        indexes.append(index)
+        index += 1
+        position = data.find(b"\n", match.start()) + 1 or len(data) + 1
+    return indexes
+
+
+@functools.cache
+def _may_name_level_in_lines() -> Any:
+    import re2  # noqa: PLC0415 (the light client lacks it)
+
+    return re2.compile(f"(?m){_MAY_NAME_LEVEL_IN_LINE}".encode())
 
 
 def level_fields(names: tuple[str, ...]) -> list[str]:

@@ -15,12 +15,12 @@ are left out only if an older record follows them in their chunk.
 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from itertools import chain
 
 from common.formats.timestamps import EARLIEST_NS, lacks_year
 from common.formats.traces import FLAT_LINES, shows_time
-from facade.ingest.maker import DAY_MS, StorableTimes, ns_of_each, with_time
-from facade.ingest.records import Dated, LogRecord
-from facade.ingest.turns import slices
+from facade.ingest.maker import DAY_MS, StorableTimes, with_time
+from facade.ingest.records import Dated, LogRecord, RecordRun, gathered
 
 MARGIN_NS = 60 * 10**9  # a time that is only just storable may be too old when its message is made
 RECENT_DAYS = 30  # lines that have waited through an outage, here or at a relay, keep their times for so long
@@ -41,25 +41,23 @@ class ChunkDater:
         self._held: list[LogRecord] = []  # undated records that have got an expired time from a neighbour
         self.is_history = is_history and backlog > 0
 
-    def dated(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
+    def dated(self, runs: Iterable[RecordRun]) -> Iterator[RecordRun]:
         """The same records, whose lines have been read."""
         if self._since_ns and self._backlog > 0:
-            records = self._wanted(records, self._backlog)
-        for some in slices(records):
-            times_ns = ns_of_each([record.time for record in some])
-            if not self.is_history and min(times_ns) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
-                self._backlog -= len(some)
-                yield from some
-                continue
-            for record, time_ns in zip(some, times_ns, strict=True):
-                yield from self._add(record, time_ns)
-        yield from map(_dated_now, self._held)
+            runs = gathered(self._wanted(runs, self._backlog))
+        for run in runs:
+            if not self.is_history and min(run.ns()) >= max(self._recent_ns, self._storable.start + MARGIN_NS):
+                self._backlog -= len(run.texts)
+                yield run
+            else:
+                yield from gathered(chain.from_iterable(map(self._add, run.records(), run.ns())))
+        yield from gathered(map(_dated_now, self._held))
 
-    def _wanted(self, records: Iterable[LogRecord], backlog: float) -> Iterator[LogRecord]:
+    def _wanted(self, runs: Iterable[RecordRun], backlog: float) -> Iterator[LogRecord]:
         """Leave out each of the first `backlog` records that was written before `since_ns`."""
         undated: list[LogRecord] = []
-        for some in slices(records):
-            for record, time_ns in zip(some, ns_of_each([record.time for record in some]), strict=True):
+        for run in runs:
+            for record, time_ns in zip(run.records(), run.ns(), strict=True):
                 backlog -= 1
                 if backlog < 0 or (time_ns >= self._since_ns and _has_own_time(record)):
                     yield from undated

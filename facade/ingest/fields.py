@@ -10,7 +10,7 @@ what it lost. Both ways give the same bytes for a record that loses nothing, bec
 import json
 import math
 import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from graphlib import TopologicalSorter
@@ -83,17 +83,16 @@ class FieldEncoder:
 
     def encode(self, texts: list[str], members: list[Mapping[str, object]]) -> tuple[list[str], list[str]]:
         """The text of each record, and its fields as JSON ("" for none), all within the limits."""
-        with suppress(ValueError):
-            return texts, self._ordinary(texts, members)
+        if encoded := self.encode_ordinary(texts, members):
+            return texts, encoded
         results = list(map(self.encode_one, texts, members))
         return [text for text, _ in results], [fields for _, fields in results]
 
-    def are_ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> bool:
-        """True if no record needs repair."""
+    def encode_ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
+        """The fields of each record as JSON; none at all if a record needs repair."""
         with suppress(ValueError):
-            self._ordinary(texts, members)
-            return True
-        return False
+            return self._ordinary(texts, members)
+        return []
 
     def encode_one(self, text: str, members: Mapping[str, object]) -> tuple[str, str]:
         """The same for one record, which is repaired if it needs that."""
@@ -111,16 +110,36 @@ class FieldEncoder:
 
     def _ordinary(self, texts: list[str], members: list[Mapping[str, object]]) -> list[str]:
         """The JSON of each record's fields; raises ValueError if any record needs repair."""
-        limits, shared = self._limits, self._shared
-        flat = by_column(members)
-        if not flat or flat.width + len(shared) > limits.fields or not shared.keys().isdisjoint(flat.names):
+        return self.encode_flat(texts, self.flattened(members))
+
+    def flattened(self, members: list[Mapping[str, object]], *, are_alike: bool = True) -> "FlatRecords":
+        """The first step of encoding; raises ValueError if any record needs repair for its names."""
+        most = self._limits.fields - len(self._shared)
+        flat = by_column(members) if are_alike else None
+        if not flat or flat.width > most or not self.is_apart_from(flat):
             flat = by_record(members)
         if "" in flat.names or max(map(len, flat.names), default=0) > NAME_CHARACTERS:
             raise ValueError("invalid name")
-        if shared.keys().isdisjoint(flat.names):
+        if flat.width > most:
+            raise ValueError("too many fields")
+        return flat
+
+    def is_apart_from(self, flat: "FlatRecords") -> bool:
+        """True if no record has the name of a shared field."""
+        return self._shared.keys().isdisjoint(flat.names)
+
+    def encode_flat(self, texts: list[str], flat: "FlatRecords", added: Mapping[int, Flat] | None = None) -> list[str]:
+        """The second step; raises ValueError if any record needs repair.
+
+        `added` has further fields for some rows. There must be room for them, and all names must be apart.
+        """
+        limits, shared = self._limits, self._shared
+        if self.is_apart_from(flat):
             lines = _encode_lines(flat.rows).decode()
             encoded = lines.split("\n")
             del encoded[-1]
+            if added:
+                _append(encoded, added)
             if shared or "{}" in encoded:
                 end = f",{self.shared_json[1:]}" if shared else "}"
                 encoded = [self.shared_json if own == "{}" else own[:-1] + end for own in encoded]
@@ -133,11 +152,7 @@ class FieldEncoder:
             if max(map(len, chain.from_iterable(rows))) > NAME_CHARACTERS:
                 raise ValueError("invalid name")
             encoded = list(map(fields_json, rows))
-        if (
-            flat.width + len(shared) > limits.fields
-            or exceeds(encoded, limits.fields_bytes)
-            or exceeds(texts, limits.message_bytes)
-        ):
+        if exceeds(encoded, limits.fields_bytes) or exceeds(texts, limits.message_bytes):
             raise ValueError("too large")
         return encoded
 
@@ -157,6 +172,15 @@ def fields_json_of_each(objects: list[Flat]) -> list[str]:
     lines = _encode_lines(objects).decode()
     encoded = lines.split("\n")[:-1]
     return _with_notes(encoded) if MARK in lines else encoded
+
+
+def _append(encoded: list[str], added: Mapping[int, Flat]) -> None:
+    """Add fields that have no Numeral to some encoded objects; raises ValueError for an unusual number."""
+    values = chain.from_iterable(map(dict.values, added.values()))
+    if not all(is_plain_float(value) for value in values if type(value) is float):
+        raise ValueError("unusual number")
+    for row, members in zip(added, _encode_lines(added.values()).decode().split("\n"), strict=False):
+        encoded[row] = members if encoded[row] == "{}" else f"{encoded[row][:-1]},{members[1:]}"
 
 
 def _with_notes(marked: list[str]) -> list[str]:
@@ -309,21 +333,25 @@ class FlatRecords(NamedTuple):
         rows: for each record an object that msgspec encodes as `canonical` encodes its fields.
         names: the names of all fields.
         width: no record has more fields.
+        forms: columns in which two records are equal only if they have the same names and types at all depths; none
+            if that is not known.
     """
 
     rows: list[Any]
     names: Collection[str]
     width: int
+    forms: Sequence[Iterable[Hashable]] = ()
 
 
 def by_column(records: list[Mapping[str, Any]]) -> FlatRecords | None:
     """The records as structs; None if they are few, differ too much, or one of them needs repair."""
     columns: dict[str, Sequence[Any]] = {}
+    forms: list[Iterable[Hashable]] = []
     if len(records) >= FEWEST_ROWS:
         with suppress(ValueError, TypeError):  # TypeError: a mapping that is not a dict
-            _add_columns(columns, "", records, COLUMNS)
+            _add_columns(columns, forms, "", records, COLUMNS)
             rows: list[Any] = [*map(_row_type(tuple(columns)), *columns.values())] if columns else [{}] * len(records)
-            return FlatRecords(rows, columns.keys(), len(columns))
+            return FlatRecords(rows, columns.keys(), len(columns), forms)
     return None
 
 
@@ -377,12 +405,16 @@ def _json_in_pieces(whole: object) -> str:
     return "".join(pieces)
 
 
-def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequence[Any], room: int) -> int:
+def _add_columns(
+    columns: dict[str, Sequence[Any]], forms: list[Iterable[Hashable]], prefix: str, objects: Sequence[Any], room: int
+) -> int:
     """Add a column for each member of the objects, with None where it is missing.
 
     Returns how much is left of the `room` for members. Raises ValueError if there are more, or for an odd value.
     """
-    shapes = set(map(tuple, objects))
+    shapes = set(shape_of_each := list(map(tuple, objects)))
+    if len(shapes) > 1 or not prefix:
+        forms.append(shape_of_each)
     if (room := room - len(set().union(*shapes))) < 0:
         raise ValueError("too many columns")
     for member, values in _members(objects, shapes):
@@ -390,9 +422,11 @@ def _add_columns(columns: dict[str, Sequence[Any]], prefix: str, objects: Sequen
             raise ValueError("long name")
         column = values
         kinds = set(map(type, column))
+        if len(kinds) > 1:
+            forms.append(map(type, column))
         if kinds <= {dict, NoneType} and 0 < len(name) < NAME_CHARACTERS:
             nested = [value or {} for value in column] if NoneType in kinds else column
-            room = _add_columns(columns, f"{name}.", nested, room)
+            room = _add_columns(columns, forms, f"{name}.", nested, room)
             continue
         if list in kinds:
             column = [json_of(value) if type(value) is list else value for value in column]
@@ -412,7 +446,7 @@ def _members(objects: Sequence[Any], shapes: set[tuple[str, ...]]) -> Iterable[t
     order = TopologicalSorter[str](dict.fromkeys(chain.from_iterable(shapes), ()))
     for before, after in set(chain.from_iterable(map(pairwise, shapes))):
         order.add(after, before)
-    return ((name, [members.get(name) for members in objects]) for name in order.static_order())
+    return ((name, list(map(dict.get, objects, repeat(name)))) for name in order.static_order())
 
 
 @lru_cache(maxsize=16)

@@ -10,8 +10,9 @@ import json
 import math
 import re
 from array import array
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
-from itertools import chain, islice
+from itertools import accumulate, chain, islice, repeat
 from typing import Any, NoReturn
 
 import msgspec
@@ -19,6 +20,7 @@ import msgspec
 from common.errors import RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, number
 from facade.coding import codec_of, text_of
+from facade.ingest.columns import rows_with
 from facade.ingest.names import object_of
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
 from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
@@ -31,8 +33,11 @@ LARGE_BODY_BYTES = 262_144  # `memory` admits only a few larger bodies at once
 COUNTED_BYTES = 1_500_000  # the lines of a larger body are counted before any is decoded
 SAFE_BYTES = 2 * VALUES  # a shorter text cannot have too many values
 COMMAS = 1_200_000  # an array with fewer is split in one call, which takes up to 70 MB for a moment
+FEW_LINES = 32  # are decoded one by one if one of them needs that
 DIGITS = 300  # a longer integer in a record becomes text; the largest float has about as many
 
+# A line filter uses the indexes of stored values. It allows for the escapes \n, \r and \t, and for no other letters.
+RARE_ESCAPE = re.compile(r"\\[ubf]")
 _NEWLINE = re.compile(rb"\n")
 _BETWEEN_OBJECTS = re.compile(rb'\}[\s\x1e]*+(?=\{\s*+"[^\s,:\]}])')  # cannot occur inside of a valid value
 _LINE = re.compile(rb"[^\s\x1e][^\n]*")
@@ -61,11 +66,11 @@ class JsonDialect:
     Args:
         decoder: defines the dialect.
         as_text: turns bytes into the input of `decoder`.
-        agrees: True if `decoder` would decode these bytes to the values that msgspec has found.
+        agrees: True if `decoder` would decode these bytes to the values that msgspec has found, and encoded again.
     """
 
     def __init__(
-        self, decoder: json.JSONDecoder, as_text: Callable[[bytes], str], agrees: Callable[[bytes, list[Any]], bool]
+        self, decoder: json.JSONDecoder, as_text: Callable[[bytes], str], agrees: Callable[[bytes, bytes], bool]
     ) -> None:
         self._decoder = decoder
         self._as_text = as_text
@@ -108,25 +113,40 @@ class JsonDialect:
 
     def array(self, raw: Raw, most: int = RECORDS) -> Iterator[Any]:
         """The items of an array, or of several that follow each other. Raises as `items`, and for a syntax error."""
+        return chain.from_iterable(self.array_in_lists(raw, most))
+
+    def array_in_lists(self, raw: Raw, most: int = RECORDS) -> Iterator[list[Any]]:
+        """The same in lists, as `lines`."""
         if kind(raw) != b"[":
             raise _invalid("expected an array")
-        for item in items(raw, most):
+        for some in _chunks_of_items(items(raw, most), chunk_bytes(raw)):
+            if len(some) > 1 and (arrays := self._fast(b"[%b]" % b",".join(some))) and len(arrays[0]) == len(some):
+                yield arrays[0]
+            else:
+                yield from slices(map(self._item, some))
+
+    def _item(self, item: Raw) -> Any:
+        try:
+            return self.decode(item)
+        except RequestError as error:
             try:
-                yield self.decode(item)
-            except RequestError as error:
-                try:
-                    msgspec.json.decode(item, type=msgspec.Raw)
-                except _ERRORS:
-                    raise error from None
-                yield error
+                msgspec.json.decode(item, type=msgspec.Raw)
+            except _ERRORS:
+                raise error from None
+            return error
 
     def _fast(self, data: bytes) -> list[Any]:
         """All values, or none if the slow decoder is needed."""
+        return self.round_trip(data)[0]
+
+    def round_trip(self, data: bytes) -> tuple[list[Any], bytes]:
+        """The same, with the values as lines of compact JSON."""
         try:
             values = _decode_lines(data) if len(data) < SAFE_BYTES else []
-            return values if values and self._agrees(data, values) else []
+            encoded = _encode_lines(values)
         except _ERRORS:
-            return []
+            return [], b""
+        return (values, encoded) if values and self._agrees(data, encoded) else ([], b"")
 
     def _slow(self, data: bytes) -> Iterator[Any]:
         """The values up to the first error."""
@@ -139,6 +159,69 @@ class JsonDialect:
             yield error
         except _ERRORS as error:
             yield _invalid(error)
+
+
+class JsonLines:
+    """Some lines that start with `{"`, decoded together. `are_json` is false for any others among them.
+
+    Attributes:
+        texts: the lines.
+        objects: `json_in` of each; an empty object for any other line, and for an invalid one.
+        invalid: the indexes of the invalid ones.
+    """
+
+    def __init__(self, texts: list[str], are_json: list[bool] | None = None) -> None:
+        self.texts = texts
+        self.objects: list[dict[str, Any]] = []
+        self.invalid: list[int] = []
+        self._pieces: list[tuple[list[str], bytes, bytes]] = []  # some lines, as they were sent and encoded again
+        if are_json and not all(are_json):
+            texts = [text if is_json else "{}" for text, is_json in zip(texts, are_json, strict=True)]
+        self._decode(texts)
+
+    def styles(self) -> list[str]:
+        """For each line the separator of its members, if it is written as encoders write its values; else "".
+
+        That rules out other blanks, needless escapes, and the escapes of rare control characters.
+        """
+        styles: list[str] = []
+        for texts, data, encoded in self._pieces:
+            if not encoded:
+                styles += [""] * len(texts)
+            elif encoded.startswith(data) and data.isascii():
+                styles += [","] * len(texts)
+            else:
+                styles += map(_style, texts, encoded.decode().split("\n"))
+        for row in rows_with(self.texts, "\\"):
+            if RARE_ESCAPE.search(self.texts[row]):
+                styles[row] = ""
+        return styles
+
+    def _decode(self, texts: list[str]) -> None:
+        data = "\n".join(texts).encode("utf-8", "replace")
+        values, encoded = LENIENT.round_trip(data)
+        # No valid value has `} {`, so if each line ends with a brace, it has at least one whole value.
+        if len(values) == len(texts) and (encoded.startswith(data) or all(map(str.endswith, texts, repeat("}")))):
+            self.objects += values
+            self._pieces.append((texts, data, encoded))
+        elif len(texts) > FEW_LINES:  # they are too long, or some need the slow decoder
+            step = math.ceil(len(texts) / 4)
+            for start in range(0, len(texts), step):
+                checkpoint()
+                self._decode(texts[start : start + step])
+        else:
+            self._pieces.append((texts, data, b""))
+            for text in texts:
+                checkpoint()
+                if (members := json_in(text)) is None:
+                    self.invalid.append(len(self.objects))
+                self.objects.append(members or {})
+
+
+def _style(line: str, compact: str) -> str:
+    if line == compact:
+        return ","
+    return ", " if line == msgspec.json.format(compact, indent=0) else ""
 
 
 def json_in(line: str) -> Any:
@@ -248,6 +331,17 @@ def _short_lists(values: list[Any]) -> Iterator[list[Any]]:
     return (values[start : start + step] for start in range(0, len(values), step))
 
 
+def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[list[Raw]]:
+    """The items in lists of at most SLICE_ITEMS. Each ends with the item that reaches `least_bytes`."""
+    while some := list(islice(undecoded, SLICE_ITEMS)):
+        ends, start = [0, *accumulate(map(len, some))], 0
+        while start < len(some):
+            stop = bisect_left(ends, ends[start] + least_bytes, start + 1)
+            yield some[start:stop]
+            start = stop
+            checkpoint()
+
+
 def _chunks(data: bytes, boundary: re.Pattern[bytes], least_bytes: int) -> Iterator[bytes]:
     """The data in at least one piece; each ends with the first boundary after `least_bytes`.
 
@@ -322,12 +416,11 @@ def _not_json(name: str) -> NoReturn:
     raise ValueError(f"{name} is not JSON")
 
 
-def _is_complete(data: bytes, values: list[Any]) -> bool:
+def _is_complete(data: bytes, encoded: bytes) -> bool:
     """False if msgspec may have lost the sign of -0, or the first value of a repeated name.
 
     That leaves fewer colons when the values are encoded again. An escaped colon could hide it.
     """
-    encoded = _encode_lines(values)
     if encoded.startswith(data):
         return True
     has_all_names = len(data) - len(data.replace(b":", b"")) == len(encoded) - len(encoded.replace(b":", b""))
@@ -359,10 +452,10 @@ def _integer_or_text(digits: str) -> float | str:
     return _integer(digits) if len(digits) < DIGITS else digits
 
 
-def _is_complete_and_short(data: bytes, values: list[Any]) -> bool:
+def _is_complete_and_short(data: bytes, encoded: bytes) -> bool:
     """Also false for an integer of DIGITS digits. Only data with a run of digits in a sample is searched entirely."""
     may_be_long = len(data) >= DIGITS - 1 and b"0" * (DIGITS // 16) in data[::16].translate(_ZEROS)
-    return not (may_be_long and b"0" * (DIGITS - 1) in data.translate(_ZEROS)) and _is_complete(data, values)
+    return not (may_be_long and b"0" * (DIGITS - 1) in data.translate(_ZEROS)) and _is_complete(data, encoded)
 
 
 STRICT = JsonDialect(

@@ -10,12 +10,12 @@ canonical JSON has `,"name":` only at the start of a member.
 import functools
 import re
 from collections.abc import Mapping, Sequence
-from itertools import islice
+from itertools import count, islice, repeat
+from operator import attrgetter, not_
 from typing import Any
 
 from msgspec.json import encode
 
-from common import ids
 from common.config import Limits
 from common.formats.wrappers import as_unicode
 from common.protocol.content import FIELDS_BYTES, canonical, text_bytes
@@ -25,8 +25,10 @@ from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
+from facade.ingest.columns import picked, rows_by_form, rows_where
 from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
-from facade.ingest.records import Push, line_of
+from facade.ingest.jsontext import RARE_ESCAPE
+from facade.ingest.records import Push, RecordRun, line_of
 from facade.ingest.turns import checkpoint
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
@@ -48,28 +50,26 @@ _ARRAY_CONTENT = rf"(?:{_ITEMS}|\[(?:{_ITEMS}|\[(?:{_ITEMS})*+\])*+\])*+"
 _SCALAR = "-?[0-9][-+.0-9eE]*+|true|false"
 # The end of a key up to its value, and that value without its quotes or brackets.
 _VALUE = re.compile(rf'(" *+: *+["\[]?+)((?<="){_CONTENT}(?=")|(?<=\[){_ARRAY_CONTENT}(?=\])|(?<=[: ])(?:{_SCALAR}))')
-# A line filter uses the indexes of stored values. It allows for the escapes \n, \r and \t, and for no other letters.
-_RARE_ESCAPE = re.compile(r"\\[ubf]")
 
 
 def with_notes(
-    pushes: Sequence[Push], message_ids: Sequence[str], texts: Sequence[str], all_fields: Sequence[str]
+    run: RecordRun, texts: list[str], all_fields: list[str], *, is_dated: bool
 ) -> tuple[list[str], list[str]]:
-    """The texts of some messages, and their encoded fields with notes. An id is "" unless it has its record's time."""
-    new_texts = list(texts)
-    new_fields: list[str] = []
-    stream = _Stream({})
-    for push, message_id, text, fields in zip(pushes, message_ids, texts, all_fields, strict=True):
-        if push.labels is not stream.labels:
-            stream = _Stream(push.labels)
+    """The texts of some pushed records, and their encoded fields with notes. If `is_dated`, ids have their times."""
+    stream = _Stream(run.pushes[0].labels)  # only records without labels can be of several streams
+    times_ns: Sequence[int | None] = run.ns() if is_dated else [None] * len(texts)
+    noted = _noted_by_form(run, stream) if run.forms and all_fields is run.encoded else [""] * len(texts)
+    texts = list(texts)
+    longest = FIELDS_BYTES // 4
+    for row in rows_where(map(not_, noted)) if max(map(len, noted)) <= longest else range(len(texts)):
+        push, text, fields = run.pushes[row], texts[row], all_fields[row]
         line = push.line if push.line.isascii() else as_unicode(push.line)
         encoded = _with_commas(fields)
-        line_part, remainder = _line_part(line, message_id, text, encoded)
-        noted = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
-        if len(noted) > FIELDS_BYTES // 4 and exceeds([noted], FIELDS_BYTES):
-            new_texts[len(new_fields)], noted = _within_limit(stream.part_with_values(push), line, text, fields)
-        new_fields.append(noted)
-    return new_texts, new_fields
+        line_part, remainder = _line_part(line, times_ns[row], text, encoded)
+        noted[row] = _joined(encoded, stream.labels_part(encoded, push) + line_part, remainder)
+        if len(noted[row]) > longest and exceeds([noted[row]], FIELDS_BYTES):
+            texts[row], noted[row] = _within_limit(stream.part_with_values(push), line, text, fields)
+    return texts, noted
 
 
 def without_layouts(all_fields: list[str]) -> list[str]:
@@ -81,20 +81,33 @@ def without_layouts(all_fields: list[str]) -> list[str]:
 
 
 class _Stream:
-    """The labels of a stream, as the first half of a layout."""
+    """The labels of a stream, as the first half of a layout.
+
+    Attributes:
+        usual_part: that of a record without metadata, whose fields have the labels as they are.
+    """
 
     def __init__(self, labels: Mapping[str, Any]) -> None:
-        self.labels = labels
         self._texts = _as_texts(labels)
         if len(canonical(self._texts)) > LABELS_BYTES // 8:  # cut once, instead of for each line
             self._texts = dict(_fitting(self._texts, {})[0])
         self._usual_members = f",{canonical(self._texts)[1:-1]}," if self._texts else ","
-        self._usual_part = notes.encode_labels(list(self._texts), [])
+        self.usual_part = notes.encode_labels(list(self._texts), [])
+        self._parts: dict[tuple[str, ...], str] = {}  # by the names of the metadata
+
+    def ends_each(self, all_fields: list[str]) -> bool:
+        """True if the encoded fields of each record end with the labels as they are."""
+        end = self._usual_members[:-1] + "}"
+        return all(map(str.endswith, all_fields, repeat(end)))
 
     def labels_part(self, encoded: str, push: Push) -> str:
         has_usual_labels = self._usual_members in encoded
         if has_usual_labels and not push.metadata:
-            return self._usual_part
+            return self.usual_part
+        if has_usual_labels and _is_stored_as_it_is(push.metadata, encoded):
+            if (names := tuple(push.metadata)) not in self._parts:
+                self._parts[names] = notes.encode_labels(tuple(self._texts), names)
+            return self._parts[names]
         stream = tuple(self._texts) if has_usual_labels else _sent_labels(self._texts, encoded)
         return notes.encode_labels(stream, _sent_labels(_metadata_of(push), encoded))
 
@@ -172,7 +185,7 @@ class _Skeleton:
         key, kind = self.keys[index], self.kinds[index]
         if kind is JsonType.ARRAY:
             return Hole.ARRAY if f"{key}{canonical(f'[{value}]')}," in encoded else Hole.REMAINDER
-        if "\\" in value and _RARE_ESCAPE.search(value):
+        if "\\" in value and RARE_ESCAPE.search(value):
             return Hole.REMAINDER
         member = self.member(index, value)
         if member in encoded:
@@ -192,14 +205,79 @@ class _Skeleton:
         return filling
 
 
-def _line_part(line: str, message_id: str, text: str, encoded: str) -> tuple[str, str | None]:
+def _noted_by_form(run: RecordRun, stream: _Stream) -> list[str]:
+    """The encoded fields with notes, from one sample of each form; "" for the lines that need a search of their own."""
+    all_fields = run.encoded
+    found, rests = _clocks_of(run)
+    if any(map(attrgetter("metadata"), run.pushes)) or not stream.ends_each(all_fields):
+        labels_parts = list(map(stream.labels_part, map(_with_commas, all_fields), run.pushes))
+    else:
+        labels_parts = [stream.usual_part] * len(all_fields)
+    samples: dict[object, int] = {}
+    sample_of_each = list(map(samples.setdefault, zip(run.forms, found, labels_parts, strict=True), count()))
+    ends, with_remainder = {}, set()
+    for row in samples.values():
+        checkpoint()
+        if line_part := _line_part_of_form(run, row, found[row]):
+            ends[row] = _joined(",", labels_parts[row] + line_part, None).replace("{", ",", 1)
+            if run.line_times[row] and notes.has_remainder(found[row]):
+                with_remainder.add(row)
+    noted = [
+        fields[:-1] + end if end and fields else ""
+        for fields, end in zip(all_fields, map(ends.get, sample_of_each), strict=True)
+    ]
+    for row in rows_where(map(with_remainder.__contains__, sample_of_each)) if with_remainder else ():
+        noted[row] = noted[row] and f'{noted[row][:-1]},"{REMAINDER}":"{rests[row]}"}}'  # a time needs no escapes
+    return noted
+
+
+def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
+    """For the time in each line its clock and its rest, or else the remainder and its whole value."""
+    times = run.line_times
+    if set(map(type, times)) != {str}:
+        times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
+    found: list[Hole | Clock] = [Hole.REMAINDER] * len(times)
+    rests = list(times)
+    for rows in rows_by_form(times):
+        alike, of_alike = clocks.find_alike(picked(times, rows), picked(run.ns(), rows))
+        holes = [clock or Hole.REMAINDER for clock in alike]
+        if len(rows) == len(times):
+            return holes, of_alike
+        list(map(found.__setitem__, rows, holes))
+        list(map(rests.__setitem__, rows, of_alike))
+    return found, rests
+
+
+def _line_part_of_form(run: RecordRun, row: int, time_hole: Hole | Clock) -> str:
+    """The second half of the layout of all lines with the form of this one; "" if it depends on their values."""
+    if not (form := run.forms[row]):
+        return ""
+    skeleton, values = _split(run.pushes[row].line)
+    if not skeleton:
+        return ""
+    text_name, time_name, separator = form[:3]
+    if JsonType.ARRAY in skeleton.kinds and separator != ",":  # a field has no blanks between the items
+        return ""
+    encoded = _with_commas(run.encoded[row])
+    holes: list[Hole | Clock] = []
+    for index, (name, value) in enumerate(zip(skeleton.names, values, strict=True)):
+        hole = skeleton.hole(index, value, run.texts[row], encoded)
+        if name == time_name:
+            holes.append(time_hole)
+        elif hole is Hole.TEXT if name == text_name else hole in (Hole.FIELD, Hole.RENAMED, Hole.ARRAY):
+            holes.append(hole)
+        else:  # such as the number 1.50
+            return ""
+    return skeleton.filling(holes).line_part
+
+
+def _line_part(line: str, time_ns: int | None, text: str, encoded: str) -> tuple[str, str | None]:
     """The second half of a layout, and the remainder if there is one."""
     skeleton, values = _split(line)
     if not skeleton:
         return _plain_note(line, text)
-    time_ns = ids.time_ns(message_id) if message_id else None
     filling = skeleton.latest
-    has_rare_escape = "\\" in line and _RARE_ESCAPE.search(line)
+    has_rare_escape = "\\" in line and RARE_ESCAPE.search(line)
     if not filling or time_ns is None or has_rare_escape or not filling.take(values, time_ns, text, encoded):
         holes: list[Hole | Clock] = [skeleton.hole(index, value, text, encoded) for index, value in enumerate(values)]
         for index, hole in enumerate(holes):
@@ -260,6 +338,19 @@ def _metadata_of(push: Push) -> dict[str, str]:
     if level := metadata.get(DETECTED_LEVEL):
         metadata[DETECTED_LEVEL] = notes.LOKI_LEVELS.get(level.lower(), level)
     return metadata
+
+
+def _is_stored_as_it_is(metadata: Mapping[str, Any], encoded: str) -> bool:
+    """True if the metadata consists of texts, which `_metadata_of` leaves as they are, and the fields start with it."""
+    for name, value in metadata.items():
+        if type(value) is not str or not value or name[:1] in ("", ","):
+            return False
+        if name == DETECTED_LEVEL and notes.LOKI_LEVELS.get(value.lower(), value) != value:
+            return False
+    try:
+        return encoded.startswith(f",{encode(metadata).decode()[1:-1]},")
+    except UnicodeEncodeError:
+        return False
 
 
 def _sent_labels(labels: Mapping[str, str], encoded: str) -> tuple[SentLabel, ...]:
@@ -352,7 +443,7 @@ def _of_truncated_values(line: str, text: str, fields: str) -> tuple[str, str | 
 def _is_truncation(stored: str, written: str) -> bool:
     """True if a stored text is the content of a JSON string as a line has it, with GAP in place of its middle."""
     escaped = notes.escaped(stored)
-    if _RARE_ESCAPE.search(escaped):
+    if RARE_ESCAPE.search(escaped):
         return False
     gaps = (gap.span() for gap in islice(re.finditer(re.escape(GAP), escaped), MOST_GAPS))
     return any(written.startswith(escaped[:start]) and written.endswith(escaped[end:]) for start, end in gaps)

@@ -10,9 +10,10 @@ The outermost layer supplies the time, unless it is a shipper, which only knows 
 then replaces it, provided that it has a usual name and an offset, and can be stored. The time that loses is a field.
 """
 
+import math
 import re
-from collections.abc import Container, Iterable, Iterator, Mapping
-from itertools import groupby
+from collections.abc import Container, Iterator, Mapping
+from itertools import groupby, repeat
 from typing import Any
 
 from common.config import Limits
@@ -20,11 +21,8 @@ from common.formats.colours import ESCAPE, without_colours
 from common.formats.plain import STARTS_WITH_PAIR, access_line, logfmt_line, pairs_at_end
 from common.formats.prefixes import PREFIX, WITHOUT_COLON, Hosts, is_unmistakable, names_host
 from common.formats.timestamps import Timestamps, as_time, is_exact, says_more, time_in
-from common.formats.traces import from_logged_line
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
-    DATA_NAMES,
-    HOISTED_NAMES,
     JSON,
     LOGFMT,
     LOGFMT_TIME_NAMES,
@@ -32,7 +30,6 @@ from common.formats.wrappers import (
     TIME_NAMES,
     layers,
     pop_logfmt_text,
-    text_name,
 )
 from common.query import levels
 from common.query.level_fields import stated_by
@@ -42,10 +39,10 @@ from common.query.text import HIDDEN
 from common.regex import lazy_regex
 from facade.ingest.fields import FEWEST_ROWS
 from facade.ingest.jsontext import json_in
-from facade.ingest.maker import ns_of
 from facade.ingest.members import leaves_of, name_beside
-from facade.ingest.pairs import PairReader
-from facade.ingest.records import NO_FIELDS, Dated, Item, LogRecord, Reading, RecordRun, line_of, pop_member
+from facade.ingest.pairs import PairReader, pairs_in
+from facade.ingest.record_times import ns_of
+from facade.ingest.records import NO_FIELDS, Dated, LogRecord, Reading, RecordRun, line_of, pop_member
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
 ANY_TIME = range(1, 2**63)
@@ -64,7 +61,9 @@ _MAY_HAVE_FIELDS = lazy_regex(
 _MONGODB = {"F": levels.FATAL, "E": levels.ERROR, "W": levels.WARN, "I": levels.INFO, "D": levels.DEBUG}
 _POSTGRESQL = levels.NAMES | {"log": levels.INFO}
 _DATADOG = frozenset(("emergency", "alert", "critical", "error", "warn", "warning", "notice", "info", "debug"))
-_LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
+# For each divisor of a second, the largest power of ten in it.
+_UNITS_NS: dict[int, int] = {2**twos * 5**fives: 10 ** min(twos, fives) for twos in range(10) for fives in range(10)}
+LEVEL_HINTS = ("s", "error_severity", "PRIORITY", "dyno", "L", "record")
 
 
 class LineReader:
@@ -94,16 +93,6 @@ class LineReader:
         self._replaced: list[tuple[str, object]] = []  # the times that shippers gave the current record, with names
         self._syslog_line = ""  # of the current record, whose time is converted only if no inner one replaces it
 
-    def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
-        """The same items, with each record read. A run of plain texts passes as it is."""
-        for item in items:
-            if type(item) is LogRecord:
-                self.read(item)
-            elif type(item) is RecordRun and not item.is_read and not _is_plain(item, self.hosts):
-                yield from map(self.read, item.records())
-                continue
-            yield item
-
     def in_runs(self, lines: list[str]) -> Iterator[list[str] | RecordRun]:
         """The lines of a file, but long sequences of dated access lines or logfmt as records that are already read.
 
@@ -128,60 +117,50 @@ class LineReader:
         if '] "' in line and (access := access_line(line)):
             fields, logged = access
             time = logged if type(logged) is int else as_time(logged, self._timestamps)
-            return (fields, time, "time") if time and not _may_have_level(fields) and JOB not in fields else None
+            return (fields, time, "time") if time and not may_have_level(fields) and JOB not in fields else None
         if pairs := logfmt_line(line):
             message = pop_logfmt_text(pairs)
             if JOB in pairs or ("=" in message and pairs_at_end(message)):
                 return None
             names, time, written = time_in(pairs, self._timestamps, LOGFMT_TIME_NAMES)
-            if len(names) == 1 and not _may_have_level(pairs) and (written is time or not says_more(written)):
+            if len(names) == 1 and not may_have_level(pairs) and (written is time or not says_more(written)):
                 del pairs[names[0]]
                 return pairs, time, names[0]
         return None
 
     def read(self, record: LogRecord) -> LogRecord:
         """Change a record by what its line holds, and return it."""
-        text, given = record.text, record.fields
+        text = record.text
+        has_job_of_line = record.has_job_of_line or JOB not in record.fields
         prose = "" if record.reading is Reading.VERBATIM else text
-        if record.push and record.reading is Reading.SPLIT and (message := self._take_plain_json(record)):
-            text = prose = message
-        elif prose and (ESCAPE in text or _has_layers(_MAY_HAVE_FIELDS.match(text), self.hosts)):
+        if prose and self._has_layers(prose):
             text, prose = self._take_layers(record)
             if len(record.text) > CHECKPOINT_CHARACTERS:
                 checkpoint()
+        self.complete(record, text, pairs_in(prose) if "=" in prose else {}, has_job_of_line=has_job_of_line)
+        return record
+
+    def _has_layers(self, text: str) -> bool:
+        """False if a text has no colours and no prefix, and is neither JSON, logfmt nor an access line."""
+        if ESCAPE in text:
+            return True
+        match = _MAY_HAVE_FIELDS.match(text)
+        return match is not None and (not match["bare_host"] or names_host(match, self.hosts))
+
+    def complete(self, record: LogRecord, text: str, pairs: dict[str, Any], *, has_job_of_line: bool) -> None:
+        """The steps of `read` that follow the layers, given the innermost text and its pairs."""
         if not record.time:
             leading = self._timestamps.leading
             time = (text is not record.text and leading(record.text)) or leading(text) or record.nearby_time
             record.time = time or record.time
-        if (_may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
+        if (may_have_level(record.fields) or record.time_field == SERILOG_TIME) and (level := _level_in(record, text)):
             record.fields = {**record.fields, "level": level}
         if not HIDDEN.isdisjoint(record.fields):  # a line must not write our notes
             record.fields = {
                 name + EXTRACTED if name in HIDDEN else name: value for name, value in record.fields.items()
             }
-        if "=" in prose or JOB in record.fields:
-            prose = from_logged_line(prose) if "\n" in prose else prose
-            self._pairs.read(record, prose, has_job_of_line=record.has_job_of_line or JOB not in given)
-        return record
-
-    def _take_plain_json(self, record: LogRecord) -> str:
-        """A shortcut of `_take_layers` for the usual pushed line: JSON with a plain text. Returns that text, or ""."""
-        members = json_in(record.text) if record.text.startswith('{"') else None
-        if type(members) is not dict or not members.keys().isdisjoint(HOISTED_NAMES):
-            return ""
-        name = text_name(members)
-        message: str = members[name] if name and name not in DATA_NAMES else ""
-        if not message.strip() or message[-1] in "\r\n" or ESCAPE in message:
-            return ""
-        if _has_layers(_MAY_HAVE_FIELDS.match(message), self.hosts):
-            return ""
-        if len(record.text) > CHECKPOINT_CHARACTERS:
-            checkpoint()
-        self._replaced.clear()
-        record.text = members.pop(name)
-        self._take_members(record, members, TIME_NAMES)
-        self._add_replaced_times(record)
-        return message
+        if pairs or JOB in record.fields:
+            self._pairs.read(record, pairs, has_job_of_line=has_job_of_line)
 
     def _take_layers(self, record: LogRecord) -> tuple[str, str]:
         """Take the fields and the time of each layer. Returns the innermost text, and what may end with pairs."""
@@ -211,12 +190,12 @@ class LineReader:
         prose = layer.message if syntax is LOGFMT else layer.source if syntax is PLAIN and not access else ""
         if self._syslog_line:
             self._take_syslog_time(record)
-        self._add_replaced_times(record)
+        self._add_replaced_times(record, self._replaced)
         return text, prose
 
-    def _add_replaced_times(self, record: LogRecord) -> None:
+    def _add_replaced_times(self, record: LogRecord, replaced: list[tuple[str, object]]) -> None:
         """They come last, so that they displace no field of the line."""
-        for name, time in self._replaced:
+        for name, time in replaced:
             if name in record.fields or name in record.shared:
                 self._add(record, {name: time})
             else:
@@ -294,13 +273,18 @@ class LineReader:
 
 def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
     """True if a time equals the pushed time but has fewer digits, such as whole seconds."""
-    if not record.push:
-        return False
-    time_ns = ns_of(time)
-    unit_ns = 10**9
-    while time_ns % unit_ns:
-        unit_ns //= 10
-    return -unit_ns // 2 <= ns_of(record.time) - time_ns < unit_ns
+    return bool(record.push) and are_roundings([time_ns := ns_of(time)], [ns_of(record.time) - time_ns])[0]
+
+
+def may_have_layers(text: str) -> bool:
+    """False if `LineReader` finds no layers in a text, whichever hosts it knows."""
+    return ESCAPE in text or bool(_MAY_HAVE_FIELDS.match(text))
+
+
+def are_roundings(times_ns: list[int], delays_ns: list[int]) -> list[bool]:
+    """Whether each time is the one that is so much later, rounded or truncated to its own digits."""
+    units_ns = map(_UNITS_NS.__getitem__, map(math.gcd, times_ns, repeat(10**9)))
+    return [-unit_ns // 2 <= delay_ns < unit_ns for unit_ns, delay_ns in zip(units_ns, delays_ns, strict=True)]
 
 
 def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]) -> None:
@@ -308,22 +292,6 @@ def _resolve_prefix_conflicts(prefix: dict[str, Any], members: Mapping[str, Any]
     for name in list(filter(members.__contains__, prefix)):
         if name != "time" and isinstance(value := members[name], str | int | float | list) and value != prefix[name]:
             prefix[name], prefix[f"prefix.{name}"] = value, prefix[name]
-
-
-def _has_layers(match: re.Match[str] | None, hosts: Hosts) -> bool:
-    """True for a match of _MAY_HAVE_FIELDS, unless it is only a time before two ordinary words."""
-    return match is not None and (not match["bare_host"] or names_host(match, hosts))
-
-
-def _is_plain(run: RecordRun, hosts: Hosts) -> bool:
-    """True if reading would change no record."""
-    matches = filter(None, map(_MAY_HAVE_FIELDS.match, run.texts))
-    if not all(run.times) or any(_has_layers(match, hosts) for match in matches):
-        return False
-    joined = "".join(run.texts)
-    if ESCAPE in joined or ("=" in joined and any(map(pairs_at_end, map(from_logged_line, run.texts)))):
-        return False
-    return SERILOG_TIME not in run.time_fields and not any(map(_may_have_level, run.fields))
 
 
 def _are_apart(members: Mapping[str, Any], outer: Mapping[str, Any]) -> bool:
@@ -345,9 +313,9 @@ def _has_no_dots(members: Mapping[str, Any], depth: int = FEW_LEVELS) -> bool:
     return True
 
 
-def _may_have_level(fields: Mapping[str, Any]) -> bool:
+def may_have_level(fields: Mapping[str, Any]) -> bool:
     status = fields.get("status")
-    return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(_LEVEL_HINTS)
+    return (type(status) is str and status.lower() in _DATADOG) or not fields.keys().isdisjoint(LEVEL_HINTS)
 
 
 def _level_in(record: LogRecord, text: str) -> str:

@@ -4,42 +4,32 @@ Records are converted column by column, up to a few hundred at a time, which tak
 """
 
 import hashlib
-import re
 from bisect import bisect
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from itertools import groupby, islice, repeat
 from operator import attrgetter
 from typing import Any, NamedTuple, cast
 
-import msgpack
-import msgspec
-
-from common import ids, times
+from common import ids
 from common.cluster.settings import settings_in_force
 from common.config import Limits, TopicSettings
 from common.errors import RequestError
-from common.formats.values import Numeral, merged
+from common.formats.values import merged
 from common.protocol.content import Message
 from common.topics import key_prefix
 from facade.ingest import layouts
 from facade.ingest.fields import FieldEncoder
-from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun
+from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, RecordRun, gathered
 from facade.ingest.turns import checkpoint, slices
 
 DAY_MS = 86_400_000
 MARGIN_MS = 60_000  # before the end of retention: a message that old could be removed before it is confirmed
-EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
 FUTURE_MS = ids.AHEAD_MS // 2  # how far a record may be ahead, so that nodes whose clocks are a bit behind accept it
 SHARED_CHARACTERS = 131_072  # limit on the copies of shared fields in one run of messages
-LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
 
-_AS_NANOSECONDS = 2  # an option of `msgpack`
-_NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
 _UNREADABLE, _MISSING, _EXPIRED, _VALID, _FUTURE = range(5)  # the time of a record
-_shared = attrgetter("shared")
 
 
 class MessageRun(NamedTuple):
@@ -184,7 +174,7 @@ class MessageMaker:
     def _of_records(
         self, records: RecordRun, encoder: FieldEncoder, new_ids: Iterator[str], client: str, topic: str
     ) -> Iterator[MessageRun | RequestError]:
-        now_ms, times_ns = self._now_ms(), ns_of_each(records.times)
+        now_ms, times_ns = self._now_ms(), records.ns()
         storable_ns = self._storable_ns(now_ms, topic)
         earliest_ns = min(times_ns)
         may_be_too_old = storable_ns.days and earliest_ns < storable_ns.start
@@ -208,9 +198,13 @@ class MessageMaker:
                 members = [with_time(fields, name or "time", time) for name, time, fields in given]
                 run_type = UndatedRun
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            texts, fields = encoder.encode(run.texts, members)
+            texts, fields = (
+                (run.texts, run.encoded)
+                if run.encoded and members is run.fields
+                else encoder.encode(run.texts, members)
+            )
             if run.pushes:
-                texts, fields = layouts.with_notes(run.pushes, made if kind == _VALID else [""] * count, texts, fields)
+                texts, fields = layouts.with_notes(run, texts, fields, is_dated=kind == _VALID)
             else:
                 fields = layouts.without_layouts(fields)
             yield run_type(made, texts, fields, _keys(run.keys, client, topic), topic=topic)
@@ -218,18 +212,12 @@ class MessageMaker:
 
 def _groups(items: Iterable[Item]) -> Iterator[RecordRun | ExactRun | list[Any]]:
     """The records in runs, and short lists of the other consecutive items that have the same type."""
-    for kind, same_kind in groupby(cast("Iterable[Any]", items), type):
+    for kind, same_kind in groupby(cast("Iterable[Any]", gathered(items)), type):
         if kind is RecordRun or kind is ExactRun:
             yield from same_kind
         elif kind is ExactRecord:
             for exact in slices(same_kind):
                 yield ExactRun(*([*map(attrgetter(name), exact)] for name in ExactRecord.__struct_fields__))
-        elif kind is LogRecord:
-            for records in slices(same_kind):
-                if any(map(_shared, records)):
-                    yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda item: id(item.shared)))
-                else:
-                    yield RecordRun.of(records)
         else:
             yield from slices(same_kind)
 
@@ -253,41 +241,3 @@ def _keys(keys: list[str], client: str, topic: str) -> list[str]:
         prefix = key_prefix(topic)
         keys = [key and prefix + key for key in keys]
     return keys
-
-
-def ns_of_each(given: list[Any]) -> list[int]:
-    """`ns_of` each time, with shortcuts for what most shippers send: nanoseconds, seconds, and RFC 3339."""
-    kinds = set() if type(given[0]) is str else set(map(type, given))
-    if kinds == {int} and min(given) >= SMALLEST_NS:
-        return given
-    if kinds and kinds <= {float, Numeral} and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
-        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
-    try:
-        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
-        packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
-        times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
-        is_usual = min(times_ns) >= 0
-    except (TypeError, ValueError, OverflowError):
-        is_usual = False
-    if not is_usual:
-        return list(map(ns_of, given))
-    if max(map(len, given)) > len("2026-11-24T08:00:00.123456Z"):
-        rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
-        times_ns = [time_ns + int(rest[1].ljust(3, "0")) if rest else time_ns for time_ns, rest in rests]
-    return times_ns
-
-
-def ns_of(time: object) -> int:
-    """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
-    if type(time) is int and SMALLEST_NS <= time < 10 * SMALLEST_NS:
-        return time
-    try:
-        if time and isinstance(time, str):
-            return max(times.ns_of_text(time, UTC), 0)
-        if time in (None, "", 0):
-            return 0
-        if isinstance(time, (int, float)):
-            return round(time * 1_000_000) * 1_000 if EARLIEST_S <= time < times.SINCE_S else times.ns_of_number(time)
-    except (ValueError, OverflowError):
-        pass
-    return -1

@@ -10,6 +10,7 @@ from types import NoneType
 from typing import Any
 
 from common.formats.plain import pairs_at_end
+from common.formats.traces import from_logged_line
 from common.query import levels, sources
 from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
 from common.query.level_fields import is_read, stated_by
@@ -26,6 +27,18 @@ _OWN_PREFIX = "threefold."  # of the fields in which we say something about a re
 _SOURCE_NOTES = (*sources.NOTE_OF.values(), SERVICE_NAME_NOTE)
 
 
+def pairs_in(prose: str) -> dict[str, Any]:
+    """The pairs at the end of the line that a program has logged."""
+    if len(prose) > CHECKPOINT_CHARACTERS:
+        checkpoint()
+    return pairs_at_end(from_logged_line(prose) if "\n" in prose else prose)
+
+
+def says_something(name: str) -> bool:
+    """True if a pair with this name is more than a field: it may pass for a level, a service, a host or a note."""
+    return is_read(name) or name in _SOURCE_FIELDS or _OWN_PREFIX in name
+
+
 class PairReader:
     """The last step of `LineReader`.
 
@@ -38,21 +51,16 @@ class PairReader:
         self._most_fields = most_fields
         self._defaults = defaults
 
-    def read(self, record: LogRecord, prose: str, *, has_job_of_line: bool) -> None:
-        """Add the pairs at the end of `prose`, and the notes. With `has_job_of_line`, a field `job` is no label."""
-        doubtful = self._take_pairs(record, prose) if "=" in prose else ()
+    def read(self, record: LogRecord, pairs: dict[str, Any], *, has_job_of_line: bool) -> None:
+        """Add the result of `pairs_in`, and the notes. With `has_job_of_line`, a field `job` is no label."""
+        doubtful = self._take_pairs(record, pairs) if pairs else ()
         if has_job_of_line and JOB in record.fields:
             doubtful = (*doubtful, JOB)
         if doubtful:
             self._note_sources(record, doubtful)
 
-    def _take_pairs(self, record: LogRecord, prose: str) -> tuple[str, ...]:
-        """Add the pairs at the end of a text. Returns the added names that might pass for a service or a host."""
-        pairs = pairs_at_end(prose)
-        if len(prose) > CHECKPOINT_CHARACTERS:
-            checkpoint()
-        if not pairs:
-            return ()
+    def _take_pairs(self, record: LogRecord, pairs: dict[str, Any]) -> tuple[str, ...]:
+        """Add pairs to the fields. Returns the added names that might pass for a service or a host."""
         known = _flat(self._defaults, record.shared, record.fields)
         room = self._most_fields - len(known) - len(_SOURCE_NOTES)  # a pair must not displace another field
         is_usual = len(pairs) <= room and known.keys().isdisjoint(pairs) and _OWN_PREFIX not in "".join(pairs)

@@ -15,11 +15,12 @@ from common.formats.wrappers import as_unicode, layers
 from common.protocol.content import canonical
 from common.protocol.search import NAME_CHARACTERS
 from common.query.levels import level_of
+from facade.ingest.columns import rows_with
 from facade.ingest.fields import CUT, DROPPED, IMPORTANT, LONG_CHARACTERS, REST, FieldEncoder, json_of, scalar
 from facade.ingest.jsontext import json_in
-from facade.ingest.maker import ns_of
 from facade.ingest.members import Leaf, leaves_of
-from facade.ingest.records import Dated, LogRecord, Reading
+from facade.ingest.record_times import ns_of
+from facade.ingest.records import Dated, LogRecord, Reading, RecordRun
 from facade.ingest.turns import checkpoint, slices
 
 PART = "threefold.part"  # such as 2/3, or 2/? if the end of the record is in a later request
@@ -68,14 +69,14 @@ class Divider:
         self._free_fields = limits.fields - len({**defaults, **shared}) - SPARE_FIELDS
         self._free_bytes = limits.fields_bytes - len(self._encoder.shared_json.encode()) - SPARE_BYTES
 
-    def divided(self, records: Iterable[LogRecord]) -> Iterator[LogRecord]:
+    def divided(self, runs: Iterable[RecordRun]) -> Iterator[RecordRun]:
         """The same records, with the parts of each that does not fit in its place."""
-        for some in slices(records):
-            texts, fields = [record.text for record in some], [record.fields for record in some]
-            if self._encoder.are_ordinary(texts, fields) and not any(PART in members for members in fields):
-                yield from some
+        for run in runs:
+            run.encoded = run.encoded or self._encoder.encode_ordinary(run.texts, run.fields)
+            if run.encoded and not rows_with(run.fields, PART):
+                yield run
             else:
-                yield from (part for record in some for part in self.parts(record))
+                yield from map(RecordRun.of, slices(part for record in run.records() for part in self.parts(record)))
 
     def parts(self, record: LogRecord, before: int = 0, *, is_cut: bool = False) -> Iterator[LogRecord]:
         """The parts of a record. An earlier request has stored `before` of them, and more follow if it `is_cut`."""
@@ -83,7 +84,7 @@ class Divider:
         is_whole = not before and not is_cut
         if is_whole and PART in record.fields and self._drops(record):  # it looks like a part, so no later step asks
             return
-        if is_whole and self._encoder.are_ordinary([record.text], [record.fields]):
+        if is_whole and self._encoder.encode_ordinary([record.text], [record.fields]):
             yield record
             return
         leaves, most_bytes = list(_paced(leaves_of(record.fields))), self._limits.message_bytes

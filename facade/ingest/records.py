@@ -2,26 +2,32 @@
 
 import enum
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from itertools import groupby, repeat
-from operator import itemgetter
+from itertools import chain, groupby, repeat
+from operator import attrgetter, itemgetter
 from types import MappingProxyType
-from typing import Any, Self
+from typing import Any, Self, overload
 
 from msgspec import Struct
+from msgspec.structs import astuple
 
 from common.errors import RequestError
 from common.protocol.search import NAME_CHARACTERS
 from facade.ingest.fields import FEWEST_ROWS, json_of
+from facade.ingest.record_times import ns_of, ns_of_each
+from facade.ingest.turns import slices
 
 RECORDS = 200_000  # limit on the records of one request: 20 MiB of short ones
 VALUES = 100_000  # limit on the values in one record, which is decoded in one step: up to 20 MB and 50 ms
+SHORTEST_RUN = 6  # fewer records are read faster one by one
 TOO_MANY_RECORDS = f"the body is over the limit of {RECORDS} records; send smaller batches"
 TOO_MANY_VALUES = f"a record is over the limit of {VALUES} values"
 KEY = re.compile("[!-~]+")  # visible ASCII
 NO_FIELDS: Mapping[str, Any] = MappingProxyType({})
-_LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
+SHIPPERS_TIME_NAMES = ("@timestamp", "timestamp", "date")
+LEVEL_NAMES = ("level", "log.level", "levelname", "severity")
+_shared = attrgetter("shared")
 
 # The fields that shippers add to every line: where and when it was read.
 _ORIGIN = re.compile(
@@ -57,7 +63,7 @@ class Dated(enum.Enum):
         Beats, Logstash, Vector and Fluent Bit add the listed names, but no level. An object with a level is that of an
         application, whose text may be what a visitor has sent.
         """
-        is_shipped = name in ("@timestamp", "timestamp", "date") and members.keys().isdisjoint(_LEVEL_NAMES)
+        is_shipped = name in SHIPPERS_TIME_NAMES and members.keys().isdisjoint(LEVEL_NAMES)
         return Dated.SHIPPED if is_shipped else Dated.LOGGED
 
 
@@ -95,10 +101,24 @@ class LogRecord(Struct, gc=False):
     push: Push | None = None
 
 
+# Lines with equal forms differ only in their values. A form starts with the name of the member that has become the
+# text, and that of the time unless it is a field; each may be "".
+LineForm = tuple[Any, ...]
+
+
 class RecordRun(Struct, gc=False):
     """Consecutive records with the same `shared` fields, as columns of the attributes of LogRecord.
 
-    A run is converted in one step, so it has at most a few hundred records.
+    A run is converted in one step, so it has at most a few hundred records. A column that is left out has the default
+    of its attribute in each row.
+
+    Attributes:
+        pushes: empty unless the records come from Loki's API.
+        is_read: the records have what their lines hold.
+        times_ns: the result of `ns`, once it is known.
+        encoded: the result of `FieldEncoder.encode`, if it is known and no record needs repair.
+        forms: of the pushed lines whose other values are all stored as they are, as the text or as fields.
+        line_times: the time in each of these lines, if that is not a field.
     """
 
     texts: list[str]
@@ -107,39 +127,76 @@ class RecordRun(Struct, gc=False):
     time_fields: list[str]
     keys: list[str]
     shared: Mapping[str, Any] = NO_FIELDS
-    is_read: bool = False  # `lines` has made it
-    pushes: list[Push] | None = None
+    readings: list[Reading] = []
+    dated: list[Dated] = []
+    nearby_times: list[Any] = []
+    have_job_of_line: list[bool] = []
+    pushes: list[Push] = []
+    is_read: bool = False
+    times_ns: list[int] = []
+    encoded: list[str] = []
+    forms: list[LineForm | None] = []
+    line_times: list[Any] = []
+
+    def __post_init__(self) -> None:
+        count = len(self.texts)
+        self.readings = self.readings or [Reading.KEEP] * count
+        self.dated = self.dated or [Dated.SHIPPED] * count
+        self.nearby_times = self.nearby_times or [None] * count
+        self.have_job_of_line = self.have_job_of_line or [False] * count
 
     @classmethod
     def of(cls, records: list[LogRecord]) -> Self:
         """The run of records that have the same shared fields."""
-        return cls(
-            [record.text for record in records],
-            [record.fields for record in records],
-            [record.time for record in records],
-            [record.time_field for record in records],
-            [record.key for record in records],
-            records[0].shared,
-            pushes=[record.push for record in records if record.push] if records[0].push else None,
-        )
+        columns: list[Any] = list(map(list, zip(*map(astuple, records), strict=True)))
+        run = cls(*columns)
+        run.shared = records[0].shared
+        if not records[0].push:
+            run.pushes = []
+        return run
 
     def records(self) -> Iterator[LogRecord]:
-        return map(LogRecord, self.texts, self.fields, self.times, self.time_fields, self.keys, repeat(self.shared))
+        first = self.texts, self.fields, self.times, self.time_fields, self.keys
+        last = self.readings, self.dated, self.nearby_times, self.have_job_of_line, self.pushes or repeat(None)
+        return map(LogRecord, *first, repeat(self.shared), *last)
+
+    def record(self, row: int) -> LogRecord:
+        return LogRecord(
+            self.texts[row],
+            self.fields[row],
+            self.times[row],
+            self.time_fields[row],
+            self.keys[row],
+            self.shared,
+            self.readings[row],
+            self.dated[row],
+            self.nearby_times[row],
+            self.have_job_of_line[row],
+            self.pushes[row] if self.pushes else None,
+        )
+
+    def put(self, row: int, record: LogRecord) -> None:
+        """Take what reading has changed in a record."""
+        self.texts[row] = record.text
+        self.fields[row] = record.fields
+        self.time_fields[row] = record.time_field
+        self.dated[row] = record.dated
+        if record.time is not self.times[row]:
+            self.times[row] = record.time
+            if self.times_ns:
+                self.times_ns[row] = ns_of(record.time)
+
+    def ns(self) -> list[int]:
+        """`ns_of` each time."""
+        self.times_ns = self.times_ns or ns_of_each(self.times)
+        return self.times_ns
 
     def between(self, start: int, end: int) -> "RecordRun":
         """The records from index `start` to before `end`."""
         if end - start >= len(self.texts) and not start:
             return self
-        rows = slice(start, end)
-        return RecordRun(
-            self.texts[rows],
-            self.fields[rows],
-            self.times[rows],
-            self.time_fields[rows],
-            self.keys[rows],
-            self.shared,
-            pushes=self.pushes and self.pushes[rows],
-        )
+        columns: list[Any] = [column[start:end] if type(column) is list else column for column in astuple(self)]
+        return RecordRun(*columns)
 
 
 class ExactRecord(Struct, gc=False):
@@ -202,6 +259,31 @@ def records_of(values: list[Any], shape: RecordShape, key_characters: int) -> It
             yield from map(LogRecord, texts, objects, times, repeat(time_field), keys)
         else:
             yield RecordRun(texts, objects, times, [time_field] * count, keys)
+
+
+@overload
+def gathered(items: Iterable[LogRecord | RecordRun]) -> Iterator[RecordRun]: ...
+@overload
+def gathered(items: Iterable[Item]) -> Iterator[Item]: ...
+def gathered(items: Iterable[Item]) -> Iterator[Item]:
+    """The same items, but single records and short runs are joined with their neighbours to runs."""
+    for is_short, neighbours in groupby(items, _is_short):
+        if not is_short:
+            yield from neighbours
+            continue
+        for records in slices(chain.from_iterable(map(_records_in, neighbours))):
+            if any(map(_shared, records)):
+                yield from (RecordRun.of([*same]) for _, same in groupby(records, lambda record: id(record.shared)))
+            else:
+                yield RecordRun.of(records)
+
+
+def _is_short(item: object) -> bool:
+    return type(item) is LogRecord or (type(item) is RecordRun and len(item.texts) < FEWEST_ROWS and not item.shared)
+
+
+def _records_in(item: Any) -> Iterable[LogRecord]:
+    return [item] if type(item) is LogRecord else item.records()
 
 
 def are_keys(values: list[Any], key_characters: int) -> bool:

@@ -35,11 +35,11 @@ from facade.ingest.batch import NOT_SENT, BatchOutcome, PreparedBatch
 from facade.ingest.filters.dropping import Dropped
 from facade.ingest.filters.topic import Filters, UploadFilter
 from facade.ingest.formats.table import Format, FormatOptions
-from facade.ingest.lines import LineReader
 from facade.ingest.maker import MessageMaker, StorableTimes, UndatedRun
 from facade.ingest.memory import MEDIUM_BYTES, SMALL_BYTES, Reservation, UploadSlots
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, ExactRecord, Item, LogRecord, RecordRun
 from facade.ingest.repeats import Attempt, Repeats
+from facade.ingest.runs import RunReader
 from facade.ingest.turns import Turns
 from facade.offload import offloaded
 from facade.peer import HttpPeer
@@ -248,9 +248,7 @@ class Upload:
         """Make all messages. Each group is a topic with consecutive items for it."""
         batch, maker, options = PreparedBatch(), self._maker, self._options
         for topic, items in groups:
-            reader = LineReader(
-                options.timestamps, maker.storable_ns(topic), maker.limits.fields, options.default_fields
-            )
+            reader = RunReader(maker.limits, options.timestamps, maker.storable_ns(topic), options.default_fields)
             records = reader.read_all(items) if options.reads_lines else items
             of_topic = self._filter_in(topic)
             if of_topic.masker and not options.is_divided:

@@ -14,7 +14,8 @@ from facade.ingest.fields import json_of
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.lines import LineReader
-from facade.ingest.maker import FUTURE_MS, ns_of
+from facade.ingest.maker import FUTURE_MS
+from facade.ingest.record_times import ns_of
 from facade.ingest.records import Dated, Item, LogRecord, RecordRun
 from scripts.api import ApiError, Destination
 from scripts.client.keys import new_key
@@ -45,7 +46,7 @@ class ParsingSender:
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
-        file = LogFile(self._inference, self.counts)
+        file = LogFile(self._inference, self.counts, gathers_json=False)
         latest, dated_at = None, time.monotonic()
         try:
             for number, lines in enumerate(text_lines(chunks)):

@@ -5,13 +5,17 @@ Storing it would take a sixth of the disk, because it differs in each line.
 
 import functools
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
+from operator import add
 from typing import NamedTuple
 
 ISO, SPACED, EPOCH, DIGITS = STYLES = ("iso", "spaced", "epoch", "digits")
 MOST_DIGITS = 6
+TICKS = 4_096  # of a millisecond in an id
 TICK_NS = 244  # the time in an id is rounded down by up to this
 
+_EPOCH = datetime.fromtimestamp(0, UTC).replace(tzinfo=None)
 _ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ])[0-9]{2}:[0-9]{2}:[0-9]{2}[.,0-9]*+(Z|[-+][01][0-9]:?[0-5][0-9]|)")
 _NUMBER = re.compile(r"[0-9]{10}(\.?)[0-9]*+")
 _ENCODED = re.compile(rf"({'|'.join(STYLES)}) ([036])(\+?) ?(Z|[-+][01][0-9]:?[0-5][0-9]|)")
@@ -74,11 +78,8 @@ class Clock(NamedTuple):
 
 def find(value: str, time_ns: int) -> tuple[Clock, str] | None:
     """The clock and the rest that spell a value, given the time in an id; None if it is not that time."""
-    if iso := _ISO.fullmatch(value):
-        style, zone = ISO if iso[1] == "T" else SPACED, iso[2]
-    elif number := _NUMBER.fullmatch(value):
-        style, zone = EPOCH if number[1] else DIGITS, ""
-    else:
+    style, zone = _style_and_zone(value)
+    if not style:
         return None
     start = _start(style, zone, time_ns)
     for digits in (MOST_DIGITS, 3, 0):
@@ -89,25 +90,85 @@ def find(value: str, time_ns: int) -> tuple[Clock, str] | None:
     return None
 
 
+def find_alike(values: Sequence[str], times_ns: Sequence[int]) -> tuple[list[Clock | None], Sequence[str]]:
+    """`find` for values that differ only in the digits before their zone. A value without a clock is its own rest."""
+    style, zone = _style_and_zone(values[0])
+    if not style:
+        return [None] * len(values), values
+    end = len(values[0]) - len(zone)
+    candidates = [digits for digits in (MOST_DIGITS, 3, 0) if _length(style, digits) <= end]
+    starts = _starts(style, zone, times_ns, candidates[0])
+    clocks: list[Clock | None] = [None] * len(values)
+    rests = list(values)
+    rows: Sequence[int] = range(len(values))
+    for digits in candidates:
+        length = _length(style, digits)
+        clock = Clock(style, digits, length < end, zone)
+        if len(rows) == len(values) and all(map(str.startswith, values, starts)):
+            return [clock] * len(values), [value[length:end] for value in values] if clock.has_rest else [""] * len(
+                rows
+            )
+        others = []
+        for row in rows:
+            if values[row].startswith(starts[row][:length]):
+                clocks[row], rests[row] = clock, values[row][length:end]
+            else:
+                others.append(row)
+        rows = others
+    return clocks, rests
+
+
 def may_be_in_time(word: str) -> bool:
     """False if no clock can produce a word. It is given in lower case, and has no colon, blank or comma."""
     return bool(_IN_ISO.fullmatch(word))
 
 
+def _style_and_zone(value: str) -> tuple[str, str]:
+    """Both are "" for a value that is no time."""
+    if iso := _ISO.fullmatch(value):
+        return ISO if iso[1] == "T" else SPACED, iso[2]
+    if number := _NUMBER.fullmatch(value):
+        return EPOCH if number[1] else DIGITS, ""
+    return "", ""
+
+
 def _start(style: str, zone: str, time_ns: int) -> str:
-    """The time with six digits of its fraction. Rounding up restores a time that had whole microseconds."""
-    time_ms, within_ns = divmod(time_ns, 1_000_000)
-    seconds, milliseconds = divmod(time_ms, 1_000)
-    microseconds = 1_000 * milliseconds + min((within_ns + TICK_NS) // 1_000, 999)
-    return f"{_whole_seconds(style, zone, seconds)}{microseconds:06}"
+    """A time as its id has it, with six digits of its fraction."""
+    seconds, ns = divmod(time_ns, 1_000_000_000)
+    ms, us = _fractions()
+    return f"{_whole_seconds(style, zone, seconds)}{ms[ns // 1_000_000]}{us[ns % 1_000_000 * TICKS // 1_000_000]}"
+
+
+def _starts(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list[str]:
+    """The same for many times, with 0, 3 or 6 digits."""
+    seconds = [time_ns // 1_000_000_000 for time_ns in times_ns]
+    whole = map({second: _whole_seconds(style, zone, second) for second in set(seconds)}.__getitem__, seconds)
+    if not digits:
+        return [text.removesuffix(".") for text in whole]
+    ms, us = _fractions()
+    if digits < MOST_DIGITS:
+        return list(map(add, whole, [ms[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
+    fractions = [time_ns % 1_000_000_000 for time_ns in times_ns]
+    return [
+        f"{text}{ms[ns // 1_000_000]}{us[ns % 1_000_000 * TICKS // 1_000_000]}"
+        for text, ns in zip(whole, fractions, strict=True)
+    ]
+
+
+@functools.cache
+def _fractions() -> tuple[list[str], list[str]]:
+    """The digits of each millisecond, and of the microsecond of each tick. Rounding up restores whole microseconds."""
+    digits = [f"{number:03}" for number in range(1_000)]
+    ticks_ns = (-(-tick * 1_000_000 // TICKS) for tick in range(TICKS))
+    return digits, [digits[min((tick_ns + TICK_NS) // 1_000, 999)] for tick_ns in ticks_ns]
 
 
 @functools.lru_cache(maxsize=1_024)
 def _whole_seconds(style: str, zone: str, seconds: int) -> str:
     if style in (EPOCH, DIGITS):
         return f"{seconds:010}." if style == EPOCH else f"{seconds:010}"
-    moment = datetime.fromtimestamp(0, UTC) + timedelta(seconds=seconds + _offset_s(zone))
-    return moment.strftime("%Y-%m-%dT%H:%M:%S." if style == ISO else "%Y-%m-%d %H:%M:%S.")
+    moment = _EPOCH + timedelta(0, seconds + _offset_s(zone))
+    return f"{moment.isoformat('T' if style == ISO else ' ')}."
 
 
 @functools.cache

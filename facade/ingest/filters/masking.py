@@ -24,8 +24,9 @@ from facade.ingest.filters.escapes import readings
 from facade.ingest.filters.secrets import MASK, Edit, Masks, edited, merged
 from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
-from facade.ingest.maker import FUTURE_MS, ns_of
+from facade.ingest.maker import FUTURE_MS
 from facade.ingest.members import leaves_of
+from facade.ingest.record_times import ns_of
 from facade.ingest.records import NO_FIELDS, ExactRecord, ExactRun, Item, LogRecord, Push, RecordRun
 from facade.ingest.turns import checkpoint
 
@@ -65,11 +66,18 @@ class Masker:
             if isinstance(item, LogRecord | ExactRecord):
                 yield self.masked_one(item)
             elif isinstance(item, RecordRun):
-                yield RecordRun.of(list(map(self.masked, item.records())))
+                yield self.masked_run(item)
             elif isinstance(item, ExactRun):
                 yield from map(self.masked_one, map(ExactRecord, item.texts, item.fields, item.keys))
             else:
                 yield item
+
+    def masked_run(self, run: RecordRun, *, has_random_keys: bool = False) -> RecordRun:
+        records = []
+        for record in run.records():
+            checkpoint()
+            records.append(self.masked(record, has_random_key=has_random_keys))
+        return RecordRun.of(records)
 
     def masked_one(self, record: LogRecord | ExactRecord) -> LogRecord | ExactRecord:
         """The masked record. An ExactRecord with a masked value becomes a LogRecord, because it may have grown."""

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import reduce
-from itertools import chain, islice
-from operator import getitem
+from itertools import chain, compress, islice
+from operator import getitem, not_
 
 import msgspec
 
@@ -20,7 +20,7 @@ from facade.ingest.formats.containers import joined
 from facade.ingest.formats.inference import BATCH_NAMES, ENVELOPE_NAMES, ENVELOPES, Inference, pop_path
 from facade.ingest.formats.logfile import LineCounts, LogFile
 from facade.ingest.jsontext import CHUNK_BYTES, LENIENT, Raw
-from facade.ingest.records import Item, LogRecord
+from facade.ingest.records import Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint
 
 LINES = 1_000_000  # limit for a log file; its stack traces make it longer than its number of records
@@ -49,7 +49,9 @@ def parse(
     if media_type == urlencoded.MEDIA_TYPE and (form := urlencoded.parse(body)):
         yield from _counted([inference.of_object(urlencoded.record_in(form))], counts)
     elif _is_arrays(body):
-        yield from _counted(inference.of_array(joined(LENIENT.array(body)) if joins else LENIENT.array(body)), counts)
+        lists = LENIENT.array_in_lists(body)
+        for values in joined(lists) if joins else lists:
+            yield from _counted(inference.of_array(values), counts)
     elif _is_objects(body, media_type):
         yield from _counted(_of_objects(body, inference), counts)
     else:
@@ -81,6 +83,9 @@ def _counted(items: Iterable[Item], counts: LineCounts) -> Iterator[Item]:
         yield item
         if type(item) is LogRecord and not item.time and _TIME_NAME.search("\n".join(item.fields)):
             counts.undated += 1
+        elif type(item) is RecordRun and not all(item.times):
+            undated = compress(item.fields, map(not_, item.times))
+            counts.undated += sum(1 for fields in undated if _TIME_NAME.search("\n".join(fields)))
 
 
 def _is_arrays(body: bytes) -> bool:
@@ -122,8 +127,8 @@ def _of_objects(body: bytes, inference: Inference) -> Iterator[Item]:
             pop_path(envelope, path)
             yield from inference.of_batch(chain(first, values), envelope)
             return
-    for value in chain.from_iterable(LENIENT.values(body)):
-        yield from inference.of_value(value)
+    for some in LENIENT.values(body):
+        yield from inference.of_values(some)
 
 
 def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
@@ -140,8 +145,11 @@ def _large_array(body: bytes) -> tuple[tuple[str, ...], Raw]:
 
 
 def _lines(body: bytes, *, verbatim: bool = False) -> Iterator[list[str]]:
-    if body.count(b"\n") > LINES:
+    if len(body) > LINES and len(body) - len(body.replace(b"\n", b"")) > LINES:  # several times as fast as `count`
         raise TooLargeError(f"the body is over the limit of {LINES} lines; use `threefold send --parse`")
     pieces = (body[start : start + CHUNK_BYTES] for start in range(0, len(body), CHUNK_BYTES))
     chunks = text_lines(pieces, verbatim=verbatim)
-    return chain([[*chain.from_iterable(islice(chunks, 2))]], chunks)  # a last line without an end comes on its own
+    lines = [*chain.from_iterable(islice(chunks, 2))]  # a last line without an end comes on its own
+    while lines:
+        yield lines
+        lines = [*chain.from_iterable(islice(chunks, jsontext.chunk_bytes(body) // CHUNK_BYTES))]

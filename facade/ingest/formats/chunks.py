@@ -31,6 +31,7 @@ from common.security.tokens import mask_printed
 from facade.ingest.arrivals import ChunkDater
 from facade.ingest.filters.masking import Masker
 from facade.ingest.filters.topic import UploadFilter
+from facade.ingest.formats.containers import DOCKER_PIECE, INTERLEAVED_LINES
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference
 from facade.ingest.formats.journal import join_entries
@@ -39,8 +40,9 @@ from facade.ingest.jsontext import json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.maker import StorableTimes
 from facade.ingest.parts import CutRecord, Divider, word_end
-from facade.ingest.records import Item, LogRecord, RecordRun
-from facade.ingest.turns import checkpoint, slices
+from facade.ingest.records import Item, LogRecord, RecordRun, gathered
+from facade.ingest.runs import RunReader
+from facade.ingest.turns import checkpoint
 
 BODY_BYTES = 2_097_152  # a request is decoded in one step
 STEP_LINES = 250  # are parsed between two checkpoints
@@ -50,6 +52,7 @@ LOOKAHEAD_BYTES = 16_384  # after the cut of a line, in which a pattern may matc
 KEY_TIME = 12  # characters at the start of a key, which make keys ascend
 COLLECTOR_HOST, PATH = "collector.host", "log.file.path"  # fields that the collector adds
 
+_LAST_DIGITS = [f"{number:02x}" for number in range(256)]  # of the number in a key
 _TABLE_NAME = re.compile(r"(?i)\.[ct]sv\b[^/]*$")
 _SYSLOG_NAME = re.compile(
     r"/var/log/(?:r?syslog|syslog-ng|remote|hosts)/"
@@ -61,6 +64,10 @@ _DATED_LINE = "2026-01-01T00:00:00Z INFO"  # only after such a line is the crash
 _CONTAINER = (b'{"log":"', b'"logtag":"', b'"_p":"', b" stdout ", b" stderr ")
 # A piece of a container's long line, or an indented line.
 _CONTINUED = re.compile(rb'"(?:log":"[ \\]|(?<!\\n"),"stream":|P")| std(?:out|err) (?:P|F \s)')
+_JSON_LINE = re.compile(  # by itself, or from Docker or CRI
+    rb'\{"(?!log":|date":)|\{"log":"\{\\"|\d{4}-\d\d-\d\dT[\d:.]{8,18}(?:Z|[+-]\d\d:\d\d) std(?:out|err) F \{"'
+)
+_PIECE = re.compile(rb'P(?:(?<="P)"|(?<= std... P))')  # the tag of Fluent Bit or CRI
 _UTF_16 = {  # by a byte order mark, or by four Latin characters
     "utf-16-le": re.compile(rb"\xff\xfe|(?:[^\0]\0){4}"),
     "utf-16-be": re.compile(rb"\xfe\xff|(?:\0[^\0]){4}"),
@@ -146,7 +153,8 @@ class ChunkReader:
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
         # The hash keeps a reader of stored keys from using their series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
-        self._keys = map(f"{series}{{:08x}}".format, itertools.count())
+        starts = map(f"{series}{{:06x}}".format, itertools.count())
+        self._keys = chain.from_iterable(map(start.__add__, _LAST_DIGITS) for start in starts)
         self.results: list[ChunkResult] = []
         self._ends: list[int] = []  # the number of records up to the end of each chunk
 
@@ -156,10 +164,9 @@ class ChunkReader:
         for chunk in map(_without_admin_token, self._chunks):
             checkpoint()
             self.results.append(result := ChunkResult())
-            for parts in slices(self._of_chunk(chunk, result, storable, filters)):
-                run = RecordRun.of(parts)
+            for run in self._of_chunk(chunk, result, storable, filters):
                 run.is_read = True
-                count += len(parts)
+                count += len(run.texts)
                 yield run
             self._ends.append(count)
 
@@ -170,8 +177,8 @@ class ChunkReader:
 
     def _of_chunk(
         self, chunk: FileChunk, result: ChunkResult, storable: StorableTimes, filters: UploadFilter
-    ) -> Iterator[LogRecord]:
-        reader = LineReader(self._inference.timestamps, storable, self._limits.fields, self._defaults)
+    ) -> Iterator[RecordRun]:
+        reader = RunReader(self._limits, self._inference.timestamps, storable, self._defaults)
         if own_host := str(self._defaults.get(COLLECTOR_HOST, "")):
             reader.hosts.names |= {own_host, own_host.partition(".")[0]}
         divider = Divider(
@@ -181,10 +188,10 @@ class ChunkReader:
             filters.drops_whole,
         )
 
-        def dated(items: Iterable[Item], backlog: float) -> Iterator[LogRecord]:
+        def dated(items: Iterable[Item], backlog: float) -> Iterator[RecordRun]:
             dater = ChunkDater(storable, backlog, is_history=chunk.is_history, since_ns=self._since_ns)
-            records = dater.dated(self._read(items, reader, chunk.fields))
-            yield from map(partial(filters.masker.masked, has_random_key=True), records) if filters.masker else records
+            runs = dater.dated(gathered(self._read(items, reader, chunk.fields)))
+            yield from map(partial(filters.masker.masked_run, has_random_keys=True), runs) if filters.masker else runs
             if chunk.backlog and backlog and chunk.is_history and not dater.is_history:
                 result.ends_history = True
 
@@ -200,8 +207,8 @@ class ChunkReader:
             file.show_hosts(reader.hosts)
             backlog_end = file.backlog_end(result.taken)
             items = file.continued(file.records(chunk.data[: result.taken], backlog_end))
-            records = dated(items, math.inf if backlog_end == result.taken else file.count_records(backlog_end))
-            yield from file.divided(records, divider, result)
+            runs = dated(items, math.inf if backlog_end == result.taken else file.count_records(backlog_end))
+            yield from file.divided(runs, divider, result)
 
     def _of_entries(self, chunk: FileChunk, result: ChunkResult) -> tuple[list[Item], float]:
         """An item for each entry that is complete, and how many of them are backlog."""
@@ -226,14 +233,16 @@ class ChunkReader:
         is_backlog = (index < chunk.backlog for index, item in zip(joined.values, items, strict=True) if item)
         return items, sum(is_backlog)
 
-    def _read(self, items: Iterable[Item], reader: LineReader, fields: Mapping[str, str]) -> Iterator[LogRecord]:
+    def _read(
+        self, items: Iterable[Item], reader: RunReader, fields: Mapping[str, str]
+    ) -> Iterator[LogRecord | RecordRun]:
         for item in items:
             if isinstance(item, LogRecord):
                 item.key, item.shared = next(self._keys), fields
                 yield reader.read(item)
             elif isinstance(item, RecordRun):
                 item.keys, item.shared = list(itertools.islice(self._keys, len(item.texts))), fields
-                yield from item.records()
+                yield item if item.is_read else reader.read_run(item)
             else:
                 next(self._keys)  # a blank line had a key in 0.4.0, whose request may be repeated here
 
@@ -287,6 +296,8 @@ class _GrowingFile:
         data, end = self._chunk.data, self._chunk.end
         if end == "close":
             return len(data)
+        if not self._is_table and not self._utf_16 and not self._ends_with_cr and _ends_with_json(data):
+            return data.rindex(b"\n") + 1
         offsets = self._line_offsets()
         if end == "pause":
             return offsets[-1]
@@ -323,8 +334,15 @@ class _GrowingFile:
             yield first
         yield from items
 
-    def divided(self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult) -> Iterator[LogRecord]:
+    def divided(self, runs: Iterator[RecordRun], divider: Divider, result: ChunkResult) -> Iterator[RecordRun]:
         """The parts of the records, numbered across chunks. `result` is told if the last record is cut."""
+        if not self._earlier and not self._is_cut:
+            return divider.divided(runs)
+        return gathered(self._parts(chain.from_iterable(map(RecordRun.records, runs)), divider, result))
+
+    def _parts(
+        self, records: Iterator[LogRecord], divider: Divider, result: ChunkResult
+    ) -> Iterator[LogRecord | RecordRun]:
         before = self._earlier.parts if self._earlier else 0
         if self._earlier and self._earlier.is_dropped:
             before = 0
@@ -332,7 +350,7 @@ class _GrowingFile:
         if not self._is_cut:
             for first in itertools.islice(records, 1):
                 yield from divider.parts(first, before)
-            yield from divider.divided(records)
+            yield from divider.divided(gathered(records))
             return
         all_records = list(records)  # usually one
         for record in all_records:
@@ -430,7 +448,13 @@ class _GrowingFile:
 
     def _new_file(self, data: bytes) -> LogFile:
         """A parser for these bytes, in the state that the head of the file leaves."""
-        file = LogFile(self._inference, LineCounts(), may_be_table=self._is_table, entry_bytes=BODY_BYTES)
+        file = LogFile(
+            self._inference,
+            LineCounts(),
+            gathers_json=not self._earlier,
+            may_be_table=self._is_table,
+            entry_bytes=BODY_BYTES,
+        )
         if self._table_head:
             _texts(chain(file.add(self._table_head), file.end(), file.forget_time()))
         elif self._is_undated_trace(data) and any(map(self._is_dated, self._head[:FLAT_LINES])):
@@ -449,13 +473,32 @@ class _GrowingFile:
         return _decoded(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
 
 
+def _ends_with_json(data: bytes) -> bool:
+    """True if no entry waits for further lines, because the last ones are JSON, and no line is a container's piece."""
+    last_bytes = (INTERLEAVED_LINES + 3) * DOCKER_PIECE // 4
+    lines = data[-last_bytes:].rsplit(b"\n", INTERLEAVED_LINES + 3)[1:-1]
+    if len(lines) < INTERLEAVED_LINES + 2 or not all(map(_JSON_LINE.match, lines)):
+        return False
+    has_long_line = any(
+        data.find(b"\n", start, start + DOCKER_PIECE // 2) < 0
+        for start in range(0, len(data) - DOCKER_PIECE // 2, DOCKER_PIECE // 2)
+    )
+    return not has_long_line and not _PIECE.search(data)
+
+
 def _decoded(data: bytes) -> list[str]:
     """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
     return [*chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
 
 
 def _texts(items: Iterable[Item]) -> set[str]:
-    return {item.text if isinstance(item, LogRecord) else "" for item in items}
+    texts = set[str]()
+    for item in items:
+        if isinstance(item, RecordRun) and not item.is_read:
+            texts.update(item.texts)
+        else:
+            texts.add(item.text if isinstance(item, LogRecord) else "")
+    return texts
 
 
 def _without_admin_token(chunk: FileChunk) -> FileChunk:

@@ -7,11 +7,13 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import UTC
+from itertools import repeat
+from operator import itemgetter
 from typing import Any
 
 from common import times
 from common.formats.traces import ENTRY_BYTES, MAY_JOIN, EntryJoiner, LogEntry
-from facade.ingest.records import line_of
+from facade.ingest.records import line_of, lines_of
 
 STREAMS = 16  # limit on the streams with an unfinished line
 JSON_BYTES = 1_048_576  # limit on a line of JSON that is joined; any other is split before it would be truncated
@@ -37,12 +39,19 @@ def cri_line(text: str) -> Line | None:
     return line | {_PIECE: "P"} if match[3] == "P" else line
 
 
-def joined(values: Iterable[object]) -> Iterator[object]:
-    """The same values, with the lines of containers joined."""
+def cri_lines(texts: list[str]) -> list[Line | None]:
+    """`cri_line` of each text."""
+    matches: list[Any] = list(map(_CRI.match, texts))
+    if not all(matches) or "P" in map(itemgetter(3), matches):
+        return list(map(cri_line, texts))
+    return [{"log": match.string[match.end() :], "time": match[1], "stream": match[2]} for match in matches]
+
+
+def joined(lists: Iterable[list[Any]]) -> Iterator[list[Any]]:
+    """The same lists of values, with the lines of containers joined."""
     lines = ContainerLines()
-    for value in values:
-        yield from lines.add(value)
-    yield from lines.end()
+    yield from map(lines.add_all, lists)
+    yield list(lines.end())
 
 
 class ContainerLines:
@@ -57,6 +66,36 @@ class ContainerLines:
         self._last: tuple[Line, str] | None = None  # an ordinary line, which the joiner gets only if it may continue
         self._interleaved: list[tuple[Line, str]] = []  # lines of stdout that wait for the end of an entry of stderr
         self._interleaved_characters = self._lines_since_stderr = 0
+
+    def add_all(self, values: list[Any]) -> list[Any]:
+        """`add` each value. Usually none is a piece or continues another, so they pass as they are."""
+        is_idle = not (self._pieces or self._waiting or self._interleaved or self._joiner.is_joining)
+        if is_idle and set(map(type, values)) == {dict}:
+            names = set[str]().union(*values)
+            if not self._last and names.isdisjoint(("log", "logtag")):
+                return values
+            if self._are_separate(values, names):
+                complete = [self._last[0], *values] if self._last else list(values)
+                text = line_of(values[-1]["log"])
+                self._last = None if _is_whole(text) else (complete.pop(), text)
+                return complete
+        return [line for value in values for line in self.add(value)]
+
+    def _are_separate(self, lines: list[Line], names: set[str]) -> bool:
+        """True if each line has a `log` that is no piece, and that neither continues nor overtakes another."""
+        texts: list[Any] = list(map(dict.get, lines, repeat("log")))
+        if not names.isdisjoint(("message", "msg")) or set(map(type, texts)) != {str}:
+            return False
+        if any("P" in map(dict.get, lines, repeat(tag)) for tag in names.intersection(("logtag", "_p", _PIECE))):
+            return False
+        if max(map(len, texts)) >= DOCKER_PIECE // 4 and any(map(_is_docker_piece, lines, texts)):
+            return False
+        if not self._last and all(map(str.startswith, texts, repeat('{"'))):
+            return True
+        streams = [line.get("stream") for line in ([self._last[0], *lines] if self._last else lines)]
+        if "stderr" in streams and "stdout" in streams:
+            return False
+        return not any(map(MAY_JOIN.match, lines_of(texts), repeat(0), repeat(300)))
 
     def add(self, value: object) -> Iterator[object]:
         if not isinstance(value, dict) or not isinstance(text := value.get(_text_name(value)), str):

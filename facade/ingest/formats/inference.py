@@ -4,7 +4,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache, reduce
-from operator import getitem
+from itertools import groupby
+from operator import getitem, not_
 from typing import Any
 
 from common.errors import RequestError, TooLargeError
@@ -14,16 +15,21 @@ from common.formats.timestamps import Timestamps, as_time, says_more, time_in
 from common.formats.traces import LogEntry
 from common.query.levels import level_fields
 from common.query.sources import JOB, may_be_label
+from facade.ingest.columns import rows_where, rows_with, texts_in, times_in
 from facade.ingest.jsontext import SAFE_BYTES, json_in
 from facade.ingest.records import (
+    LEVEL_NAMES,
     NO_FIELDS,
+    SHORTEST_RUN,
     VALUES,
     Dated,
     LogRecord,
     Reading,
+    RecordRun,
     RecordShape,
     is_blank,
     line_of,
+    lines_of,
     pop_member,
     record_of,
 )
@@ -77,16 +83,88 @@ class Inference:
         if has_text or not self.has_batches:
             yield self.of_object(value)  # the usual case: an object with a text wraps nothing
         elif isinstance(value, list):
-            yield from self.of_array(value or [""])
+            for item in value or [""]:
+                yield from self.of_value(item) if isinstance(item, dict) else self.of_batch([item])
         elif isinstance(value, dict) and (path := self.batch_path(value)):
             yield from self.of_batch(pop_path(value, path) or [""], value)
         else:
             yield _other_protocol(value) or self.of_object(value)
 
-    def of_array(self, values: Iterable[object]) -> Iterator[Inferred]:
+    def of_values(self, values: list[Any]) -> Iterator[Inferred | RecordRun]:
+        """`of_value` of each value, but consecutive regular objects are a run. The objects are modified."""
+        has_plain_names = "." not in self.msg_field + self.time_field and (
+            not self.time_field or self.time_field not in (self.msg_field, *wrappers.TEXT_NAMES)
+        )
+        for kind, same_kind in groupby(values, type):
+            some = list(same_kind)
+            if kind is dict and len(some) >= SHORTEST_RUN and has_plain_names:
+                yield from self._of_objects(some)
+            else:
+                for value in some:
+                    yield from self.of_value(value)
+
+    def _of_objects(self, objects: list[dict[str, Any]]) -> Iterator[Inferred | RecordRun]:
+        """An object is regular if it has a visible text, and a usual time or none."""
+        names = set[str]().union(*objects)
+        irregular = set[int]()
+        if not names.isdisjoint(wrappers.HOISTED_NAMES):
+            irregular.update(_hoist(objects))
+            names = set[str]().union(*objects)
+        texts = texts_in(objects, [name for name in (self.msg_field, *wrappers.TEXT_NAMES) if name and name in names])
+        time_names = [self.time_field] if self.time_field else [name for name in wrappers.TIME_NAMES if name in names]
+        times = times_in(objects, time_names, self.timestamps)
+        irregular.update(times.irregular, rows_where(map(not_, texts.names)))
+        if self.time_field:
+            irregular.update(rows_where(map(not_, times.names)))
+        texts.clear(irregular)
+        times.clear(irregular)
+        texts.remove_from(objects)
+        times.remove_from(objects)
+
+        count = len(objects)
+        lines = lines_of([text or "" for text in texts.values] if irregular else texts.values)
+        run = RecordRun(lines, [*objects], times.values, times.names, [""] * count)
+        run.readings = list(map({name: self._reading(name) for name in set(texts.names)}.__getitem__, texts.names))
+        run.dated = self._dated(times.names, objects, names)
+        for row in rows_with(objects, JOB) if JOB in names else ():
+            run.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
+        start = 0
+        for row in (*sorted(irregular), count):
+            if start < row:
+                yield run.between(start, row)
+            if row < count:
+                yield from self.of_value(objects[row])
+            start = row + 1
+
+    def _dated(self, time_names: list[str], objects: list[dict[str, Any]], names: set[str]) -> list[Dated]:
+        """Where the time of each object comes from, given the names of all their members."""
+        if self.time_field:
+            return [Dated.LOGGED] * len(objects)
+        by_name = {name: Dated.by(name, {}) if name else Dated.SHIPPED for name in set(time_names)}
+        dated = list(map(by_name.__getitem__, time_names))
+        if Dated.SHIPPED in by_name.values():
+            logged = Dated.LOGGED
+            for name in names.intersection(LEVEL_NAMES):
+                for row in rows_with(objects, name):
+                    dated[row] = logged if time_names[row] else dated[row]
+        return dated
+
+    def _reading(self, text_name: str) -> Reading:
+        if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES:
+            return Reading.VERBATIM
+        return Reading.DOCKER if text_name == "log" else Reading.KEEP
+
+    def _is_job_of_line(self, job: object) -> bool:
+        return not (self.may_be_shipped and may_be_label(job))
+
+    def of_array(self, values: list[Any]) -> Iterator[Inferred | RecordRun]:
         """The records of an array at the top level, whose objects may each wrap a batch."""
-        for value in values:
-            yield from self.of_value(value) if isinstance(value, dict) else self.of_batch([value])
+        for kind, same_kind in groupby(values, type):
+            if kind is dict:
+                yield from self.of_values(list(same_kind))
+            else:
+                for value in same_kind:
+                    yield from self.of_batch([value])
 
     def of_batch(self, values: Iterable[object], shared: Mapping[str, Any] = NO_FIELDS) -> Iterator[Inferred]:
         """A record for each object or string, with the `shared` members of their envelope as further fields.
@@ -129,15 +207,12 @@ class Inference:
             record.time = time
             if time_names:
                 record.dated = Dated.LOGGED if self.time_field else Dated.by(time_names[0], value)
-            record.has_job_of_line = JOB in value and not (self.may_be_shipped and may_be_label(value[JOB]))
+            record.has_job_of_line = JOB in value and self._is_job_of_line(value[JOB])
             if written is not time and says_more(written):
                 record.fields = {**record.fields, **{name: value.get(name, written) for name in time_names}}
             elif time_names[1:]:
                 record.fields = {name: member for name, member in record.fields.items() if name not in time_names}
-            if text_name in ("", self.msg_field) or text_name in wrappers.DATA_NAMES or text in _EMPTY_LINES:
-                record.reading = Reading.VERBATIM
-            elif text_name == "log":
-                record.reading = Reading.DOCKER
+            record.reading = Reading.VERBATIM if text in _EMPTY_LINES else self._reading(text_name)
         return record
 
     def text_name(self, members: Mapping[str, object]) -> str:
@@ -192,6 +267,15 @@ class Inference:
             given = pop_member(members.copy(), self.time_field)
             return (self.time_field,), as_time(given, self.timestamps) or given, given
         return time_in(members, self.timestamps)
+
+
+def _hoist(objects: list[dict[str, Any]]) -> Iterator[int]:
+    """Apply `hoisted`, but not to the objects that may wrap a batch. Yields the rows of those."""
+    for row, members in enumerate(objects):
+        if list in map(type, members.values()) or not members.keys().isdisjoint(ENVELOPE_NAMES):
+            yield row
+        else:
+            wrappers.hoisted(members)
 
 
 def _broken_json(text: str) -> RequestError | None:

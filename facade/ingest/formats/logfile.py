@@ -4,19 +4,26 @@ import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from itertools import groupby, repeat
+from operator import itemgetter, not_
 
 from common import times
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
 from common.query.levels import level_of
-from facade.ingest.formats.containers import ContainerLines, cri_line
+from facade.ingest.columns import rows_where
+from facade.ingest.formats.containers import ContainerLines, cri_line, cri_lines
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference, Inferred
-from facade.ingest.jsontext import json_in
+from facade.ingest.jsontext import JsonLines, json_in
 from facade.ingest.lines import LineReader
-from facade.ingest.records import Dated, Item, LogRecord, RecordRun
+from facade.ingest.records import SHORTEST_RUN, Dated, Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
+_WRAPPERS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
+_JSON, _WRAPPED, _CRI = "JSON", "wrapped in JSON", "CRI"  # the formats of lines that are taken together
+_FORMAT_BY_START = {'{"': _JSON, "20": _CRI}
+_start = itemgetter(slice(2))
 
 
 @dataclass(slots=True)
@@ -39,6 +46,7 @@ class LogFile:
         inference: makes a record of each entry.
         counts: is added to.
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
+        gathers_json: lines of JSON may come as runs, which the caller reads with `RunReader`.
         may_be_table: one of the first lines may be a header.
         entry_bytes: a longer entry is split between lines.
 
@@ -52,6 +60,7 @@ class LogFile:
         counts: LineCounts,
         *,
         joins_containers: bool = True,
+        gathers_json: bool = True,
         may_be_table: bool = True,
         entry_bytes: int = ENTRY_BYTES,
     ) -> None:
@@ -61,6 +70,7 @@ class LogFile:
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines(entry_bytes)
+        self._gathers_json = gathers_json
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
@@ -106,9 +116,57 @@ class LogFile:
                 checkpoint()
                 yield from self._of_rows(self._table.add(line))
             return
-        for part in self._reader.in_runs(lines):
+        start = end = 0
+        for line_format, alike in groupby(self._formats_of(lines) if self._gathers_json else ()):
+            count = len(list(alike))
+            end += count
+            if line_format and count >= SHORTEST_RUN:
+                yield from self._of_texts(lines[start : end - count])
+                read = self._of_json if line_format is _JSON else self._of_container
+                yield from read(lines[end - count : end])
+                start = end
+        yield from self._of_texts(lines[start:])
+
+    def _formats_of(self, lines: list[str]) -> list[str | None]:
+        """For each line _JSON, _WRAPPED, _CRI, or else None."""
+        formats = list(map(_FORMAT_BY_START.get, map(_start, lines)))
+        if _JSON in formats and self._joins_containers:
+            for row in rows_where(map(str.startswith, lines, repeat(_WRAPPERS))):
+                formats[row] = _WRAPPED if _is_wrapped(lines[row]) else _JSON
+        if _CRI in formats:  # `in_runs` takes some lines with a prefix for access lines
+            formats = [
+                None if line_format is _CRI and (" std" not in line[20:40] or '] "' in line) else line_format
+                for line_format, line in zip(formats, lines, strict=True)
+            ]
+        return formats
+
+    def _of_json(self, lines: list[str]) -> Iterator[Item]:
+        """The records of lines that start like an object. The joiner needs to see only the first and the last."""
+        if self._is_in_container:
+            yield from self._of_log(lines[:1])
+            lines = lines[1:]
+        yield from self._inference.of_entries(self._joiner.add(lines[0])[:-1])
+        self._joiner.add(lines[-1])
+        decoded, start = JsonLines(lines), 0
+        for row in decoded.invalid:
+            yield from self._inference.of_values(decoded.objects[start:row])
+            yield from self._inference.of_entries([LogEntry(lines[row])])
+            start = row + 1
+        yield from self._inference.of_values(decoded.objects[start:])
+
+    def _of_container(self, lines: list[str]) -> Iterator[Item]:
+        values = JsonLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
+        if not all(values):
+            yield from self._of_log(lines)
+            return
+        yield from self._inference.of_entries(self._joiner.flush())
+        self._is_in_container = True
+        yield from self._inference.of_values(self._containers.add_all(values))
+
+    def _of_texts(self, lines: list[str]) -> Iterator[Item]:
+        for part in self._reader.in_runs(lines) if lines else ():
             if isinstance(part, RecordRun):
-                yield from inference.of_entries(self._joiner.flush())
+                yield from self._inference.of_entries(self._joiner.flush())
                 yield part
             else:
                 yield from self._of_log(part)
@@ -130,8 +188,8 @@ class LogFile:
             value = None
             if " std" in line[20:40]:
                 value = cri_line(line)
-            elif line.startswith(('{"log":"', '{"date":')) and self._joins_containers:
-                value = json_in(line) if '"log":"' in line or '"logtag":"' in line else None
+            elif line.startswith(_WRAPPERS) and self._joins_containers and _is_wrapped(line):
+                value = json_in(line)
             if value is not None:
                 yield from joiner.flush()
                 self._is_in_container = True
@@ -155,6 +213,9 @@ class LogFile:
     def _counted(self, records: Iterable[Item]) -> Iterator[Item]:
         """Count each record. Its time is known only after it was yielded, when `LineReader` has read its line."""
         for record in records:
+            if type(record) is RecordRun and not record.is_read:
+                yield from self._counted_run(record)
+                continue
             if not isinstance(record, LogRecord):
                 self._text_time = None
                 yield record
@@ -176,9 +237,23 @@ class LogFile:
             else:
                 self._counts.undated += 1
 
+    def _counted_run(self, run: RecordRun) -> Iterator[Item]:
+        while self._text_time and run.texts:  # the first records may inherit it
+            yield from self._counted([run.record(0)])
+            run = run.between(1, len(run.texts))
+        if run.texts:
+            yield run
+            self.latest_time = next(filter(None, reversed(run.times)), self.latest_time)
+            self._counts.undated += sum(map(not_, run.times))
+
     def _time_of_record(self, line: str) -> int | None:
         record = next(iter(self._inference.of_entries([LogEntry(line)])), None)
         if isinstance(record, LogRecord) and self._reader.read(record).time:
             with suppress(ValueError, OverflowError):
                 return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
         return None
+
+
+def _is_wrapped(line: str) -> bool:
+    """True if a line that starts like one of _WRAPPERS has the line of a container."""
+    return ('"log":"' in line or '"logtag":"' in line) and " std" not in line[20:40]

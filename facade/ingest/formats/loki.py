@@ -1,27 +1,50 @@
 """Loki's push API: streams of lines that share their labels, as JSON or as protobuf compressed with snappy."""
 
+import math
 import re
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import groupby, repeat
+from operator import attrgetter, not_
+from typing import Any, TypeVar, cast
 
+import msgspec
 from google.protobuf import descriptor_pb2, message_factory, text_format
 
 from common.errors import RequestError, TooLargeError
 from common.formats.values import AS_WINDOWS_1252, merged
 from facade.ingest import jsontext
+from facade.ingest.columns import rows_where
 from facade.ingest.formats import protobuf
 from facade.ingest.jsontext import LENIENT
 from facade.ingest.names import object_of
-from facade.ingest.records import Dated, Item, LogRecord, Push, Reading, is_blank, line_of
-from facade.ingest.turns import checkpoint
+from facade.ingest.records import (
+    TOO_MANY_VALUES,
+    VALUES,
+    Dated,
+    Item,
+    Push,
+    Reading,
+    RecordRun,
+    is_blank,
+    line_of,
+    lines_of,
+)
+from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns
 
 EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
+LONG_STEP_BYTES = 131_072  # of entries are one run, unless other requests wait
+WHOLE_BYTES = 1_500_000  # the entries of a shorter stream are decoded in one call, which takes up to 50 MB for a moment
+
+T = TypeVar("T")
 
 _INVALID_STREAM = f"a stream needs an object of labels and an array of values, like {EXAMPLE}"
 _STREAMS, _LABELS, _ENTRIES = 1, 1, 2  # field numbers in a push request and in a stream
 _SCHEMA = """
 name: "loki.proto" syntax: "proto3"
+message_type { name: "Stream"
+  field { name: "entries" number: 2 type_name: "Entry" label: LABEL_REPEATED } }
 message_type { name: "Entry"
   field { name: "time" number: 1 type_name: "Time" }
   field { name: "line" number: 2 type: TYPE_BYTES }
@@ -33,7 +56,8 @@ message_type { name: "Pair"
   field { name: "name" number: 1 type: TYPE_BYTES }
   field { name: "value" number: 2 type: TYPE_BYTES } }
 """  # strings are declared as bytes, because shippers pass on lines that are not UTF-8
-_ENTRY = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])["Entry"]
+_MESSAGES = message_factory.GetMessages([text_format.Parse(_SCHEMA, descriptor_pb2.FileDescriptorProto())])
+_decode_plain_entries = msgspec.json.Decoder(list[tuple[str, str]]).decode
 _LABEL = re.compile(r'\s*+("[^"]*+"|[^\s=,"]++)\s*+=\s*+("(?:[^"\\]++|\\.)*+")\s*+(?:,\s*+|\Z)', re.DOTALL)
 
 
@@ -59,50 +83,92 @@ def parse_json(body: bytes) -> Iterator[Item]:
 
 
 def _of_entries(entries: jsontext.Raw, labels: dict[str, Any]) -> Iterator[Item]:
-    for entry in LENIENT.array(entries):
-        match entry:
-            case [time, str(line)] | [time, str(line), None | []]:
-                yield _record(time, line, {}, labels)
-            case [time, str(line), dict(metadata)]:
-                yield _record(time, line, metadata, labels)
-            case {"line": str(line)}:
-                others = {name: value for name, value in entry.items() if name != "line"}
-                yield _record(others.pop("ts", None) or others.pop("timestamp", None), line, others, labels)
-            case RequestError():
-                yield entry
-            case _:
-                raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
+    if pairs := _plain_entries(entries):
+        for some in _slices(pairs, entries):
+            times, lines = map(list, zip(*some, strict=True))
+            yield _run(times, lines, [{}] * len(lines), labels)
+        return
+    for values in LENIENT.array_in_lists(entries):
+        for is_error, same in groupby(values, lambda value: isinstance(value, RequestError)):
+            if is_error:
+                yield from same
+            else:
+                times, lines, metadata = map(list, zip(*map(_parts_of_entry, same), strict=True))
+                yield _run(times, lines, metadata, labels)
+
+
+def _plain_entries(entries: jsontext.Raw) -> list[tuple[str, str]]:
+    """The entries if they are few enough to be decoded at once, and each is only a time and a line; else none."""
+    if len(entries) <= WHOLE_BYTES:
+        with suppress(msgspec.MsgspecError, ValueError):
+            return _decode_plain_entries(entries)
+    return []
+
+
+def _parts_of_entry(entry: object) -> tuple[object, str, dict[str, Any]]:
+    """The time, the line and the metadata."""
+    match entry:
+        case [time, str(line), dict(metadata)]:
+            return time, line, metadata
+        case [time, str(line)] | [time, str(line), None | []]:
+            return time, line, {}
+        case {"line": str(line), **others}:
+            metadata = cast("dict[str, Any]", others)
+            return metadata.pop("ts", None) or metadata.pop("timestamp", None), line, metadata
+    raise RequestError(f"a value is a time, a line and perhaps an object of metadata, like {EXAMPLE}")
 
 
 def parse_protobuf(body: bytes) -> Iterator[Item]:
     """The records of a decompressed `logproto.PushRequest`."""
     for stream in protobuf.fields(body, _STREAMS):
         labels = _labels(_text(next(protobuf.fields(stream, _LABELS), b"")))
-        for raw in protobuf.fields(stream, _ENTRIES):
-            entry = protobuf.decode(_ENTRY, raw)
-            pairs = []
-            for pair in entry.metadata:
-                checkpoint()
-                pairs.append((_text(pair.name), _text(pair.value)))
-            metadata = object_of(pairs) if pairs else {}
-            yield _record(entry.time.seconds * 10**9 + entry.time.nanos, _text(entry.line), metadata, labels)
+        for piece in [stream] if len(stream) <= WHOLE_BYTES else protobuf.pieces(stream, WHOLE_BYTES):
+            if len(piece) > WHOLE_BYTES:  # one long entry
+                entries = [protobuf.decode(_MESSAGES["Entry"], raw) for raw in protobuf.fields(piece, _ENTRIES)]
+            else:
+                entries = protobuf.decode_whole(_MESSAGES["Stream"], piece).entries
+            for some in _slices(entries, piece):
+                times = [time.seconds * 10**9 + time.nanos for time in map(attrgetter("time"), some)]
+                metadata = [_metadata(pairs) if pairs else {} for pairs in map(attrgetter("metadata"), some)]
+                yield _run(times, _texts(list(map(attrgetter("line"), some))), metadata, labels)
 
 
 def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
     """The same records, in which no time inside a line replaces the pushed one."""
     for item in items:
-        if isinstance(item, LogRecord):
-            item.dated = Dated.LOGGED
+        if isinstance(item, RecordRun):
+            item.dated = [Dated.LOGGED] * len(item.texts)
         yield item
 
 
-def _record(time: object, line: str, metadata: dict[str, Any], labels: dict[str, Any]) -> LogRecord:
-    record = LogRecord(line_of(line), metadata, time, "timestamp", "", labels, Reading.SPLIT)
-    record.push = Push(line, labels, metadata)
-    if not line.strip():  # Loki stores a blank line too, but our texts are never empty
-        record.text = (record.text or " ") if is_blank(line, metadata) else line_of(metadata)
-        record.reading = Reading.VERBATIM
-    return record
+def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
+    """The entries of some bytes in equal parts, of which each is converted in one step."""
+    parts = max(len(entries) / SLICE_ITEMS, len(raw) / (LONG_STEP_BYTES if has_long_turns() else jsontext.CHUNK_BYTES))
+    step = math.ceil(len(entries) / math.ceil(parts)) if entries else 1
+    for start in range(0, len(entries), step):
+        yield entries[start : start + step]
+        checkpoint()
+
+
+def _run(times: list[Any], lines: list[str], metadata: list[Any], labels: dict[str, Any]) -> RecordRun:
+    count = len(lines)
+    run = RecordRun([*lines_of(lines)], [*metadata], times, ["timestamp"] * count, [""] * count, labels)
+    run.readings = [Reading.SPLIT] * count
+    run.pushes = list(map(Push, lines, repeat(labels), metadata))
+    for row in rows_where(map(not_, map(str.strip, lines))):  # Loki stores a blank line, but our texts are never empty
+        run.texts[row] = (run.texts[row] or " ") if is_blank(lines[row], metadata[row]) else line_of(metadata[row])
+        run.readings[row] = Reading.VERBATIM
+    return run
+
+
+def _metadata(pairs: Sequence[Any]) -> dict[str, Any]:
+    if len(pairs) >= VALUES:
+        raise TooLargeError(TOO_MANY_VALUES)
+    texts = []
+    for pair in pairs:
+        checkpoint()
+        texts.append((_text(pair.name), _text(pair.value)))
+    return object_of(texts)
 
 
 def _labels(text: str) -> dict[str, str]:
@@ -127,6 +193,13 @@ def _unquoted(quoted: str) -> str:
         return str(LENIENT.decode(quoted.encode(errors="replace"))) if "\\" in quoted else quoted[1:-1]
     except RequestError:  # python-logging-loki does not escape backslashes
         return quoted[1:-1]
+
+
+def _texts(lines: list[bytes]) -> list[str]:
+    try:
+        return list(map(bytes.decode, lines))
+    except UnicodeDecodeError:
+        return list(map(_text, lines))
 
 
 def _text(raw: bytes | memoryview) -> str:

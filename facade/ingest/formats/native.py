@@ -29,7 +29,7 @@ from facade.ingest.records import (
     json_type,
     records_of,
 )
-from facade.ingest.turns import checkpoint, slices
+from facade.ingest.turns import checkpoint
 
 _TYPES = {
     **{name: name for name in (JSON, NDJSON, TEXT)},
@@ -75,7 +75,7 @@ def parse(
         return LogRecord(text, {}) if shape and text else ExactRecord(_checked_text(text, limits))
     body = as_utf8(body, charset)
     if kind(body) == b"[" and (media_type == JSON or b"\n" not in body.strip() or _is_array(body, dialect)):
-        return _items(slices(dialect.array(body, most)), most, limits, shape)
+        return _items(dialect.array_in_lists(body, most), most, limits, shape)
     if media_type == NDJSON:
         return _items(dialect.lines(body, most), most, limits, shape)
     items = _items(dialect.values(body), most, limits, shape)

@@ -52,6 +52,11 @@ def decode(message_type: Any, raw: bytes | memoryview, descriptor: Any = None) -
     """
     if len(raw) >= SAFE_BYTES:
         _limit_nested(descriptor or message_type.DESCRIPTOR, raw)
+    return decode_whole(message_type, raw)
+
+
+def decode_whole(message_type: Any, raw: bytes | memoryview) -> Any:
+    """One message, whose size the caller has limited; raises RequestError if it is not valid."""
     try:
         return message_type.FromString(bytes(raw))
     except DecodeError as error:

@@ -19,7 +19,7 @@ from common.query.cost import TimeBudget
 from common.query.loki.readings import Asked, PushReading
 from common.query.message import DecodedMessage
 from facade.ingest.formats import loki
-from facade.ingest.lines import LineReader
+from facade.ingest.runs import RunReader
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
 from nodes.query.pushed import pipeline, records
@@ -33,7 +33,7 @@ ORDER = '{"level":"error","msg":"card declined","order":{"id":7,"total":19.90},"
 
 
 def messages_of(body, limits=None):
-    return converted(LineReader().read_all(loki.parse_json(body.encode())), limits)
+    return converted(RunReader(limits or Limits()).read_all(loki.parse_json(body.encode())), limits)
 
 
 def pushed(lines, labels=None, metadata=None, limits=None):
@@ -184,22 +184,13 @@ def test_columns_give_the_same_as_single_lines(monkeypatch):
 def test_the_time_of_a_line_is_spelled_from_its_id(written, remainder):
     line = f'{{"ts":{written},"msg":"paid"}}'
     body = json.dumps({"streams": [{"stream": {"app": "shop"}, "values": [["1763971200123456400", line]] * 20}]})
-    messages = converted(LineReader().read_all(loki.with_senders_times(loki.parse_json(body.encode()))))
+    messages = converted(RunReader(Limits()).read_all(loki.with_senders_times(loki.parse_json(body.encode()))))
 
     assert remainder == json.loads(messages[0].fields).get("threefold.remainder")
     value = written.strip('"')
     assert [line] * 20 == [
         hit.text for hit in found(f'{{app="shop"}} |= `{value[-9:]}` | json | ts="{value}"', messages)
     ]
-
-
-def test_the_shortcut_for_usual_json_gives_the_same_records(monkeypatch):
-    body = streams.push_body(streams.random_streams(2, lines=10))
-    quick = [(message.msg, message.fields) for message in messages_of(body)]
-
-    monkeypatch.setattr(LineReader, "_take_plain_json", lambda _reader, _record: "")
-
-    assert quick == [(message.msg, message.fields) for message in messages_of(body)]
 
 
 @pytest.mark.parametrize(("members", "characters"), [(200, 250), (310, 100), (3, 20_000)])

@@ -1,0 +1,155 @@
+"""Finds the texts and the times of many JSON objects at once, without Python code for each.
+
+Only the usual cases are decided here. Any other object is reported as irregular, and is then read by itself.
+"""
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Sequence
+from itertools import compress, count, repeat
+from operator import contains, is_, itemgetter
+from typing import Any, NamedTuple, TypeVar
+
+from common.formats.timestamps import Timestamps, as_time
+
+Members = dict[str, Any]
+T = TypeVar("T")
+
+_AS_ZEROS = bytes.maketrans(b"123456789", b"0" * 9)
+
+
+class MemberColumn(NamedTuple):
+    """One member of each of some objects.
+
+    Attributes:
+        names: "" where an object has none, or an irregular one.
+        values: None in the same rows.
+        irregular: the rows of the irregular ones.
+    """
+
+    names: list[str]
+    values: list[Any]
+    irregular: list[int]
+
+    def remove_from(self, objects: list[Members]) -> None:
+        if all(self.names):
+            list(map(dict.pop, objects, self.names))
+        else:
+            list(map(dict.pop, compress(objects, self.names), filter(None, self.names)))
+
+    def clear(self, rows: Iterable[int]) -> None:
+        for row in rows:
+            self.names[row], self.values[row] = "", None
+
+
+def texts_in(objects: list[Members], names: Sequence[str]) -> MemberColumn:
+    """The first member of each object that has one of the names. It is irregular unless it is a visible text."""
+    column = _first_members(objects, names)
+    try:
+        if all(map(str.strip, column.values)):
+            return column
+    except TypeError:
+        pass
+    are_irregular = (text is not None and not (type(text) is str and text.strip()) for text in column.values)
+    column.irregular.extend(rows_where(are_irregular))
+    column.clear(column.irregular)
+    return column
+
+
+def times_in(objects: list[Members], names: Sequence[str], timestamps: Timestamps) -> MemberColumn:
+    """The same for times. One is irregular unless `time_in` takes it as it is: RFC 3339, or a number since 1970."""
+    column = _first_members(objects, names)
+    if names and not _are_usual_times(column.values, timestamps):
+        for row, time in enumerate(column.values):
+            is_usual = timestamps.is_usual(time) if type(time) is str else time is None or as_time(time, timestamps)
+            if not is_usual:
+                column.irregular.append(row)
+        column.clear(column.irregular)
+    return column
+
+
+def forms_of(objects: list[Any]) -> list[Hashable]:
+    """For each object a value that is equal only for those with the same names and types at all depths."""
+    types = map(tuple, map(map, repeat(type), map(dict.values, objects)))
+    forms: list[Any] = list(zip(map(tuple, objects), types, strict=True))
+    for row in [row for row, (_, kinds) in enumerate(forms) if dict in kinds]:
+        forms[row] = _form_of(objects[row])
+    return forms
+
+
+def samples_of(times: list[str]) -> Iterable[str]:
+    """One of the texts for each form that they have, apart from their digits."""
+    forms = _with_zeros(times)
+    return dict(zip(forms, times, strict=True)).values() if forms else times[:1]
+
+
+def rows_by_form(times: list[str]) -> Iterable[Sequence[int]]:
+    """The rows of the texts that differ only in their digits, but not in those of an offset from UTC."""
+    forms: Sequence[object] = _with_zeros(times)
+    if any("+" in time[-6:] or "-" in time[-6:] for time in samples_of(times)):
+        forms = list(zip(forms or repeat(""), map(itemgetter(slice(-5, None)), times), strict=False))
+    return rows_by_key(forms).values() if forms else [range(len(times))]
+
+
+def rows_by_key(keys: Iterable[T]) -> dict[T, list[int]]:
+    rows = defaultdict(list)
+    for row, key in enumerate(keys):
+        rows[key].append(row)
+    return rows
+
+
+def rows_where(flags: Iterable[object]) -> list[int]:
+    """The indexes of the true values."""
+    return list(compress(count(), flags))
+
+
+def rows_with(column: Sequence[Any], part: str) -> list[int]:
+    """The indexes of the objects that have a member, or of the texts that contain a text."""
+    return rows_where(map(contains, column, repeat(part)))
+
+
+def picked(column: list[T], rows: Sequence[int]) -> list[T]:
+    """The values in some ascending rows; the column itself if these are all."""
+    return column if len(rows) == len(column) else list(map(column.__getitem__, rows))
+
+
+def _form_of(members: Members) -> Hashable:
+    kinds = tuple(map(type, members.values()))
+    nested = [_form_of(value) for value in members.values() if type(value) is dict] if dict in kinds else ()
+    return (tuple(members), kinds, *nested)
+
+
+def _with_zeros(texts: list[str]) -> Sequence[object]:
+    """Each text with zeros for its digits; none if these are all the same."""
+    joined = "\n".join([*texts, ""]).encode(errors="replace").translate(_AS_ZEROS)
+    if joined == joined[: joined.index(b"\n") + 1] * len(texts):
+        return []
+    forms = joined.split(b"\n")[:-1]
+    return forms if len(forms) == len(texts) else texts
+
+
+def _first_members(objects: list[Members], names: Sequence[str]) -> MemberColumn:
+    if not names:
+        return MemberColumn([""] * len(objects), [None] * len(objects), [])
+    chosen = [names[0]] * len(objects)
+    values = list(map(dict.get, objects, chosen))
+    if not all(values):
+        missing = rows_where(map(is_, values, repeat(None)))
+        for name in names[1:]:
+            for row in missing:
+                chosen[row], values[row] = name, objects[row].get(name)
+            missing = [row for row in missing if values[row] is None]
+        for row in missing:
+            chosen[row] = ""
+    return MemberColumn(chosen, values, [])
+
+
+def _are_usual_times(times: list[Any], timestamps: Timestamps) -> bool:
+    """A quick test for the whole column. It may be false although each time is usual."""
+    try:
+        lowest, highest = min(times), max(times)
+    except TypeError:
+        return False
+    if type(lowest) is str:
+        return all(map(timestamps.is_usual, (lowest, highest, *samples_of(times))))
+    # Between the plausible numbers of two units lies a factor of nine.
+    return bool(as_time(lowest, timestamps) and as_time(highest, timestamps)) and highest < 2 * lowest

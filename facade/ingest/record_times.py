@@ -1,0 +1,88 @@
+"""Converts the times of records, as their formats have found them, to nanoseconds since 1970."""
+
+import functools
+import re
+from datetime import UTC, datetime
+from itertools import repeat
+from operator import add, itemgetter, mul
+from typing import Any
+
+import msgpack
+import msgspec
+
+from common import times
+from common.formats.values import Numeral
+from facade.ingest.columns import samples_of
+
+EARLIEST_S = 100_000_000  # 1973; a smaller number is rather an uptime, a count of days, or a date such as 20261124
+LARGEST_S, SMALLEST_NS = 10**10, 10**18  # the years 2286 and 2001: the unit of such numbers is clear
+
+_AS_NANOSECONDS = 2  # an option of `msgpack`
+_NANOSECONDS = re.compile(r":..[.,][0-9]{6}([0-9]{1,3})")  # which `datetime` drops
+_IN_UTC = re.compile(r"[-0-9]{10}.[:0-9]{8}(?:[.,][0-9]{1,9})?Z")
+_after_microseconds = itemgetter(slice(len("2026-11-24T08:00:00.123456"), -1))
+
+
+def ns_of_each(given: list[Any]) -> list[int]:
+    """`ns_of` each time, with shortcuts for what most shippers send: numbers of one unit, and RFC 3339."""
+    times_ns = _of_texts(given) if type(given[0]) is str else _of_numbers(given)
+    return times_ns or list(map(ns_of, given))
+
+
+def ns_of(time: object) -> int:
+    """Nanoseconds since 1970, in UTC unless the time has an offset; 0 for no time, -1 for an unreadable one."""
+    if type(time) is int and SMALLEST_NS <= time < 10 * SMALLEST_NS:
+        return time
+    try:
+        if time and isinstance(time, str):
+            return max(times.ns_of_text(time, UTC), 0)
+        if time in (None, "", 0):
+            return 0
+        if isinstance(time, (int, float)):
+            return round(time * 1_000_000) * 1_000 if EARLIEST_S <= time < times.SINCE_S else times.ns_of_number(time)
+    except (ValueError, OverflowError):
+        pass
+    return -1
+
+
+def _of_numbers(given: list[Any]) -> list[int] | None:
+    if not (kinds := set(map(type, given))) <= {int, float, Numeral}:
+        return None
+    lowest, highest = min(given), max(given)
+    if kinds == {int}:
+        if lowest >= SMALLEST_NS:
+            return list(given)
+        for unit_ns in (10**3, 10**6, 10**9):
+            if lowest * unit_ns >= SMALLEST_NS and highest * unit_ns < 10 * SMALLEST_NS:
+                return list(map(mul, given, repeat(unit_ns)))
+    elif int not in kinds and all(times.SINCE_S <= seconds < LARGEST_S for seconds in given):
+        return [round(seconds * 1e9 / 1_000) * 1_000 for seconds in given]
+    return None
+
+
+def _of_texts(given: list[Any]) -> list[int] | None:
+    try:
+        if given[0].isdigit():  # as in Loki's JSON
+            is_usual = (joined := "".join(given)).isascii() and joined.encode().isdigit()
+            is_usual = is_usual and set(map(len, given)) == {len(str(SMALLEST_NS))} and min(given) >= str(SMALLEST_NS)
+            return list(map(int, given)) if is_usual else None
+        # MessagePack's timestamps convert them without Python code. A time without an offset comes back as a text.
+        packed = msgspec.msgpack.encode(list(map(datetime.fromisoformat, given)))
+        times_ns: list[int] = msgpack.unpackb(packed, timestamp=_AS_NANOSECONDS)
+        if min(times_ns) < 0:
+            return None
+    except (TypeError, ValueError, OverflowError):
+        return None
+    if max(map(len, given)) <= len("2026-11-24T08:00:00.123456Z"):
+        return times_ns
+    if all(map(_IN_UTC.fullmatch, samples_of(given))):
+        return list(map(add, times_ns, map(_nanoseconds().__getitem__, map(_after_microseconds, given))))
+    rests = zip(times_ns, map(_NANOSECONDS.search, given), strict=True)
+    return [time_ns + _nanoseconds()[rest[1]] if rest else time_ns for time_ns, rest in rests]
+
+
+@functools.cache
+def _nanoseconds() -> dict[str, int]:
+    """The value of the up to three digits that follow the microseconds."""
+    digits = {f"{number:03}"[:length] for number in range(1_000) for length in range(4)}
+    return {text: int(text.ljust(3, "0")) for text in digits}

@@ -1,0 +1,94 @@
+"""Lines of JSON that are read by column are stored as if each had been read by itself."""
+
+import json
+import random
+import sys
+
+import pytest
+
+from common.config import Limits
+from common.query.loki import notes
+from common.query.text import LAYOUT, fields_of
+from common.topics import FilterSettings
+from facade.client.posts import Acknowledgement
+from facade.ingest import layouts, runs
+from facade.ingest.filters.topic import Filters
+from facade.ingest.formats import chunks, inference, logfile
+from facade.ingest.maker import MessageMaker
+from tests.bench.load import loggers
+from tests.bench.load.records import generated
+from tests.support.json_lines import NOW_S, random_request
+
+ARRIVAL_ID = "00000000-0000-7000-8000-000000000000"
+SETTINGS = (
+    ({}, FilterSettings()),
+    ({"retention_days": 7}, FilterSettings()),
+    ({"limits": Limits(fields=16, fields_bytes=1_024, message_bytes=512)}, FilterSettings()),
+    ({}, FilterSettings(drop=("café",), mask_fields=("password", "req", "pod"), mask_patterns=(r"t\d",))),
+)
+
+
+def sent_messages(system):
+    """A list that gets the messages in place of the nodes."""
+    sent = []
+
+    def store(messages, *_, **__):
+        sent.extend(messages)
+        return [Acknowledgement(message.id, "node") for message in messages]
+
+    system.client.posts.outcomes_of = system.client.posts.outcomes_of_small = store
+    return sent
+
+
+def content_of(message):
+    """A value that is both a field and the time has two layouts, so the restored line stands in for the layout."""
+    fields = fields_of(message.fields)
+    pushed = notes.restore(message.id, message.msg, fields, "") if LAYOUT in fields else None
+    return message.id[:18], message.msg, message.fields.partition(f'"{LAYOUT}"')[0], message.key, pushed
+
+
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 300), marks=pytest.mark.slow)])
+def test_each_route_stores_the_same_by_column_as_one_by_one(system, monkeypatch, seeds):
+    sent = sent_messages(system)
+    clients = [
+        system.http(
+            maker=MessageMaker(new_id=lambda: ARRIVAL_ID, now_ms=lambda: NOW_S * 1_000, **options),
+            filters=Filters({"": filters}),
+        )
+        for options, filters in SETTINGS
+    ]
+
+    def result(seed):
+        path, content_type, body = random_request(random.Random(seed))
+        sent.clear()
+        response = clients[seed % len(clients)].simulate_post(path, body=body, content_type=content_type)
+        return response.status_code, response.text.partition("request_id")[0], list(map(content_of, sent))
+
+    by_column = list(map(result, seeds))
+    for module in (inference, logfile, runs):
+        monkeypatch.setattr(module, "SHORTEST_RUN", sys.maxsize)
+    monkeypatch.setattr(chunks, "_ends_with_json", lambda _: False)
+
+    for seed, quick in zip(seeds, by_column, strict=True):
+        assert result(seed) == quick, f"seed {seed}"
+
+
+@pytest.mark.parametrize("logger", loggers.LOGGERS)
+def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monkeypatch, logger):
+    sent = sent_messages(system)
+    dated = list(loggers.dated_lines(generated(30), logger))
+    requests = [
+        ("/v1/ingest", "text/plain", loggers.file_of(dated)),
+        ("/v1/collect", "application/json", loggers.collect_request(loggers.cri_file(dated))),
+        ("/v1/collect", "application/json", loggers.collect_request(loggers.docker_file(dated))),
+        ("/loki/api/v1/push", "application/json", loggers.loki_json(dated)),
+        ("/loki/api/v1/push", "application/x-protobuf", loggers.loki_protobuf(dated)),
+    ]
+    monkeypatch.setattr(runs.RunReader, "read", None)
+    monkeypatch.delattr(layouts, "_line_part")
+
+    for path, content_type, body in requests:
+        assert http.simulate_post(path, body=body, content_type=content_type).status_code in (200, 204)
+
+    assert len(requests) * len(dated) == len(sent)
+    assert json.loads(dated[-1][1])[loggers.LOGGERS[logger][1]] == sent[-1].msg
