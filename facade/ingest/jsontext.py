@@ -161,7 +161,7 @@ class JsonDialect:
             yield _invalid(error)
 
 
-class JsonLines:
+class DecodedLines:
     """Some lines that start with `{"`, decoded together. `are_json` is false for any others among them.
 
     Attributes:

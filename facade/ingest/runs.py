@@ -44,7 +44,7 @@ from facade.ingest.columns import (
     times_in,
 )
 from facade.ingest.fields import FieldEncoder, FlatRecords
-from facade.ingest.jsontext import JsonLines, json_in
+from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.lines import (
     ANY_TIME,
     LEVEL_HINTS,
@@ -70,6 +70,8 @@ from facade.ingest.records import (
     lines_of,
 )
 from facade.ingest.turns import checkpoint
+
+COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger run in steps
 
 # How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
 _MAY_START_LAYER = lazy_regex(r"[^ =]*+(?:=| +\|)|[<{@\s]|\d{4}[-/]|[A-Z][a-z]{2} [ \d]")
@@ -185,7 +187,7 @@ class RunReader(LineReader):
 
     def _read_json(self, run: RecordRun, proses: list[str], are_json: list[bool]) -> None:
         """Read a run with lines of JSON. Any other line counts as an empty object."""
-        lines = JsonLines(proses, are_json)
+        lines = DecodedLines(proses, are_json)
         objects, irregular = lines.objects, {*lines.invalid, *_rows_without_own_time(run)}
         shapes = list(map(tuple, objects)) if run.pushes else []
         names = set[str]().union(*objects)
@@ -223,7 +225,9 @@ class RunReader(LineReader):
             self.complete(record, messages[row], {}, has_job_of_line=record.has_job_of_line or JOB not in outer[row])
             run.put(row, record)
         if flat and shapes:
-            _note_forms(run, lines, [shapes, *(flat.forms or [forms_of(run.fields)])], texts, times)
+            _note_forms(
+                run, lines, [shapes, *(flat.forms or [forms_of(_usual_fields(run, odd.unusual))])], texts, times
+            )
         self._finish(run, flat, names, odd)
 
     def _take_times(self, run: RecordRun, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
@@ -301,16 +305,9 @@ class RunReader(LineReader):
         return self._encoder
 
     def _flattened(self, run: RecordRun, unusual: set[int]) -> FlatRecords | None:
-        """The fields of a run, flattened; None if they need repair.
-
-        A usual record stands in for the others, because each of their names would be a column for all.
-        """
-        fields = list(run.fields)
-        stand_in = next((own for row, own in enumerate(fields) if row not in unusual), {})
-        for row in unusual:
-            fields[row] = stand_in
+        """The `_usual_fields`, flattened; None if they need repair."""
         with suppress(ValueError):
-            return self._encoder_of(run).flattened(fields)
+            return self._encoder_of(run).flattened(_usual_fields(run, unusual))
         return None
 
     def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], odd: _OddRows) -> None:
@@ -324,9 +321,9 @@ class RunReader(LineReader):
             run.fields[row] = {**run.fields[row], **added}
         singles = {row: record for row, record in odd.originals.items() if row not in plain}
         self._read_singly(run, singles)
-        if not flat:
-            return
         encoder, others = self._encoder_of(run), sorted(odd.unusual.union(singles))
+        if not flat or len(encoder.shared_json) * len(run.texts) > COPIED_CHARACTERS:
+            return
         with suppress(ValueError):  # `maker` repairs them
             encoded = encoder.encode_flat(run.texts, flat, plain)
             if others:
@@ -347,6 +344,15 @@ class RunReader(LineReader):
         room = self._most_fields - max(flat.width, *map(len, run.fields)) - len(common) - len(run.shared) - len(HIDDEN)
         taken.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
         return {row: added for row, added in pairs.items() if len(added) <= room and taken.isdisjoint(added)}
+
+
+def _usual_fields(run: RecordRun, unusual: set[int]) -> list[Mapping[str, Any]]:
+    """The fields of a run. A usual record stands in for the others, because their names would be columns for all."""
+    fields = list(run.fields)
+    stand_in = next((own for row, own in enumerate(fields) if row not in unusual), {})
+    for row in unusual:
+        fields[row] = stand_in
+    return fields
 
 
 def _set_beside_label(fields: list[Members], name: str, label: object, renamed: str) -> Iterator[int]:
@@ -438,7 +444,7 @@ def _may_depend_on_flattening(run: RecordRun, names: Collection[str]) -> bool:
 
 
 def _note_forms(
-    run: RecordRun, lines: JsonLines, members: list[Iterable[Hashable]], texts: MemberColumn, times: MemberColumn
+    run: RecordRun, lines: DecodedLines, members: list[Iterable[Hashable]], texts: MemberColumn, times: MemberColumn
 ) -> None:
     """Tell `layouts` which pushed lines differ only in their values, given what tells their members apart."""
     sent = [push.line for push in run.pushes]

@@ -14,7 +14,7 @@ from facade.ingest.columns import rows_where
 from facade.ingest.formats.containers import ContainerLines, cri_line, cri_lines
 from facade.ingest.formats.delimited import Table
 from facade.ingest.formats.inference import Inference, Inferred
-from facade.ingest.jsontext import JsonLines, json_in
+from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.records import SHORTEST_RUN, Dated, Item, LogRecord, RecordRun
 from facade.ingest.turns import checkpoint
@@ -147,7 +147,7 @@ class LogFile:
             lines = lines[1:]
         yield from self._inference.of_entries(self._joiner.add(lines[0])[:-1])
         self._joiner.add(lines[-1])
-        decoded, start = JsonLines(lines), 0
+        decoded, start = DecodedLines(lines), 0
         for row in decoded.invalid:
             yield from self._inference.of_values(decoded.objects[start:row])
             yield from self._inference.of_entries([LogEntry(lines[row])])
@@ -155,7 +155,7 @@ class LogFile:
         yield from self._inference.of_values(decoded.objects[start:])
 
     def _of_container(self, lines: list[str]) -> Iterator[Item]:
-        values = JsonLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
+        values = DecodedLines(lines).objects if lines[0].startswith("{") else cri_lines(lines)
         if not all(values):
             yield from self._of_log(lines)
             return
@@ -238,11 +238,13 @@ class LogFile:
                 self._counts.undated += 1
 
     def _counted_run(self, run: RecordRun) -> Iterator[Item]:
-        while self._text_time and run.texts:  # the first records may inherit it
-            yield from self._counted([run.record(0)])
-            run = run.between(1, len(run.texts))
-        if run.texts:
-            yield run
+        start, end = 0, len(run.texts)
+        while self._text_time and start < end:  # the first records may inherit it
+            checkpoint()
+            yield from self._counted([run.record(start)])
+            start += 1
+        if start < end:
+            yield (run := run.between(start, end))
             self.latest_time = next(filter(None, reversed(run.times)), self.latest_time)
             self._counts.undated += sum(map(not_, run.times))
 
