@@ -85,12 +85,16 @@ class Evaluator:
                     mask = self.evaluate(operand, wanted)
                     wanted = pc.and_(wanted, mask) if wanted.false_count else mask
                 return wanted
-            case tree.IsNumber():
-                return self._test_numbers(condition, wanted)
-            case _:
-                if self._index:
-                    colours.check(self._batch, self._index, condition.subject)
-                return _any_of(length, self._test_subject(condition, wanted))
+        return self._evaluate_term(condition, wanted)
+
+    def _evaluate_term(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+        if isinstance(term, tree.IsNumber):
+            return self._test_numbers(term, wanted)
+        if self._index:
+            if self._fields is self._batch and pruning.all_pass(term, self._index):
+                return wanted
+            colours.check(self._batch, self._index, term.subject)
+        return _any_of(len(wanted), self._test_subject(term, wanted))
 
     def _ordered(self, operands: tuple[tree.Condition, ...]) -> Iterable[tree.Condition]:
         """The cheapest first. Only in files are fields cheaper than texts."""

@@ -22,6 +22,7 @@ ORDINARY_COST = 128  # up to this cost, a search is expected to take about as lo
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
 SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
+GRACE = 4  # times its usual time is given to a late scan, to add the windows that it has read
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")
@@ -61,6 +62,7 @@ class ScanLimits:
         self.split_s = SPLIT_SHARE * scan_s
         self._usual_end_s = time.monotonic() + scan_s
         self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
+        self._grace_s = GRACE * scan_s
         self._is_queued = is_queued
         self._narrowing = narrowing
         self._forks: list[ScanLimits] = []
@@ -110,6 +112,10 @@ class ScanLimits:
     def is_late(self) -> bool:
         """True if the scan should return. The time for which it has waited for a thread or the bucket counts."""
         return self.budget.is_cancelled or time.monotonic() >= self._ends_s
+
+    def is_very_late(self) -> bool:
+        """True if the scan should return even if that wastes windows which it has read."""
+        return self.budget.is_cancelled or time.monotonic() >= self._ends_s + self._grace_s
 
 
 class ScanQueue:

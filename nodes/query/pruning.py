@@ -16,7 +16,7 @@ from common.query import tree, words
 from common.query.cost import term_cost
 from common.query.labels import Label, label_of
 from common.query.loki import required as loki_required
-from common.query.sources import name_in
+from common.query.sources import is_denial, name_in
 from common.query.text import LAYOUT, composed, folded
 from common.query.tree import Builtin
 from common.query.words import Words
@@ -63,11 +63,46 @@ def may_match(condition: tree.Condition, part: PartIndex) -> bool:
             return all(may_match(operand, part) for operand in operands)
         case tree.Or(operands):
             return any(may_match(operand, part) for operand in operands)
-        case tree.Not(tree.Contains(str(field), "")):
-            return not part.has_everywhere(field)
-        case tree.Not():
-            return True
+        case tree.Not(operand):
+            return not all_match(operand, part)
     return may_pass(condition, part)
+
+
+def all_match(condition: tree.Condition, part: PartIndex) -> bool:
+    """True if the index shows that every message of a part meets a condition. False promises nothing."""
+    match condition:
+        case tree.And(operands):
+            return all(all_match(operand, part) for operand in operands)
+        case tree.Or(operands):
+            return any(all_match(operand, part) for operand in operands)
+        case tree.Not(operand):
+            return not may_match(operand, part)
+        case tree.Contains(str(field), ""):
+            return part.has_everywhere(field)
+    return all_pass(condition, part)
+
+
+def all_pass(term: tree.Term, part: PartIndex) -> bool:
+    """Like `all_match`, for a term. The usual case is a term on the one service of a run."""
+    subject = term.subject
+    if isinstance(term, tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
+        return False
+    if isinstance(subject, str):
+        values = _values_everywhere(subject, part) if subject.isascii() and not label_of(subject) else []
+        return bool(values) and all(map(term.passes, values))
+    if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := sources.fields_in(part, subject)):
+        field = fields[0]  # it overrules the others
+        names = [name_in(field, value) for value in _values_everywhere(field, part)]
+        return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
+    return False
+
+
+def _values_everywhere(field: str, part: PartIndex) -> list[str]:
+    """All values of a field, if each message has it and they are few; otherwise none."""
+    if not part.has_everywhere(field):
+        return []
+    known = part.values(field)
+    return known.values if known.is_complete and len(known.values) <= PYTHON_VALUES else []
 
 
 @_once_per_part

@@ -31,6 +31,7 @@ from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
+AHEAD_ROWS = 500_000  # no window is started while threads have so many rows beyond the next window to read
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
 for _module in pkgutil.iter_modules(reducers.__path__, f"{reducers.__name__}."):
@@ -44,11 +45,13 @@ class _Window(NamedTuple):
         add: passes it to the reducer, and returns what that does.
         end: as in ScanWindow.
         unmatched: after `add`, the ids or times of its messages that did not fit a stage.
+        threaded_rows: the number of its messages that other threads read.
     """
 
     add: Callable[[], str | None]
     end: str | None
     unmatched: list[pa.Array]
+    threaded_rows: int = 0
 
 
 class Scan:
@@ -122,11 +125,12 @@ class Scan:
                 else 0
             )
             if not (added and (limits.is_late() or reducer.is_large() > was_large)):
-                for window in itertools.islice(planned, 1 + ahead - len(started)):
+                while _has_room(started, ahead) and (window := next(planned, None)):
                     started.append(self._start(window, pool if is_parallel else None))
             if not started:
                 return
-            add, end, unmatched = started.popleft()
+            add, end, unmatched, _ = started.popleft()
+            reducer.is_last_window = not started and limits.is_late()
             stop = add()
             self.unmatched += unmatched
             self._added_windows += 1
@@ -156,11 +160,16 @@ class Scan:
             return reducer.prepare(after_stages(batch, limits), limits)
 
         results: list[Callable[[], object]] = []
+        threaded_rows = 0
         for batch in window.batches:
             batch.caches_texts = False  # no message is decoded afterwards
             work = partial(prepare, batch, reducer.limits.fork())
-            results.append(pool.submit(work).result if self._is_worth_a_thread(batch) else work)
-        return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched)
+            if self._is_worth_a_thread(batch):
+                results.append(pool.submit(work).result)
+                threaded_rows += len(batch)
+            else:
+                results.append(work)
+        return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched, threaded_rows)
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
         if not batch.allows_threads or len(batch) < THREAD_ROWS:
@@ -168,6 +177,12 @@ class Scan:
         if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
             return True
         return not self.reducer.is_summarised(batch.index)
+
+
+def _has_room(started: Sequence[_Window], ahead: int) -> bool:
+    """True if another window may be started. One of a large segment is enough to keep all threads busy for a while."""
+    rows_ahead = sum(window.threaded_rows for window in itertools.islice(started, 1, None))
+    return len(started) <= ahead and rows_ahead < AHEAD_ROWS
 
 
 def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:

@@ -66,8 +66,8 @@ def for_search(client: Client, wanted: Query, must_end: Callable[[], bool], *, h
     omissions = [*_of_sources(required), *_of_levels(required), *_of_pairs(required)][:MOST_OMISSIONS]
     if not omissions:
         return ""
-    meant = Or(tuple(omission.meant for omission in omissions))  # implied by the rest, but it lets indexes prune
-    omitted = And((meant, Not(staged.condition), _widened(staged.condition, omissions)))
+    missed = _missed_by_a_term(omissions)  # implied by the rest, but it lets indexes prune
+    omitted = And((missed, Not(staged.condition), _widened(staged.condition, omissions)))
     limit_s = 0.0 if has_matches else SEARCH_S
     return _hint(client, wanted, StagedQuery(omitted, staged.stages), omissions, must_end, limit_s=limit_s)
 
@@ -77,8 +77,12 @@ def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> st
     required = list(_required_terms(staged_of(search).condition))
     if not (omissions := list(_of_sources(required))[:MOST_OMISSIONS]):
         return ""
-    omitted = Or(tuple(And((omission.meant, Not(cast("Condition", omission.term)))) for omission in omissions))
-    return _hint(client, Query(), omitted, omissions, must_end, limit_s=0.0)
+    return _hint(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
+
+
+def _missed_by_a_term(omissions: Sequence[_Omission]) -> Condition:
+    """The messages that some term was meant to find, but does not."""
+    return Or(tuple(And((omission.meant, Not(cast("Condition", omission.term)))) for omission in omissions))
 
 
 def _required_terms(condition: Condition) -> Iterator[Term]:

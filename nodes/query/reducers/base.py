@@ -32,13 +32,14 @@ class Reducer(ABC, Generic[RequestT]):
         stops_at_ids: its `stops` may lie within a millisecond.
         likely_end: an id at which the reply will probably be full; "" if that is unknown.
         is_overdue: the scan is in overtime, so the reply should end as soon as it is exact.
+        is_last_window: the scan is late, and has begun no window after the one that is being added.
     """
 
     by_request: ClassVar[dict[type, type["Reducer[Any]"]]] = {}
     cost = condition_cost = 0
     reads_texts = True
     likely_end = ""
-    stops_at_ids = is_overdue = False
+    stops_at_ids = is_overdue = is_last_window = False
 
     def __init_subclass__(cls, *, answers: type[RequestT] | None = None) -> None:
         super().__init_subclass__()

@@ -111,9 +111,12 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
     def merge(self, prepared: Sequence[_BatchSteps]) -> str | None:
         if not (self.request.is_grouped or self.request.of):
             return self._add_totals(prepared)
+        # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read.
+        last_step_ms = max((steps.starts[-1] for steps in prepared if steps.starts), default=None)
         for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, prepared), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
-                if self._begin_ms is not None and (self.is_full() or self.is_overdue or self.limits.is_late()):
+                is_late = (self.is_last_window and begin_ms == last_step_ms) or self.limits.is_very_late()
+                if self._begin_ms is not None and (self.is_full() or self.is_overdue or is_late):
                     return ids.last_id(begin_ms - 1)
                 self._start_step(begin_ms)
             self._add_to_step(matches)

@@ -142,16 +142,19 @@ class Log:
         """
         if not (candidates := self.containing(message_ids, self.tiers)):
             return {}
-        probe, damaged = Probe(message_ids), list[tuple[Segment, DamagedError]]()
+        probe, wanted_count = Probe(message_ids), len(set(message_ids))
+        places, damaged = dict[str, Place](), list[tuple[Segment, DamagedError]]()
 
-        def find_in(segment: Segment) -> list[tuple[str, Place]]:
+        def find_in(segment: Segment) -> None:
+            if len(places) == wanted_count:
+                return
             try:
-                return _places_in(self.reader(segment), "id", probe)
+                places.update(_places_in(self.reader(segment), "id", probe))
             except DamagedError as error:
                 damaged.append((segment, error))
-                return []
 
-        places = dict(itertools.chain.from_iterable(together(find_in, candidates)))
+        # Among the runs of a large segment, the largest most likely has an id.
+        together(find_in, sorted(candidates, key=attrgetter("messages"), reverse=True))
         for segment, error in damaged:
             if within(segment, sorted(set(message_ids) - places.keys())):
                 raise error

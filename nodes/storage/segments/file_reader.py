@@ -22,6 +22,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from common import ids
 from common.errors import DamagedError, StoreError
 from nodes.storage.index import PartIndex
 from nodes.storage.segments.catalog import Segment, Span, is_intact
@@ -94,8 +95,8 @@ class FileReader(Reader):
             for start in range(max(base, rows.start), min(end, rows.stop), STEP)[::direction]:
                 stop = min(start + STEP, end, rows.stop)
                 if 1 in (visible := self.visible[start:stop]):
-                    ids = self._ids(group)[start - base : stop - base].to_pylist()
-                    yield from list(itertools.compress(zip(ids, itertools.count(start)), visible))[::direction]
+                    some_ids = self._ids(group)[start - base : stop - base].to_pylist()
+                    yield from list(itertools.compress(zip(some_ids, itertools.count(start)), visible))[::direction]
 
     def id_of(self, row: int) -> str:
         """Reads the ids of one row group."""
@@ -170,22 +171,7 @@ class FileReader(Reader):
         """Reads ids or keys only for the `candidates`."""
         if not (likely := self.candidates(column, wanted)):
             return []
-        if column == "id":
-            by_group = self._ids_by_group(likely)
-            self.require(["id"], [group for group in by_group if not self._is_cached(("id", group))])
-            sources = ((group, self._ids(group), some) for group, some in by_group.items())
-        else:
-            self.require(
-                [column], [group for part in self.parts if not self._is_cached((column, part)) for group in part]
-            )
-            sources = (
-                (part.start, self._cached((column, part), partial(self.column, column, part)), likely)
-                for part in self.parts
-            )
-        pairs = list[tuple[str, int]]()
-        for group, values, some in sources:
-            base, rows = self.footer.starts[group], pc.indices_nonzero(pc.is_in(values, pa.array(some)))
-            pairs += zip(values.take(rows).to_pylist(), (base + row for row in rows.to_pylist()), strict=True)
+        pairs = self._find_ids(likely) if column == "id" else self._find_keys(likely)
         return [(value, row) for value, row in pairs if not self.segment.mask or self.visible[row]]
 
     @cached_property
@@ -415,6 +401,33 @@ class FileReader(Reader):
             index = index.filter(self.mask().take(index["row"]))
         for start in range(0, len(index), STEP):
             yield from tuples(index.slice(start, STEP))
+
+    def _find_ids(self, message_ids: Iterable[str]) -> Iterator[tuple[str, int]]:
+        by_group = self._ids_by_group(message_ids)
+        self.require(["id"], [group for group in by_group if not self._is_cached(("id", group))])
+        for group, wanted in by_group.items():
+            if len(wanted) == 1 and self._lacks_time_of(wanted[0], group):
+                continue
+            stored, sought = self._ids(group), pa.array(sorted(set(wanted)), pa.string())
+            rows = pc.search_sorted(stored, sought)  # each is within the bounds of the group
+            rows = rows.filter(pc.equal(stored.take(rows), sought))
+            first_row = self.footer.starts[group]
+            yield from zip(stored.take(rows).to_pylist(), (first_row + row for row in rows.to_pylist()), strict=True)
+
+    def _lacks_time_of(self, message_id: str, group: int) -> bool:
+        """True if the times of a run rule out an id. Most runs lack it, and their times decode faster than ids."""
+        if not self.segment.run_set or self._is_cached(("id", group)) or self._segments.is_remote(self.segment):
+            return False
+        times = self._cached(("time", group), lambda: self.column("time", [group]).view(pa.int64()))
+        return bool(times.index(ids.time_ms(message_id)).as_py() < 0)
+
+    def _find_keys(self, keys: Sequence[str]) -> Iterator[tuple[str, int]]:
+        self.require(["key"], [group for part in self.parts if not self._is_cached(("key", part)) for group in part])
+        for part in self.parts:
+            stored = self._cached(("key", part), partial(self.column, "key", part))
+            rows = pc.indices_nonzero(pc.is_in(stored, pa.array(keys, pa.string())))
+            first_row = self.footer.starts[part.start]
+            yield from zip(stored.take(rows).to_pylist(), (first_row + row for row in rows.to_pylist()), strict=True)
 
     def _ids_by_group(self, message_ids: Iterable[str]) -> dict[int, list[str]]:
         """Group the ids by the row group whose bounds contain them. Other ids are dropped."""
