@@ -203,6 +203,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         usual_cost=reducer.limits.expect(search_cost(search) + reducer.condition_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
+        reads_all=reducer.reads_all,
         # An index knows nothing about extracted fields.
         shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),
     )

@@ -1,5 +1,6 @@
 """The service and the host (`common.query.sources`) for whole columns, and from indexes."""
 
+import functools
 from collections.abc import Iterable
 
 import pyarrow as pa
@@ -52,7 +53,15 @@ def needs_texts(part: PartIndex, subject: Subject) -> bool:
 
 def fields_in(part: PartIndex, subject: Subject) -> list[str]:
     """The fields that may name the service or the host in a part, in the order of precedence."""
-    return [field for field in FIELDS[subject] if not part.lacks(field)]
+    if part.entry.overflow_names is None:
+        return list(FIELDS[subject])
+    return list(_among(subject, (*part.entry.fields, *part.entry.overflow_names)))
+
+
+@functools.lru_cache(maxsize=256)
+def _among(subject: Subject, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Most parts have the same fields, and each is asked for each term."""
+    return tuple(field for field in FIELDS[subject] if field in names)
 
 
 def axis(subject: Subject, fields: list[str], cube: Cube) -> tuple[list[str], bytes] | None:

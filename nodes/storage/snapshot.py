@@ -89,6 +89,7 @@ class Snapshot:
         usual_cost: int | None = None,
         reads_texts: bool = True,
         likely_end: str = "",
+        reads_all: bool = False,
         shortcuts: "Shortcuts | None" = None,
     ) -> "Iterator[ScanWindow]":
         """Scan the messages between two exclusive ids, in windows that each take a bounded amount of work.
@@ -101,6 +102,7 @@ class Snapshot:
             usual_cost: a lower estimate, up to which the windows of segments grow while the caller asks for more.
             reads_texts: the scan reads most columns, so archived segments are fetched whole.
             likely_end: up to this id an ascending scan needs all, so windows start large, and one ends soon after it.
+            reads_all: the scan will probably reach the end, so even its first windows avoid cutting parts.
             shortcuts: tests on a part's index, by which the scan skips that part.
         """
         from nodes.storage.log.windows import windows  # noqa: PLC0415 (imports pyarrow)
@@ -114,6 +116,7 @@ class Snapshot:
             usual_cost=usual_cost,
             reads_texts=reads_texts,
             likely_end=likely_end,
+            reads_all=reads_all,
             shortcuts=shortcuts,
         )
 

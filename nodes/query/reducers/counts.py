@@ -69,6 +69,8 @@ class _BatchSteps(NamedTuple):
 class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
+    reads_all = True
+
     def __init__(self, request: Count, limits: ScanLimits) -> None:
         super().__init__(request, limits)
         self._steps = Steps(request.step_ms, request.tz)

@@ -59,6 +59,8 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         caveats: of the stages within the scan; see `ResultTable.run`.
     """
 
+    reads_all = True
+
     def __init__(self, request: Tabulate, limits: ScanLimits, workspace: Workspace) -> None:
         super().__init__(request, limits)
         plan = decoded_plan(request.plan)

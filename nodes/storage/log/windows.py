@@ -59,6 +59,7 @@ def windows(
     usual_cost: int | None = None,
     reads_texts: bool = True,
     likely_end: str = "",
+    reads_all: bool = False,
     shortcuts: Shortcuts | None = None,
 ) -> Iterator[ScanWindow]:
     """The windows between two exclusive ids; `Snapshot.windows` describes the arguments."""
@@ -66,6 +67,7 @@ def windows(
     course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, most_groups if likely_end else min(1, most_groups)
+    uncut_groups = MOST_OVERLAP / (usual_cost or cost) if reads_all and most_groups >= 1 else 0
     log.course = course._replace(needs_rows=partial(_needs_rows, shortcuts, (after, before)))
     listing, has_rows = _Listing(log, after, before, newest_first=newest_first), True
     while True:
@@ -74,7 +76,8 @@ def windows(
             end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
             has_rows = rows > 0
         bounds = _bounds(after, before, end, newest_first)
-        end = _end_of_groups(log, listing, bounds, limit=groups, cost=cost, shortcuts=shortcuts, goal=likely_end) or end
+        size = _WindowSize(groups, cost, uncut_groups)
+        end = _end_of_groups(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
         bounds = _bounds(after, before, end, newest_first)
         segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
         yield ScanWindow(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
@@ -144,6 +147,20 @@ def _end_of_rows(
         limit = max(1, int(0.9 * count * most_bytes / size))
 
 
+class _WindowSize(NamedTuple):
+    """How much work the next window may have.
+
+    Attributes:
+        groups: its row groups, if no segments overlap; below 1, that fraction of one.
+        cost: the worst-case work for a message.
+        uncut_groups: it cuts no part before it has so many row groups.
+    """
+
+    groups: float
+    cost: int
+    uncut_groups: float
+
+
 class _End(NamedTuple):
     """An id at which a window may end.
 
@@ -175,20 +192,20 @@ def _group_ends(
 
 
 def _end_of_groups(
-    log: Log, listing: _Listing, bounds: tuple[str, str], *, limit: float, cost: int, shortcuts: Shortcuts, goal: str
+    log: Log, listing: _Listing, bounds: tuple[str, str], size: _WindowSize, *, shortcuts: Shortcuts, goal: str
 ) -> str | None:
-    """The id at which about `limit` row groups have ended, or that fraction of one; None if there are fewer.
+    """The id at which a window has its size; None if the range has less.
 
     The row group that reaches the id `goal` is the last.
     """
     (after, before), newest_first = bounds, listing.newest_first
-    ends_within = partial(_group_ends, limit=limit, newest_first=newest_first)
+    ends_within = partial(_group_ends, limit=size.groups, newest_first=newest_first)
     pending: dict[str, IdRange] = {}  # by segment, the bounds of its next part, unless the index rules that out
 
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         reader = log.reader(segment)
         most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
-        index_work = min(limit * cost, MOST_GROUPS) / most_indexes
+        index_work = min(size.groups * size.cost, MOST_GROUPS) / most_indexes
         if not reader.indexes:
             pending[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
@@ -211,23 +228,24 @@ def _end_of_groups(
         if not after < end < before:
             break
         done += at.work
-        if after < goal <= end or _is_good_end(end, at, pending, done=done, limit=limit, cost=cost):
+        if after < goal <= end or _is_good_end(end, at, pending, done, size):
             return str(end)
     return None
 
 
-def _is_good_end(end: str, at: _End, pending: Mapping[str, IdRange], *, done: float, limit: float, cost: int) -> bool:
+def _is_good_end(end: str, at: _End, pending: Mapping[str, IdRange], done: float, size: _WindowSize) -> bool:
     """True if a window should end here, after `done` work; `pending` has the part of each segment that it may cut.
 
     An end that cuts no part is preferred: from half of the limit on, and always if the limit is about one part. An end
-    that cuts other parts is worth it only after `limit` row groups for each of them.
+    that cuts other parts is worth it only after the limit for each of them.
     """
+    limit = size.groups
     if not at.reads_rows and done < limit:
         return False
     others = (part for name, part in pending.items() if name != at.segment)
     if cut_parts := sum(part.first <= end <= part.last for part in others):
-        for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / cost)
-        return done >= max(limit, for_all)
+        for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / size.cost)
+        return done >= max(limit, for_all, size.uncut_groups)
     if at.ends_part and at.reads_rows:
         return 2 * done > limit or limit == MOST_GROUPS / 2
     return done >= limit

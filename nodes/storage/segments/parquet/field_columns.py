@@ -7,6 +7,7 @@ has one byte for each field: twice its column number, plus 1 for a string.
 *Rows* are a record batch with the columns of a file. The order of its field columns gives their numbers.
 """
 
+import functools
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
@@ -151,31 +152,35 @@ def _renumbered(layout: pa.Array, new_numbers: Mapping[int, int]) -> pa.Array:
 
 def _joined_by_layout(rows: pa.RecordBatch, names: Sequence[str], layouts: pa.Array, used: pa.Array) -> pa.Array:
     """The JSON of rows without overflow. Rows of one layout differ only in their values, so one call joins them all."""
+    values = pa.record_batch(
+        {"row": pa.arange(0, len(rows))} | {FIELD + name: _escaped(rows[FIELD + name]) for name in names}
+    )
     if len(used) == 1:
-        return _joined(rows, names, layouts[0].as_py(), None)
+        return _joined(values, names, layouts[0].as_py())
     texts, positions = [], []
     for index in used:
-        selected = pc.indices_nonzero(pc.equal(layouts.indices, index))
-        texts.append(_joined(rows, names, layouts.dictionary[index.as_py()].as_py(), selected))
-        positions.append(selected)
-    return pa.concat_arrays(texts).take(pc.inverse_permutation(pa.concat_arrays(positions).view(pa.int64())))
+        of_layout = values.take(pc.indices_nonzero(pc.equal(layouts.indices, index)))
+        texts.append(_joined(of_layout, names, layouts.dictionary[index.as_py()].as_py()))
+        positions.append(of_layout["row"])
+    return pa.concat_arrays(texts).take(pc.inverse_permutation(pa.concat_arrays(positions)))
 
 
-def _joined(rows: pa.RecordBatch, names: Sequence[str], layout: bytes, selected: pa.Array | None) -> pa.Array:
-    """The JSON of the `selected` rows, or of all, which have one layout."""
+def _joined(values: pa.RecordBatch, names: Sequence[str], layout: bytes) -> pa.Array:
+    """The JSON of rows that have one layout, given their escaped values."""
     if not layout:
-        return pa.repeat(_text(""), len(rows if selected is None else selected))
+        return pa.repeat(_text(""), len(values))
     pieces, before_name = list[pa.Array | pa.Scalar](), "{"
     for code in layout:
         name, quote = names[code // 2], '"' if code % 2 else ""
-        column = rows[FIELD + name] if selected is None else rows[FIELD + name].take(selected)
-        pieces += _text(f"{before_name}{canonical(name)}:{quote}"), _escaped(column)
+        pieces += _text(f"{before_name}{canonical(name)}:{quote}"), values[FIELD + name]
         before_name = f"{quote},"
     return pc.binary_join_element_wise(*pieces, _text(f"{quote}}}"), _text(""))
 
 
 def _escaped(column: pa.Array) -> pa.Array:
     """The values as they stand between the quotes of JSON, as plain strings."""
+    if column.null_count == len(column):  # no layout has it
+        return column
     if isinstance(column, pa.DictionaryArray):
         if len(column.dictionary) <= len(column):
             return _escaped(column.dictionary).take(column.indices)
@@ -185,6 +190,6 @@ def _escaped(column: pa.Array) -> pa.Array:
     return field_arrays.escape(column) if needs_escapes else column
 
 
+@functools.lru_cache(maxsize=1_024)
 def _text(text: str) -> pa.Scalar:
-    """With its type given, a scalar is made several times faster."""
     return pa.scalar(text, pa.string())
