@@ -48,6 +48,7 @@ STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
+STRETCH_ROWS, CLOSE_ROWS = 1_024, 16  # so many rows are decoded together, if so many of them are wanted
 FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
 CACHED_TEXT_GROUPS = 4  # a read of more texts is part of a long scan, which would only flush the cache
 LACKING_SHARE = 0.5  # of row groups must be ruled out undecoded, because the others are decompressed twice
@@ -188,7 +189,7 @@ class FileReader(Reader):
         """Decodes the row groups of these rows, and caches the result."""
 
         def load() -> tuple[list[Stored], int]:
-            records = field_columns.decode(self._take(rows), self.footer.fields)
+            records = self._records_in(rows)
             return columns.stored_of(records), records.nbytes + OBJECT_BYTES * len(rows)
 
         return self._segments.decoded.get((self.segment.name, tuple(rows)), load)
@@ -443,19 +444,43 @@ class FileReader(Reader):
             return self.footer.starts[group]
         return self.footer.starts[group] + int(pc.search_sorted(self._ids(group), bound).as_py())
 
-    def _take(self, rows: Sequence[int]) -> pa.RecordBatch:
+    def _records_in(self, rows: Sequence[int]) -> pa.RecordBatch:
         ordered = sorted(rows)
-        parts = [self._whole_group(group).take(within) for group, within in self._by_group(ordered)]
-        names = parts[0].column_names  # their order depends on which columns were cached
-        taken = pa.concat_batches([part.select(names) for part in parts]) if len(parts) > 1 else parts[0]
-        return taken if ordered == rows else taken.take(pc.index_in(pa.array(rows), pa.array(ordered)))
+        pieces = [piece for group, within in self._by_group(ordered) for piece in self._decode(group, within)]
+        records = pa.concat_batches(pieces) if len(pieces) > 1 else pieces[0]
+        return records if ordered == rows else records.take(pc.index_in(pa.array(rows), pa.array(ordered)))
 
-    def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, pa.Array]]:
+    def _decode(self, group: int, within: Sequence[int]) -> Iterator[pa.RecordBatch]:
+        """Some ascending rows of a row group as RECORDS.
+
+        Decoding has a high fixed cost, and each page of a reader takes only a few rows of each run. So where the rows
+        lie close together, whole stretches are decoded, and cached for the next pages.
+        """
+        names = self.footer.fields
+        by_stretch = {start: [*some] for start, some in itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)}
+        are_close = len(within) > 1 and (len(by_stretch) == 1 or len(within) >= CLOSE_ROWS * len(by_stretch))
+        if not are_close:
+            yield field_columns.decode(self._whole_group(group).take(pa.array(within, pa.int64())), names)
+            return
+
+        def decode_stretch(start: int) -> pa.RecordBatch:
+            rows = self._whole_group(group)
+            # A slice would keep the memory of the whole row group in the cache.
+            return field_columns.decode(rows.take(pa.arange(start, min(start + STRETCH_ROWS, len(rows)))), names)
+
+        for start, some in by_stretch.items():
+            stretch = self._cached(("stretch", group, start), partial(decode_stretch, start))
+            if some[-1] - some[0] + 1 == len(some):
+                yield stretch.slice(some[0] - start, len(some))
+            else:
+                yield stretch.take(pa.array([row - start for row in some], pa.int64()))
+
+    def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
         """The row groups of ascending rows, each with the indices of those rows in it."""
         for group in self.groups_of(range(rows[0], rows[-1] + 1)):
             start, stop = self.footer.starts[group : group + 2]
             if within := rows[bisect.bisect_left(rows, start) : bisect.bisect_left(rows, stop)]:
-                yield group, pc.subtract(pa.array(within, pa.int64()), start)
+                yield group, [row - start for row in within]
 
     def _numbers_before(self, bound: str) -> Iterator[tuple[int, pa.RecordBatch]]:
         """For each part with visible rows, its first row, and the origins and sequences of its ids below a bound."""
