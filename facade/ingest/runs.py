@@ -89,7 +89,8 @@ class _OddRows:
         texts: the innermost text of each record, or "" if that is not to be read.
 
     Attributes:
-        layered: the rows whose texts may have layers, other than plain logfmt.
+        doubtful: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
+        layered: those of them that `LineReader` would search for layers.
         pairs: for some other rows the pairs of the text, at its end or as plain logfmt.
         logfmt: the rows of the latter.
         originals: by row, the records that may have to be read by themselves, as they were.
@@ -97,18 +98,18 @@ class _OddRows:
     """
 
     def __init__(self, texts: list[str]) -> None:
-        self.layered, self.logfmt, self.unusual = set[int](), set[int](), set[int]()
+        self.doubtful, self.logfmt, self.unusual = set[int](), set[int](), set[int]()
         self.pairs: dict[int, Members] = {}
         self.originals: dict[int, LogRecord] = {}
         joined = "".join(texts)
         for mark in _MARKS_OF_LAYERS:
             if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
-                self.layered.update(rows_with(texts, mark))
+                self.doubtful.update(rows_with(texts, mark))
         for row in rows_where(map(_MAY_START_LAYER.match, texts)):
             self._add_start(row, texts[row])
+        self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
         for row in rows_with(texts, "=") if "=" in joined else ():
-            is_read = row in self.logfmt or (row in self.layered and may_have_layers(texts[row]))
-            if not is_read and (pairs := pairs_in(texts[row])):
+            if row not in self.logfmt and row not in self.layered and (pairs := pairs_in(texts[row])):
                 self.pairs[row] = pairs
 
     def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
@@ -117,15 +118,15 @@ class _OddRows:
         self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
 
     def _add_start(self, row: int, text: str) -> None:
-        if row in self.layered or not STARTS_WITH_PAIR.match(text):
-            self.layered.add(row)
+        if row in self.doubtful or not STARTS_WITH_PAIR.match(text):
+            self.doubtful.add(row)
         elif members := logfmt_line(text.partition("\n")[0]):
             checkpoint()
             if members.keys().isdisjoint(_READ_IN_LOGFMT):
                 self.logfmt.add(row)
                 self.pairs[row] = members
             else:
-                self.layered.add(row)
+                self.doubtful.add(row)
 
 
 class RunReader(LineReader):
@@ -174,7 +175,7 @@ class RunReader(LineReader):
     def _read_texts(self, run: RecordRun, proses: list[str]) -> None:
         """Read a run without lines of JSON."""
         odd = _OddRows(proses)
-        odd.keep_originals(run, {row for row in odd.layered if may_have_layers(proses[row])})
+        odd.keep_originals(run, odd.layered)
         names = set[str]().union(*run.fields)
         unfinished = _unfinished_rows(run, run.texts, names, odd)
         for row in unfinished - odd.originals.keys():
@@ -200,7 +201,7 @@ class RunReader(LineReader):
             irregular.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
         messages, proses = _inner_texts(run, texts, proses, are_json)
         odd = _OddRows(proses)
-        irregular.update(row for row in odd.layered if are_json[row] or may_have_layers(proses[row]))
+        irregular.update(odd.layered, filter(are_json.__getitem__, odd.doubtful))
         odd.keep_originals(run, irregular)
         times.clear(irregular)
 

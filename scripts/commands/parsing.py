@@ -46,7 +46,7 @@ class ParsingSender:
 
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
-        file = LogFile(self._inference, self.counts, gathers_json=False)
+        file = LogFile(self._inference, self.counts, gathers=False)
         latest, dated_at = None, time.monotonic()
         try:
             for number, lines in enumerate(text_lines(chunks)):

@@ -101,6 +101,15 @@ ODD_CLOCKS = (
     *(lambda ns: f'"{_iso(ns + DAY_NS, 3)}"', lambda ns: f'"{_iso(ns - 40 * DAY_NS, 3)}"', lambda ns: f'"{ns}"'),
     *(lambda _: '"2026-11-23T23:59:60Z"', lambda ns: f'"{_iso(ns, 3)} late"', lambda _: "500000000000"),
 )
+STAMPS = (  # before a plain text
+    *(
+        lambda _: "",
+        lambda ns: f"{_iso(ns, 3)} INFO ",
+        lambda ns: f"{_iso(ns, 0)} web-1 ",
+        lambda ns: f"{_iso(ns, 6)} ",
+    ),
+    lambda ns: f"{_iso(ns, 0)[:-1].replace('T', ' ')} ",
+)
 
 
 def random_request(rng):
@@ -126,13 +135,14 @@ class _Logger:
         rng.shuffle(self._members)
         self._optional = rng.sample(self._members, rng.randrange(3))
         self._has_blanks, self._is_ascii = rng.random() < 0.2, rng.random() < 0.3
-        self._is_plain = rng.random() < 0.08
+        self._is_plain, self._stamp = rng.random() < 0.2, rng.choice(STAMPS)
 
     def line(self, time_ns):
         rng = self._rng
         text = rng.choice(ODD_TEXTS if rng.random() < 2 * self._oddity else PLAIN_TEXTS)
         if self._is_plain:
-            return text.encode(errors="replace").decode()
+            stamp = self._stamp if rng.random() > 3 * self._oddity else rng.choice(STAMPS)
+            return stamp(time_ns) + text.encode(errors="replace").decode()
         clock = rng.choice(CLOCKS + ODD_CLOCKS) if rng.random() < self._oddity else self._clock
         values = {
             "text": f'"{self._text_name}":{json.dumps(text, ensure_ascii=self._is_ascii or text == chr(0xD800))}',

@@ -451,7 +451,7 @@ class _GrowingFile:
         file = LogFile(
             self._inference,
             LineCounts(),
-            gathers_json=not self._earlier,
+            gathers=not self._earlier,
             may_be_table=self._is_table,
             entry_bytes=BODY_BYTES,
         )

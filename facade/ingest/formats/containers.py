@@ -8,11 +8,11 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 from datetime import UTC
 from itertools import repeat
-from operator import itemgetter
 from typing import Any
 
 from common import times
 from common.formats.traces import ENTRY_BYTES, MAY_JOIN, EntryJoiner, LogEntry
+from facade.ingest.columns import samples_of
 from facade.ingest.records import line_of, lines_of
 
 STREAMS = 16  # limit on the streams with an unfinished line
@@ -41,10 +41,13 @@ def cri_line(text: str) -> Line | None:
 
 def cri_lines(texts: list[str]) -> list[Line | None]:
     """`cri_line` of each text."""
-    matches: list[Any] = list(map(_CRI.match, texts))
-    if not all(matches) or "P" in map(itemgetter(3), matches):
-        return list(map(cri_line, texts))
-    return [{"log": match.string[match.end() :], "time": match[1], "stream": match[2]} for match in matches]
+    parts = list(map(str.split, texts, repeat(" "), repeat(3)))
+    if set(map(len, parts)) == {len(("time", "stream", "tag", "log"))}:
+        stamps, streams, tags, _ = zip(*parts, strict=True)
+        are_whole = set(tags) == {"F"} and set(streams) <= {"stdout", "stderr"}
+        if are_whole and all(_CRI.fullmatch(f"{stamp} stdout F") for stamp in samples_of(list(stamps))):
+            return [{"log": log, "time": stamp, "stream": stream} for stamp, stream, _, log in parts]
+    return list(map(cri_line, texts))
 
 
 def joined(lists: Iterable[list[Any]]) -> Iterator[list[Any]]:

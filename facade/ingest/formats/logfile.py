@@ -6,6 +6,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import groupby, repeat
 from operator import itemgetter, not_
+from typing import Any
 
 from common import times
 from common.formats.traces import ENTRY_BYTES, EntryJoiner, LogEntry, shows_time
@@ -46,7 +47,7 @@ class LogFile:
         inference: makes a record of each entry.
         counts: is added to.
         joins_containers: the lines in Docker's and Fluent Bit's JSON are joined like those of a CRI file.
-        gathers_json: lines of JSON may come as runs, which the caller reads with `RunReader`.
+        gathers: records may come as runs that are not read yet, which the caller reads with `RunReader`.
         may_be_table: one of the first lines may be a header.
         entry_bytes: a longer entry is split between lines.
 
@@ -60,7 +61,7 @@ class LogFile:
         counts: LineCounts,
         *,
         joins_containers: bool = True,
-        gathers_json: bool = True,
+        gathers: bool = True,
         may_be_table: bool = True,
         entry_bytes: int = ENTRY_BYTES,
     ) -> None:
@@ -70,7 +71,7 @@ class LogFile:
         self._joiner = EntryJoiner(inference.timestamps, self._time_of_record, level_of, entry_bytes)
         self._reader = LineReader(inference.timestamps)
         self._containers = ContainerLines(entry_bytes)
-        self._gathers_json = gathers_json
+        self._gathers = gathers
         self._may_be_table = may_be_table
         self._table: Table | None = None
         self._has_started = self._is_in_container = False
@@ -117,7 +118,7 @@ class LogFile:
                 yield from self._of_rows(self._table.add(line))
             return
         start = end = 0
-        for line_format, alike in groupby(self._formats_of(lines) if self._gathers_json else ()):
+        for line_format, alike in groupby(self._formats_of(lines) if self._gathers else ()):
             count = len(list(alike))
             end += count
             if line_format and count >= SHORTEST_RUN:
@@ -171,14 +172,26 @@ class LogFile:
             else:
                 yield from self._of_log(part)
 
-    def _of_log(self, lines: list[str]) -> Iterator[Inferred]:
+    def _of_log(self, lines: list[str]) -> Iterator[Item]:
         remaining = iter(lines)
         while True:
             wrapped: list[object] = []
-            yield from self._inference.of_entries(self._entries(remaining, wrapped))
+            yield from self._of_entries(self._entries(remaining, wrapped))
             if not wrapped:
                 return
             yield from self._of_values(wrapped)
+
+    def _of_entries(self, entries: Iterator[LogEntry]) -> Iterator[Item]:
+        """The records of some entries. Consecutive texts that have a time are a run."""
+        for is_dated, same in groupby(entries, _is_dated_text):
+            some = list(same)
+            if is_dated and self._gathers and len(some) >= SHORTEST_RUN:
+                texts, times_ns = map(list, zip(*some, strict=True))
+                count = len(some)
+                fields: list[Any] = [{} for _ in some]
+                yield RecordRun(texts, fields, times_ns, ["time"] * count, [""] * count, dated=[Dated.GUESSED] * count)
+            else:
+                yield from self._inference.of_entries(some)
 
     def _entries(self, lines: Iterator[str], wrapped: list[object]) -> Iterator[LogEntry]:
         """Yield entries, until lines of a container are complete; these are put into `wrapped`."""
@@ -238,6 +251,12 @@ class LogFile:
                 self._counts.undated += 1
 
     def _counted_run(self, run: RecordRun) -> Iterator[Item]:
+        if run.dated[0] is Dated.GUESSED:  # dated texts
+            shown = run.times[-1]
+            yield run
+            self.latest_time = run.times[-1]
+            self._text_time = shown if shown == self.latest_time else None
+            return
         start, end = 0, len(run.texts)
         while self._text_time and start < end:  # the first records may inherit it
             checkpoint()
@@ -254,6 +273,10 @@ class LogFile:
             with suppress(ValueError, OverflowError):
                 return times.ns_of_text(str(record.time), self._inference.timestamps.zone)
         return None
+
+
+def _is_dated_text(entry: LogEntry) -> bool:
+    return bool(entry.time_ns) and not entry.text.startswith(("{", "[{"))
 
 
 def _is_wrapped(line: str) -> bool:
