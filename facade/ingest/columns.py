@@ -4,7 +4,7 @@ Only the usual cases are decided here. Any other object is reported as irregular
 """
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from itertools import compress, count, repeat
 from operator import contains, is_, itemgetter
 from typing import Any, NamedTuple, TypeVar
@@ -67,13 +67,12 @@ def times_in(objects: list[Members], names: Sequence[str], timestamps: Timestamp
     return column
 
 
-def forms_of(objects: list[Any]) -> list[Hashable]:
-    """For each object a value that is equal only for those with the same names and types at all depths."""
-    types = map(tuple, map(map, repeat(type), map(dict.values, objects)))
-    forms: list[Any] = list(zip(map(tuple, objects), types, strict=True))
-    for row in [row for row, (_, kinds) in enumerate(forms) if dict in kinds]:
-        forms[row] = _form_of(objects[row])
-    return forms
+def form_of(members: Mapping[str, Any]) -> Hashable:
+    """A value that is equal only for objects with the same names and types at all depths."""
+    kinds = tuple(map(type, members.values()))
+    if dict not in kinds:
+        return tuple(members), kinds
+    return tuple(members), kinds, *[form_of(value) for value in members.values() if type(value) is dict]
 
 
 def samples_of(times: list[str]) -> Iterable[str]:
@@ -110,12 +109,6 @@ def rows_with(column: Sequence[Any], part: str) -> list[int]:
 def picked(column: list[T], rows: Sequence[int]) -> list[T]:
     """The values in some ascending rows; the column itself if these are all."""
     return column if len(rows) == len(column) else list(map(column.__getitem__, rows))
-
-
-def _form_of(members: Members) -> Hashable:
-    kinds = tuple(map(type, members.values()))
-    nested = [_form_of(value) for value in members.values() if type(value) is dict] if dict in kinds else ()
-    return (tuple(members), kinds, *nested)
 
 
 def _with_zeros(texts: list[str]) -> Sequence[object]:

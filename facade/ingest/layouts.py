@@ -4,12 +4,13 @@ They are made last, from the text and the fields as they will be stored. A value
 there, so whatever parsing has renamed, converted or truncated, the line comes back byte for byte.
 
 A value is looked for in the encoded fields, which is several times as fast as decoding them. That is exact, because
-canonical JSON has `,"name":` only at the start of a member.
+canonical JSON has `,"name":` only at the start of a member. In a run that `runs` has read by column, it is looked for
+only in one line of each form: the others are stored in the same way.
 """
 
 import functools
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from itertools import count, islice, repeat
 from operator import attrgetter, not_
 from typing import Any
@@ -25,16 +26,17 @@ from common.query.loki.clocks import Clock
 from common.query.loki.notes import EXTRACTED, Hole, SentLabel
 from common.query.loki.parsers import JsonMember, JsonType
 from common.query.text import LAYOUT, REMAINDER, fields_of
-from facade.ingest.columns import picked, rows_by_form, rows_where
+from facade.ingest.columns import form_of, picked, rows_by_form, rows_where
 from facade.ingest.fields import GAP, SHORTEST_BYTES, FieldEncoder, exceeds, truncated
 from facade.ingest.jsontext import RARE_ESCAPE
-from facade.ingest.records import Push, RecordRun, line_of
+from facade.ingest.records import LineForm, Push, RecordRun, line_of
 from facade.ingest.turns import checkpoint
 
 MOST_HOLES = 300  # a line with more values is kept whole, because the fields have no room for them
 MOST_FIELDS = 256  # the highest value of `[limits] fields`
 CACHED_CHARACTERS = 4_096  # limit on the literals of a skeleton that is kept for the next line
 CACHED_FILLINGS = 16  # limit on the fillings that such a skeleton keeps
+CACHED_FORMS = 1_024
 # Limits for a record that is too large for its usual notes.
 LABELS_BYTES, LINE_PART_BYTES = 40_960, 4_096  # Loki allows 15 labels of 2,048 bytes
 MOST_GAPS = 100  # a value may have had such marks before it was truncated
@@ -42,6 +44,8 @@ SHORT_CHARACTERS = 200  # longer values are not copied to the remainder
 
 Pairs = list[tuple[str, str]]
 
+_line_parts: dict[Hashable, str] = {}  # by the forms of a line and of its fields
+_WITHOUT_VALUE = (JsonType.NULL, JsonType.OBJECT)
 _NOWHERE = "\0"  # encoded fields never contain it
 
 _CONTENT = r'(?:[^"\\\n]++|\\.)*+'
@@ -163,10 +167,13 @@ class _Skeleton:
         kinds: the type of each value.
         names: of the field for each.
         keys: `,"name":` for each, as the encoded fields have it.
+        has_fixed_values: the literals contain a value other than null, such as an array that is nested too deeply.
         latest: the filling of the previous line.
     """
 
-    def __init__(self, literals: list[str], of_holes: list[JsonMember]) -> None:
+    def __init__(self, literals: list[str], members: list[JsonMember]) -> None:
+        of_holes = notes.members_of_holes(members)
+        self.has_fixed_values = len(of_holes) < sum(member.kind not in _WITHOUT_VALUE for member in members)
         self.literals = literals
         self.kinds = [member.kind for member in of_holes]
         self.names = [".".join(member.path) for member in of_holes]
@@ -218,7 +225,7 @@ def _noted_by_form(run: RecordRun, stream: _Stream) -> list[str]:
     ends, with_remainder = {}, set()
     for row in samples.values():
         checkpoint()
-        if line_part := _line_part_of_form(run, row, found[row]):
+        if line_part := _known_line_part(run, row, found[row], labels_parts[row]):
             ends[row] = _joined(",", labels_parts[row] + line_part, None).replace("{", ",", 1)
             if run.line_times[row] and notes.has_remainder(found[row]):
                 with_remainder.add(row)
@@ -248,23 +255,36 @@ def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
     return found, rests
 
 
-def _line_part_of_form(run: RecordRun, row: int, time_hole: Hole | Clock) -> str:
+def _known_line_part(run: RecordRun, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
+    """`_line_part_of_form`, or its result for an earlier line."""
+    if not (columns := run.forms[row]):
+        return ""
+    form = LineForm._make(columns[: len(LineForm._fields)])
+    key = form, form_of(run.fields[row]), time_hole, labels_part
+    if (line_part := _line_parts.get(key)) is None:
+        line_part = _line_part_of_form(run, row, form, time_hole)
+        if len(_line_parts) >= CACHED_FORMS:
+            _line_parts.clear()
+        if len(run.pushes[row].line) + len(run.encoded[row]) + len(labels_part) < CACHED_CHARACTERS:
+            _line_parts[key] = line_part
+    return line_part
+
+
+def _line_part_of_form(run: RecordRun, row: int, form: LineForm, time_hole: Hole | Clock) -> str:
     """The second half of the layout of all lines with the form of this one; "" if it depends on their values."""
-    if not (form := run.forms[row]):
-        return ""
     skeleton, values = _split(run.pushes[row].line)
-    if not skeleton:
+    if not skeleton or skeleton.has_fixed_values:
         return ""
-    text_name, time_name, separator = form[:3]
-    if JsonType.ARRAY in skeleton.kinds and separator != ",":  # a field has no blanks between the items
+    if JsonType.ARRAY in skeleton.kinds and form.separator != ",":  # a field has no blanks between the items
         return ""
     encoded = _with_commas(run.encoded[row])
     holes: list[Hole | Clock] = []
     for index, (name, value) in enumerate(zip(skeleton.names, values, strict=True)):
         hole = skeleton.hole(index, value, run.texts[row], encoded)
-        if name == time_name:
+        expected = (Hole.TEXT,) if name == form.text_name else (Hole.FIELD, Hole.RENAMED, Hole.ARRAY)
+        if name == form.time_name:
             holes.append(time_hole)
-        elif hole is Hole.TEXT if name == text_name else hole in (Hole.FIELD, Hole.RENAMED, Hole.ARRAY):
+        elif hole in expected:
             holes.append(hole)
         else:  # such as the number 1.50
             return ""
@@ -314,7 +334,7 @@ def _skeleton(parts: tuple[str, ...]) -> _Skeleton | None:
     literals = [text + key_end for text, key_end in zip(parts[::2], (*parts[1::2], ""), strict=True)]
     if (members := notes.sample_members(literals)) is None:
         return None
-    return _Skeleton(literals, notes.members_of_holes(members))
+    return _Skeleton(literals, members)
 
 
 _cached_skeleton = functools.lru_cache(maxsize=512)(_skeleton)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import chain, groupby, repeat
 from operator import attrgetter, itemgetter
 from types import MappingProxyType
-from typing import Any, Self, overload
+from typing import Any, NamedTuple, Self, overload
 
 from msgspec import Struct
 from msgspec.structs import astuple
@@ -101,9 +101,23 @@ class LogRecord(Struct, gc=False):
     push: Push | None = None
 
 
-# Lines with equal forms differ only in their values. A form starts with the name of the member that has become the
-# text, and that of the time unless it is a field; each may be "".
-LineForm = tuple[Any, ...]
+class LineForm(NamedTuple):
+    """How a pushed line of JSON is written. Two lines differ only in their values if their fields have one form, too.
+
+    Attributes:
+        text_name, time_name: of the members that have not become fields; each may be "".
+        separator: of the members.
+        end: what follows the object.
+        time_type: that of the value of the time.
+        names: of all members.
+    """
+
+    text_name: str
+    time_name: str
+    separator: str
+    end: str
+    time_type: type
+    names: tuple[str, ...]
 
 
 class RecordRun(Struct, gc=False):
@@ -117,8 +131,9 @@ class RecordRun(Struct, gc=False):
         is_read: the records have what their lines hold.
         times_ns: the result of `ns`, once it is known.
         encoded: the result of `FieldEncoder.encode`, if it is known and no record needs repair.
-        forms: of the pushed lines whose other values are all stored as they are, as the text or as fields.
-        line_times: the time in each of these lines, if that is not a field.
+        forms: for each pushed line its LineForm, followed by what tells the form of its fields from others in the run.
+            None unless all values but the time are stored as they are, as the text or as fields.
+        line_times: the time in each of these lines, unless that is a field.
     """
 
     texts: list[str]
@@ -135,7 +150,7 @@ class RecordRun(Struct, gc=False):
     is_read: bool = False
     times_ns: list[int] = []
     encoded: list[str] = []
-    forms: list[LineForm | None] = []
+    forms: list[tuple[Any, ...] | None] = []
     line_times: list[Any] = []
 
     def __post_init__(self) -> None:

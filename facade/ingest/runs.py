@@ -35,7 +35,7 @@ from common.regex import lazy_regex
 from facade.ingest.columns import (
     MemberColumn,
     Members,
-    forms_of,
+    form_of,
     picked,
     rows_where,
     rows_with,
@@ -109,6 +109,7 @@ class _OddRows:
             self._add_start(row, texts[row])
         self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
         for row in rows_with(texts, "=") if "=" in joined else ():
+            checkpoint()
             if row not in self.logfmt and row not in self.layered and (pairs := pairs_in(texts[row])):
                 self.pairs[row] = pairs
 
@@ -227,7 +228,7 @@ class RunReader(LineReader):
             run.put(row, record)
         if flat and shapes:
             _note_forms(
-                run, lines, [shapes, *(flat.forms or [forms_of(_usual_fields(run, odd.unusual))])], texts, times
+                run, lines, [shapes, *(flat.forms or [map(form_of, _usual_fields(run, odd.unusual))])], texts, times
             )
         self._finish(run, flat, names, odd)
 

@@ -39,6 +39,7 @@ PLAIN_MEMBERS = (
     *('"level":"info"', '"level":30', '"n":1#', '"took":#.#', '"ok":true', '"app":"web"', '"status":20#', '"nil":null'),
     *('"k8s":{"pod":"p#","labels":{"a.b/c":"d"}}', '"req":{"id":#}', '"tags":["a",#]', '"price":1#.#0', '"e":""'),
     *('"path":"/a\\"#\\\\"', '"log.level":"warn"', '"@l":"Warning"', '"stream":"stdout"', '"trace":"t#"'),
+    *('"deep":[[[[#]]]]', '"items":[{"a":#.#0,"b":[]},null]', '"a\\":[":"#]"', '"q":"\\":#"', '"big":#e#'),
 )
 ODD_MEMBERS = (
     *(

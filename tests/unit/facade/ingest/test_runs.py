@@ -92,3 +92,13 @@ def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monke
 
     assert len(requests) * len(dated) == len(sent)
     assert json.loads(dated[-1][1])[loggers.LOGGERS[logger][1]] == sent[-1].msg
+
+
+def test_pushed_lines_of_one_form_keep_their_own_deep_arrays(system, http):
+    sent = sent_messages(system)
+    lines = [f'{{"msg":"paid","matrix":[[[[{number}]]]]}}' for number in range(30)]
+    values = [[str(NOW_S * 10**9), line] for line in lines]
+
+    http.simulate_post("/loki/api/v1/push", json={"streams": [{"stream": {"app": "web"}, "values": values}]})
+
+    assert lines == [content_of(message)[-1].line for message in sent]
