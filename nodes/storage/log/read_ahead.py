@@ -35,8 +35,11 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
             )
             for part in itertools.dropwhile(lambda part: miss.group not in part, parts)
         ][: 1 if parts and miss.group in parts[0] else MOST_SEGMENTS]  # a page may fill up in the first
+    remote = list(filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)))
+    if first.run_set:  # a page merges all runs of a set
+        count = max(count, sum(segment.run_set == first.run_set for segment in remote))
     fetches, size = [], 0.0
-    for segment in filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)):
+    for segment in remote:
         key = (segment.name, names, None if course.is_scan else course)
         fetches.append(Fetch(key, partial(fetch_for, log.segments, segment, partial(_require, course, names))))
         size += segment.size_bytes * (1 if names is None else INDEX_SHARE) if course.is_scan else 0
