@@ -29,6 +29,7 @@ from common import ids
 from common.telemetry.metrics import quantile
 from common.topics import DEFAULT
 from scripts.shared.load import outage_s
+from tests.support.nodes.runs import service_fields
 
 # The share of the size limit that the newest messages may count on. The rest allows for the footers of small files.
 PROTECTED_SHARE = 0.8
@@ -215,11 +216,13 @@ class Ledger:
     # Writes
 
     @_locked
-    def new(self, host, time_ms, random_bytes, *, is_dated=True, padding=0, **options):
+    def new(self, host, time_ms, random_bytes, *, is_dated=True, padding=0, has_service=False, **options):
         """Make up a message and `add` it. `padding` is a number of dots, which take no space once they are sealed."""
         number = len(self.entries)
         noise = base64.b64encode(hashlib.shake_128(str(number).encode()).digest(random_bytes)).decode()
         text, fields = f"{number} {word_of(number)}{noise}{'.' * padding}", {"n": number, "host": host}
+        if has_service:
+            fields |= service_fields(str(number))
         return self.add(text, fields, time_ms, is_dated=is_dated, random_bytes=random_bytes, **options)
 
     @_locked

@@ -1,8 +1,8 @@
 """A single host goes from the previous release to this one, and back. It has no peer to copy its data from.
 
-Each release stores one of everything, with default settings, and the next one must show the same. If this test fails
-after a change of a format, put that change behind a new setting or request. Add each new kind of data to `store` and
-`stored`.
+Each release stores one of everything, with default settings but small segments, and the next one must show the same.
+If this test fails after a change of a format, put that change behind a new setting or request. Add each new kind of
+data to `store` and `stored`.
 """
 
 import json
@@ -20,6 +20,7 @@ from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 from tests.support.commands import threefold
 from tests.support.history import WAIT_S, wait_until
+from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
 from tests.support.served import Foreground, wait_until_in_sync
 from tests.support.versions import PREVIOUS, checkout_of
@@ -27,10 +28,11 @@ from tests.support.versions import PREVIOUS, checkout_of
 pytestmark = pytest.mark.needs("git")
 
 PACKED_ERASURES = 10_100  # a journal packs its erasures from 10,000 on
-KEPT = 1_500  # messages of each release; their segment is large enough to get an index
+KEPT = 1_500  # messages of each release; they make a large segment, with a run for each host
 CONFIG = """
 [storage]
 engine = "embedded"
+segment_records = 500
 [facade]
 deadline_s = 60
 [topics.audit]
@@ -113,7 +115,7 @@ def host(tmp_path):
 
 
 def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tmp_path):
-    """That includes packed erasures. Mutes hold throughout, and what they have held back is reported afterwards."""
+    """That includes packed erasures and runs. Mutes hold throughout, and what they held back is reported later."""
     previous = checkout_of(PREVIOUS, tmp_path)
 
     host.start(previous, "previous")
@@ -123,9 +125,12 @@ def test_a_single_host_rolls_back_with_all_that_this_release_has_stored(host, tm
     store(host, "new", erasures=PACKED_ERASURES)
     with closing(connect(next(host.data.glob("journal-*.sqlite")))) as journal:
         assert schema.ERASURE_PAGES in tables.meta(journal)
+    assert divided_sets(file.name for file in host.data.glob("*.segments/*"))
     switch(host, previous, "rolled-back", labels=["old", "new"])
 
+    before = [complete(host, *read) for read in READS]
     host.run("cluster", "compact", "--data", host.data)  # the previous release can also rewrite the new files
+    assert before == [complete(host, *read) for read in READS]
     for label, matches in (("old", 4), ("new", 2)):
         assert [] == host.notifications(f"{label}-muted") + host.notifications(f"{label}-muted-group")
         host.call("POST", f"/v1/alerts/{label}-muted/mute", {"for": "0s"})

@@ -19,6 +19,7 @@ from tests.simulation.cluster import NEVER
 from tests.simulation.world import Process
 from tests.support.nodes.journals import check_journal
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.runs import divided_sets
 
 SETTLE_S = 60.0  # after the faults, within which all background work must end
 LIMIT_S = 1.5  # for which a limit on the size holds
@@ -86,7 +87,7 @@ def problems(simulation, *, restarts):
     until = simulation.new_id()
     for address, node in simulation.nodes.items():
         try:
-            _finish(simulation, node.process, check_journal(node.disk.tables.journal))
+            finish(simulation, node.process, check_journal(node.disk.tables.journal))
         except StoreError as error:
             yield f"{address} fails its check: {error}"
     replies = [simulation.reply_of(address, Verify(until=until)) for address in simulation.nodes]
@@ -107,7 +108,9 @@ def problems(simulation, *, restarts):
     if surplus := [entry.msg for entry in surplus if entry.id in erased or expires_s(entry.msg, entry.id) == NEVER]:
         yield f"a restore brings back {surplus[:3]}"
     yield from topics.moved("a restore", tables, simulation.history)
-    _count_jobs(bucket, simulation.store.counts)
+    manifests = [manifest.require(bucket, "test", number) for number in manifest.numbers(bucket)]
+    _count_jobs(manifests, simulation.store.counts)
+    yield from _repeated_merges(manifests)
     if restarts:
         yield from lifecycle.restore(simulation, tables, kept=0)
         if not simulation.written("after the restore", within_s=10.0):
@@ -122,14 +125,14 @@ def restored(simulation, objects):
     bucket = SimulatedBucket(store, "", process)
     journal = MemoryJournal(tables, lambda: simulation.world.random.getrandbits(62) | 1, remote=bucket)
     try:
-        _finish(simulation, process, restore.fill(journal, bucket))
-        _finish(simulation, process, check_journal(journal))
+        finish(simulation, process, restore.fill(journal, bucket))
+        finish(simulation, process, check_journal(journal))
     finally:
         process.end()
     return tables, bucket
 
 
-def _finish(simulation, process, work):
+def finish(simulation, process, work):
     """Run a coroutine in a process, and return its result."""
     tasks = []
     process.run(lambda: tasks.append(asyncio.ensure_future(work)))
@@ -137,13 +140,24 @@ def _finish(simulation, process, work):
     return tasks[0].result()
 
 
-def _count_jobs(bucket, counts):
-    for number in manifest.numbers(bucket):
-        one = manifest.require(bucket, "test", number)
+def _repeated_merges(manifests):
+    """A problem for each merge of nothing but the runs of one set into another set, which could go on for ever."""
+    set_of = {}
+    for one in manifests:
+        added = {slot.number: slot.segment.run_set for slot in one.slots if slot.segment}
+        sources = {set_of.get(slot.number, "") for slot in one.slots if not slot.segment}
+        if added and len(sources) == 1 and "" not in sources and sources != set(added.values()):
+            yield f"manifest {one.head.number} merges the set {min(sources)} with nothing else"
+        set_of |= added
+
+
+def _count_jobs(manifests, counts):
+    for one in manifests:
         added = sum(bool(slot.segment) for slot in one.slots)
         removed = len(one.slots) - added
         counts["uploads"] += bool(added and not removed)
         counts["spools"] += bool(one.head.spool)
         counts["rewrites"] += bool(added and removed == 1)
         counts["merges"] += bool(added and removed > 1)
+        counts["sets"] += len(divided_sets(slot.name for slot in one.slots if slot.segment)) * (removed > 1)
         counts["expired objects"] += 0 if added else removed

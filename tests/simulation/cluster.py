@@ -28,7 +28,7 @@ from common.errors import (
 )
 from common.protocol import codec
 from common.protocol.admin import Compact
-from common.protocol.content import Message, content_bytes
+from common.protocol.content import Message, canonical, content_bytes
 from common.protocol.identity import Profile
 from common.protocol.messages import (
     WIRE,
@@ -61,6 +61,7 @@ from tests.chaos.checker import FullRead, Write, WriteOutcome
 from tests.simulation.bucket import ObjectStore, SimulatedBucket
 from tests.simulation.world import SLOW_ONE_IN, Network, Process, Wire, World, both_ways, request_in
 from tests.support.nodes.memory import MemoryJournal, MemoryTables
+from tests.support.nodes.runs import service_fields
 
 NODES = ("10.0.0.1:5002", "10.0.0.2:5003", "10.0.0.3:5004", "10.0.0.4:5005", "10.0.0.5:5006")
 EPOCH_MS = 1_800_000_000_000  # milliseconds since 1970 at virtual time 0
@@ -84,6 +85,7 @@ TINY_SEGMENTS = SegmentLimits(
     step_rows=20,
     block_rows=2,
     large_parts=3,
+    runs=4,
     unmerged=1,
     indexed_rows=30,
     unpacked_erasures=2,
@@ -460,9 +462,10 @@ def serving(process, handler, direct=None, refuses=None):
 
 @dataclass
 class Sent:
-    """A text that was sent: its topic, its lowest id, when it was first sent, and how often a node was asked."""
+    """A text that was sent: its topic, fields and lowest id, when it was first sent, and how often a node was asked."""
 
     topic: str
+    fields: str
     lowest_id: str
     at_s: float
     attempts: int = 0
@@ -513,7 +516,7 @@ class History:
     def note_sent(self, messages, now_s):
         """Record an attempt to store some messages."""
         for message in messages:
-            sent = self.sent.setdefault(message.msg, Sent(message.topic, message.id, now_s))
+            sent = self.sent.setdefault(message.msg, Sent(message.topic, message.fields, message.id, now_s))
             sent.lowest_id, sent.attempts = min(sent.lowest_id, message.id), sent.attempts + 1
 
     def note_shown(self, texts, began_s):
@@ -608,10 +611,11 @@ class Facade(Host):
     async def _write(self, text, key, topic):
         world, history = self.world, self.simulation.history
         began_s, message_id, failures = world.now_s, self.simulation.new_id(), []
+        fields = self.simulation.fields_of(text)
         try:
-            request = Append(entries=(Message(message_id, text, key=key, topic=topic),), fresh=True)
+            request = Append(entries=(Message(message_id, text, fields, key=key, topic=topic),), fresh=True)
             if text.endswith(("0", "5")):
-                packed = Packed.of([message_id], [text], [""])
+                packed = Packed.of([message_id], [text], [fields])
                 request = Append(entries=(), packed=packed, keys=(key,) if key else (), topic=topic, fresh=True)
                 if topic and not key and text.endswith("0"):  # as a facade sends the batches of several topics
                     request = Append(entries=(), packed=packed, runs=((topic, 1),), fresh=True)
@@ -679,6 +683,7 @@ class Simulation:
         sizes, scan_s: of nodes that start. Scans use the real clock, so only 0 and infinity replay.
         debug_gb: the `retention_gb` of DEBUG; 0 switches it off at once.
         topics, lasting_topics: all, and those in which retention spares the messages of the last minute.
+        has_services: clients send the fields of uneven services, so that large segments have several runs.
         store: has the bucket; None without an archive.
         running: all simulations whose processes have not ended.
     """
@@ -686,7 +691,7 @@ class Simulation:
     running: ClassVar = []
 
     def __init__(self, seed, *, nodes=3, registries=1, settings=DEFAULT, seal=False, archive=None, topics=False):
-        self.seal = seal
+        self.seal, self.has_services = seal, False
         self.topics, self.debug_gb = ("", AUDIT, DEBUG) if topics else ("",), 0.0
         self.lasting_topics = self.topics[:2]
         self._topic_chance = random.Random(f"{seed} topics")  # apart, so that a run without topics stays as it is
@@ -727,6 +732,11 @@ class Simulation:
             DEBUG: TopicSettings(retention_days=DEBUG_DAYS, retention_gb=self.debug_gb),
         }
         return {topic: settings[topic] for topic in self.topics}
+
+    def fields_of(self, text):
+        """The fields with which clients send a text."""
+        fields = service_fields(text) if self.has_services else {}
+        return canonical(fields) if fields else ""
 
     def draw_topic(self, *, lasting=False):
         """One of the `topics`, or of the `lasting_topics`."""

@@ -8,13 +8,14 @@ from functools import partial
 from nodes.replication.core.effects import Settings
 from nodes.storage.archive.archiver import ArchiveLimits
 from tests.chaos.checker import WriteOutcome, check
-from tests.simulation import archive, lasting, spools, topics
+from tests.simulation import archive, lasting, merging, spools, topics
 from tests.simulation.bucket import Outage
 from tests.simulation.cluster import NEVER, Disk, Simulation
 from tests.simulation.lifecycle import Lifecycle, restore
 from tests.simulation.old_data import OldData
 from tests.simulation.world import World
 from tests.support.nodes.memory import MemoryTables
+from tests.support.nodes.runs import divided_sets
 
 CLIENTS = 3
 DRIFT = 0.005  # of clocks: ten times what NTP corrects
@@ -32,6 +33,7 @@ SLOW_NODE_S = (1.0, 6.0)  # how long a node is 10 to 100 times slower
 LASTING_ONE_IN = 4  # of the runs has a partial cut that lasts
 OUTAGE_S = (0.3, 5.0)  # how long the bucket is away
 AGING_S = 33.0  # after which no retry can repeat a message, so that commits no longer look for it
+FEW_ROWS = 10  # of the segments of a quarter of the runs
 BACKUP_AGE_S = (0.3, 2.0)  # age of a backup when it replaces the disk
 
 
@@ -49,6 +51,7 @@ class Result:
         keys: the number of keys, and of those that were judged.
         cutoffs, erasures, merges, restores: how often each happened; a merge is a key that got two ids.
         segments, erasure_pages: on all disks at the end.
+        sets: the large segments with several runs that were on any disk or in the bucket.
         archive: how often each job and each kind of request happened in the bucket.
         joins, removals, strangers: of hosts, and of those of other clusters; see tests.simulation.host_runs.
     """
@@ -66,6 +69,7 @@ class Result:
     restores: int = 0
     segments: int = 0
     erasure_pages: int = 0
+    sets: int = 0
     archive: Counter = field(default_factory=Counter)
     joins: int = 0
     removals: int = 0
@@ -233,6 +237,8 @@ class Run:
         if simulation.store:
             problems += self.old_data.problems(partial(_end, self.apart), was_split=bool(self.apart or self.undecided))
         problems += self._judge_topics(writes)
+        if simulation.has_services:
+            problems += merging.problems(simulation, self._erased_texts())
         if history.going_back:
             problems.append(f"a facade went back in time: {history.going_back} reads")
         judged = self._judge_keys(Counter(history.reads[-1].texts), problems)
@@ -240,6 +246,12 @@ class Run:
         result.acknowledged = sum(write.outcome is WriteOutcome.OK for write in writes)
         result.reads = len(reads)
         result.judged = sum(not _end(self.apart, read.began_s) for read in reads) / len(reads)
+
+    def _erased_texts(self):
+        """Those that no disk shows. The other checks judge whether one may be shown."""
+        lives = self.lifecycle.lives | self.old_data.lines
+        shown = {text for node in self.nodes.values() for text in node.disk.tables.texts}
+        return {text for text, life in lives.items() if life.erased_s < NEVER} - shown
 
     def _judge_topics(self, writes):
         history = self.simulation.history
@@ -302,9 +314,9 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     """Run the simulator once, with the faults that the seed chooses; `light`: three nodes, little plain load.
 
     A third of the seeds run with tiny segments, and another third also with an archive and a load of old data. A
-    quarter of both have segments so small that they are merged into large ones. With `has_topics`, all clients use
-    three topics, and half of the archives upload so seldom that quiet topics wait in the spool. With
-    `lasting_cut`, the nodes certainly restart during a cut that lasts; else they do so in a quarter of the runs.
+    quarter of both have segments so small that they are merged into large ones, with a run for each service. With
+    `has_topics`, all clients use three topics, and half of the archives upload so seldom that quiet topics wait in the
+    spool. With `lasting_cut`, the nodes certainly restart during a cut that lasts; else in a quarter of the runs.
     """
     result, chance = Result(seed), World(seed).random
     limits = None
@@ -325,10 +337,11 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     run.world.drift = chance.choice((0.0, 0.0, DRIFT))
     run.has_lasting_cut = lasting_cut
     simulation = run.simulation
+    simulation.has_services = bool(simulation.seal)
     if has_topics:
         simulation.debug_gb = chance.choice(DEBUG_GB)
     if seed % 4 == 0:
-        simulation.sizes = simulation.sizes._replace(segment_rows=10, group_rows=6, step_rows=10)
+        simulation.sizes = simulation.sizes._replace(segment_rows=FEW_ROWS, group_rows=6, step_rows=10)
     if limits:
         with spools.sized(seed):
             _run_with_archive(run, result, chance, light=light)
@@ -339,6 +352,8 @@ def run(seed, *, light=False, has_topics=False, lasting_cut=False):
     result.erasures = sum(life.erased_s < NEVER for life in lives)
     result.merges = sum(len({stored[0] for stored in life.stored}) > 1 for life in run.lifecycle.lives.values())
     result.segments = sum(len(node.disk.tables.folder.files) for node in run.nodes.values())
+    names = [name for node in run.nodes.values() for name in node.disk.tables.folder.written]
+    result.sets = len(divided_sets({*names, *(simulation.store.ever if simulation.store else ())}))
     pages = "SELECT value FROM meta WHERE name = 'erasure_pages'"
     result.erasure_pages = sum(int(count) for node in run.nodes.values() for (count,) in node.disk.tables.query(pages))
     simulation.close()
@@ -354,6 +369,8 @@ def _run_without_archive(run, result, chance, *, light):
     _start(run)
     run.later((2.0, LOAD_S), partial(setattr, simulation, "retention_gb", 0.0))
     backups = []
+    if simulation.sizes.segment_rows == FEW_ROWS and simulation.seal:
+        _write_large_segments(run)
     if chance.randrange(4) == 0:
         run.later((1.0, LOAD_S), partial(_back_up, chance.choice([*run.nodes.values()]), backups))
     ends_s = run.world.now_s + LOAD_S
@@ -369,6 +386,19 @@ def _run_without_archive(run, result, chance, *, light):
             result.problems += restore(simulation, backup, kept=chance.randrange(2))
             result.problems += topics.problems(simulation)
     result.restores = len(backups)
+
+
+def _write_large_segments(run):
+    """Give all nodes a set of runs, in which some messages are erased or retried during the load."""
+    simulation = run.simulation
+    for number in range(3 * FEW_ROWS):
+        if number % 2:
+            simulation.facades[0].write(f"early-{number}")
+        else:
+            run.lifecycle.begin(-number, ages_ms=(0,), wait_s=LOAD_S - 2)
+        simulation.pass_time(0.005)
+    for node in run.nodes.values():
+        node.compact()
 
 
 def _run_with_archive(run, result, chance, *, light):

@@ -44,23 +44,23 @@ class Lifecycle:
         self.simulation, self.world, self.history = simulation, simulation.world, simulation.history
         self.lives = {}
 
-    def begin(self, number):
-        """Send a text; one with a key through both facades, so that a split gives it two ids."""
+    def begin(self, number, *, ages_ms=AGES_MS, wait_s=2.0):
+        """Send a text, and erase or repeat it within `wait_s`. One with a key goes through both facades."""
         chance, simulation = self.world.random, self.simulation
-        text, age_ms = f"{SHORT_LIVED}{number}", chance.choice(AGES_MS)
+        text, age_ms = f"{SHORT_LIVED}{number}", chance.choice(ages_ms)
         topic = simulation.draw_topic()
         key = f"{key_prefix(topic)}life-{number}" if chance.random() < 0.6 else ""
         self.lives[text] = Life()
         for place, facade in enumerate(chance.sample(simulation.facades, 2 if key else 1)):
-            message = Message(simulation.new_id(age_ms), text, key=key, topic=topic)
-            facade.begin(self._live(facade, message, may_erase=place == 0), lambda: None)
+            message = Message(simulation.new_id(age_ms), text, simulation.fields_of(text), key=key, topic=topic)
+            facade.begin(self._live(facade, message, wait_s, may_erase=place == 0), lambda: None)
 
-    async def _live(self, facade, message, *, may_erase):
+    async def _live(self, facade, message, wait_s, *, may_erase):
         chance, life = self.world.random, self.lives[message.msg]
         with suppress(UnavailableError):
             if not (stored := await self._append(facade, message)):
                 return
-            await asyncio.sleep(chance.uniform(0.0, 2.0))
+            await asyncio.sleep(chance.uniform(0.0, wait_s))
             action = chance.choice(("erase", "erase", "retry", "import", "keep"))
             if action == "erase" and message.topic == AUDIT:
                 with suppress(NotErasableError):

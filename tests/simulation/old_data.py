@@ -13,13 +13,14 @@ from common import ids
 from common.errors import NotErasableError, UnavailableError, UnreachableError
 from common.protocol.content import Message
 from common.protocol.messages import Append, Appended, Count, Counted, Erase, Erased, Page, Read
-from common.protocol.packed import Packed, runs_of
+from common.protocol.packed import runs_of
 from common.protocol.search import Search
 from common.topics import includes, key_prefix
 from facade.client.scans import rest_of
 from nodes.storage.values import HOUR_MS
 from tests.chaos.checker import WriteOutcome
 from tests.simulation.cluster import AUDIT, DEBUG, EPOCH_MS, NEVER, SHORT_LIVED
+from tests.support.nodes.journals import packed_of
 
 PREFIX = f"{SHORT_LIVED}line "
 DAY_BEGINS_MS = EPOCH_MS - 72 * HOUR_MS  # of the time that is backfilled
@@ -45,6 +46,7 @@ class Line:
     """
 
     text: str
+    fields: str
     topic: str
     key: str
     time_ms: int
@@ -154,7 +156,7 @@ class OldData:
             for line in lines:
                 line.is_imported = True
             if len({line.topic for line in lines}) == 1:
-                request = Append(entries=(), packed=_packed(entries), topic=lines[0].topic)
+                request = Append(entries=(), packed=packed_of(entries), topic=lines[0].topic)
             else:
                 request = Append(entries=tuple(entry._replace(node="") for entry in entries))
             await self._append(facade, request, lines)
@@ -198,7 +200,8 @@ class OldData:
             text = f"{PREFIX}{number} {chance.choice(WORDS)}"
             key = (key_prefix(topic) + _key(self._numbers[topic])) * is_keyed
             self._numbers[topic] += 1
-            self.lines[text] = Line(text, topic, key, STRAGGLER_MS + number if is_straggler else time_ms)
+            fields = self.simulation.fields_of(text)
+            self.lines[text] = Line(text, fields, topic, key, STRAGGLER_MS + number if is_straggler else time_ms)
             lines.append(self.lines[text])
         self._keyed_batches += [lines] * is_keyed
         return lines
@@ -206,7 +209,7 @@ class OldData:
     async def _send(self, facade, lines):
         now_ms, topic = self.simulation.now_ms(), lines[0].topic
         entries = tuple(
-            Message(self.simulation.new_id(now_ms - line.time_ms), line.text, key=line.key, topic=line.topic)
+            Message(self.simulation.new_id(now_ms - line.time_ms), line.text, line.fields, line.key, topic=line.topic)
             for line in lines
         )
         for line, entry in zip(lines, entries, strict=True):
@@ -214,13 +217,15 @@ class OldData:
             line.sent[entry.id] = self.world.now_s
         if lines[0].key and len(lines) % 2:
             keys = tuple(line.key for line in lines)
-            request = Append(entries=(), packed=_packed(entries), keys=keys, topic=topic, arrived_ms=now_ms, fresh=True)
+            request = Append(
+                entries=(), packed=packed_of(entries), keys=keys, topic=topic, arrived_ms=now_ms, fresh=True
+            )
         elif lines[0].key:
             request = Append(entries=entries, arrived_ms=now_ms, fresh=True)
         elif len(runs := runs_of(line.topic for line in lines)) > 1:
-            request = Append(entries=(), packed=_packed(entries), runs=runs, fresh=True)
+            request = Append(entries=(), packed=packed_of(entries), runs=runs, fresh=True)
         else:
-            request = Append(entries=(), packed=_packed(entries), topic=topic, fresh=True)
+            request = Append(entries=(), packed=packed_of(entries), topic=topic, fresh=True)
         reply = await self._append(facade, request, lines)
         stored_as = reply.stored_as or [entry.id for entry in entries]
         for place, line in enumerate(lines):
@@ -410,7 +415,3 @@ def _misfits(answer, lines, bounds):
 def _key(number):
     """Alternating runs of keys that are in a series, as those of the Python client, and of other ones."""
     return f"{number // 16:032x}{number:08x}" if number // 32 % 2 else f"line-{number}"
-
-
-def _packed(entries):
-    return Packed.of([entry.id for entry in entries], [entry.msg for entry in entries], [""] * len(entries))

@@ -5,8 +5,8 @@ import pytest
 from tests.simulation.run import run_seed
 from tests.support.processes import run_program
 
-SEEDS = range(18, 24)  # each storage (seed % 3) twice, and each segment size (seed % 4)
-REPLAYED = 22  # has an archive
+SEEDS = range(24, 30)  # each storage (seed % 3) twice, and each segment size (seed % 4)
+REPLAYED = 25  # has an archive
 
 
 @pytest.mark.parametrize("seed", [203, 207])
@@ -25,6 +25,7 @@ def test_no_seed_breaks_a_promise(seed):
     assert result.acknowledged
     assert result.reads > 1
     assert bool(result.archive["uploads"]) == (seed % 3 == 1)
+    assert result.sets or seed % 4, "tiny segments must be merged into sets of runs"
     if seed == REPLAYED:
         assert result == run_seed(seed), "two runs of a seed must be the same to the last request"
 

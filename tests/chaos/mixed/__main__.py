@@ -25,6 +25,7 @@ from tests.chaos.mixed.faults import Faults
 from tests.chaos.mixed.stage import AUDIT, DEBUG, LATENCY_S, LIMITS, NODES, staged
 from tests.support.clusters import quiet
 from tests.support.http_client import client
+from tests.support.nodes.runs import divided_sets
 from tests.support.versions import checkout_of
 
 # The step of each activity, and the mean pause after it in seconds; None runs it once.
@@ -255,6 +256,7 @@ def main(seconds, seed, checkout, without, min_in_sync, keep, report):
                 run(stage, ledger, seed, seconds, without, say)
             except convergence.FAILURES as error:
                 ledger.violate("unhealed", str(error))
+            ledger.note("sets of runs", len(divided_sets(stage.objects)))
             for crash in stage.crashes():
                 ledger.violate("crash", crash)
     if report:

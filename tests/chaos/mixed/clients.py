@@ -71,9 +71,7 @@ class Client:
             count = {DEFAULT: int(1.1 * LIMIT_BYTES / SEALED_BYTES), AUDIT: 1_000, DEBUG: DEBUG_BYTES // SEALED_BYTES}
             start_ms = ids.now_ms() - (400 * DAY_MS if topic == AUDIT else HISTORY_MS)
             entries = [
-                self._ledger.new(
-                    HOSTS[n % len(HOSTS)], start_ms + n * HISTORY_MS // count[topic], RANDOM_BYTES, topic=topic
-                )
+                self._new(HOSTS[n % len(HOSTS)], start_ms + n * HISTORY_MS // count[topic], RANDOM_BYTES, topic=topic)
                 for n in range(count[topic])
             ]
             batches += [entries[at : at + SEGMENT_RECORDS] for at in range(0, len(entries), SEGMENT_RECORDS)]
@@ -87,7 +85,7 @@ class Client:
     def ship_late(self):
         """Ship a batch from a host whose clock is an hour behind."""
         topic = self._topic()
-        self._ship([self._ledger.new("late", ids.now_ms() - HOUR_MS, RANDOM_BYTES, topic=topic) for _ in range(5)])
+        self._ship([self._new("late", ids.now_ms() - HOUR_MS, RANDOM_BYTES, topic=topic) for _ in range(5)])
 
     def push(self):
         """Push JSON lines through Loki's API. It tells no ids, so they are looked up."""
@@ -116,7 +114,7 @@ class Client:
         """Ship a batch of current records, one of which is dated 2001."""
         times_ms = [ids.now_ms()] * 9 + [UNSET_CLOCK_MS + self._chance.randrange(DAY_MS)]
         topic = self._topic()
-        self._ship([self._ledger.new("unset", ms, RANDOM_BYTES, topic=topic) for ms in times_ms])
+        self._ship([self._new("unset", ms, RANDOM_BYTES, topic=topic) for ms in times_ms])
 
     def backfill(self):
         """Ship the same period once for each host, so that the batches overlap in time."""
@@ -125,7 +123,7 @@ class Client:
         for host in HOSTS:
             times_ms = sorted(start_ms + self._chance.randrange(span_ms) for _ in range(count))
             options = {"is_keyed": is_keyed, "topic": self._topic()}
-            self._ship([self._ledger.new(host, ms, RANDOM_BYTES // 6, **options) for ms in times_ms])
+            self._ship([self._new(host, ms, RANDOM_BYTES // 6, **options) for ms in times_ms])
 
     def backfill_keyed(self):
         """Ship a month-old file of short lines with keys, which takes the log a little over its limit."""
@@ -151,7 +149,7 @@ class Client:
         known = [entry for entry in known if not entry.is_keyed or self._ledger.is_protected(entry)]
         foreign = {}
         for _ in range(10):
-            entry = self._ledger.new("foreign", self._protected_ms(), RANDOM_BYTES, topic=self._topic())
+            entry = self._new("foreign", self._protected_ms(), RANDOM_BYTES, topic=self._topic())
             foreign[entry] = ids.id_at(1_000_000 * entry.time_ms, self._chance.getrandbits(62))
         lines = [
             {"id": message_id, "time": ids.time_text(message_id), "msg": entry.text, "fields": entry.fields}
@@ -203,7 +201,7 @@ class Client:
         host, entries = f"person-{len(self._ledger.entries)}", []
         for topic in self._stage.topics:
             times_ms = [self._protected_ms() for _ in range(10)]
-            batch = [self._ledger.new(host, ms, RANDOM_BYTES // 6, is_keyed=True, topic=topic) for ms in times_ms]
+            batch = [self._new(host, ms, RANDOM_BYTES // 6, is_keyed=True, topic=topic) for ms in times_ms]
             if not self._ship(batch):
                 return
             entries += batch * (topic != AUDIT)
@@ -372,11 +370,13 @@ class Client:
 
     # Requests
 
+    def _new(self, *arguments, **options):
+        """A new entry, mostly of one of some uneven services."""
+        return self._ledger.new(*arguments, has_service=True, **options)
+
     def _post_new(self, *, is_keyed):
         """The entry of a new undated message; None if it was not acknowledged."""
-        entry = self._ledger.new(
-            "app", ids.now_ms(), RANDOM_BYTES, is_dated=False, is_keyed=is_keyed, topic=self._topic()
-        )
+        entry = self._new("app", ids.now_ms(), RANDOM_BYTES, is_dated=False, is_keyed=is_keyed, topic=self._topic())
         for attempt in range(TRIES if is_keyed else 1):
             if self._post(entry, is_new=not attempt):
                 return entry

@@ -68,6 +68,7 @@ class Stage:
         outage, failover: when the bucket is away, and when nodes are dead or not yet in sync again.
         uploader: the number of the node that last wrote to the bucket.
         written_s: when it did so, by the monotonic clock.
+        objects: the names of all objects that were written to the bucket.
         may_erase: False while a fault needs a time without erasures.
         writable: an event that is cleared while a fault needs a moment without writes.
         on_request: is called with the number of a node and its request, just before the bucket answers.
@@ -95,6 +96,7 @@ class Stage:
         self.address = self.cluster.settings.facade.address
         self.outage, self.failover = Disturbance(RECOVERY_S), Disturbance()
         self.uploader, self.written_s = NODES[0], -math.inf
+        self.objects = set()
         self.on_request, self.may_erase = lambda _node, _request: None, True
         self.writable = threading.Event()
         self.writable.set()
@@ -130,6 +132,7 @@ class Stage:
         if sender := re.search(r"Credential=logging-(\d)", request.headers.get("Authorization", "")):
             if request.method == "PUT" and request.body:  # every node probes the bucket with an empty object
                 self.uploader, self.written_s = int(sender[1]), time.monotonic()
+                self.objects.add(request.key)
             self.on_request(int(sender[1]), request)
 
 

@@ -14,6 +14,7 @@ from common.security.tokens import digest_of
 from tests.support.clusters import another_facade, compact_all, up_until_killed
 from tests.support.history import HistoryCluster, history_cluster, repeating, wait_until
 from tests.support.http_client import client
+from tests.support.nodes.runs import divided_sets
 from tests.support.receiver import Receiver
 from tests.support.s3 import s3_mock
 from tests.support.shipper import DAY_S, Consumer, Shipper, between
@@ -121,9 +122,9 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
             batches = iter([True] * max(2, len(names)))  # limited, so that a slow machine does not get more work
             with repeating(partial(write, batches), pause_s=1.0):
                 for name in names:
-                    if not cluster.checkouts.pop(name, None):
-                        cluster.checkouts[name] = checkout
-                    cluster.restart(name)
+                    change_release(cluster, name, checkout)
+            if names == SWITCHES[1]:  # the new uploader divides the history, and old nodes adopt the runs
+                wait_until(lambda: divided_sets(list(s3.objects)))
             wait_until(lambda: all(reported(receiver, rule) >= len(audited) for rule in facades))
             for facade in facades.values():
                 assert expected == scan(facade)
@@ -145,6 +146,13 @@ def test_a_rolling_upgrade_fails_no_post_and_changes_no_answer(previous, with_to
     shipper.assert_messages()
     assert 2 == len(cluster.get("/v1/alerts")["alerts"])
     assert "failed" == cluster.get("/v1/searches/failures")["query"]
+
+
+def change_release(cluster, name, checkout):
+    """Restart a process with this release if it runs the checkout, and else with the checkout."""
+    if not cluster.checkouts.pop(name, None):
+        cluster.checkouts[name] = checkout
+    cluster.restart(name)
 
 
 def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path):

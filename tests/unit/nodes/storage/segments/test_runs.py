@@ -83,6 +83,7 @@ async def test_the_smallest_sources_share_a_run_if_there_are_too_many(path):
     assert ["proxy"] == services_in(run_of(path, "proxy"))
 
 
+@pytest.mark.slow
 async def test_thousands_of_sources_give_one_file(path):
     with sealing(path, SegmentLimits(segment_rows=1_100)) as journal:
         await compacted(journal, with_fields(2_200, lambda number: {"service": f"job-{number}"}))
@@ -112,6 +113,7 @@ async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
         assert {run_of(path, "checkout").name} == decoded, condition
 
 
+@pytest.mark.slow
 async def test_a_field_moves_between_the_overflow_and_a_column(path):
     """Two services have 120 fields together. Fields that are not canonical, or repeat a name, come back exactly."""
 
@@ -166,6 +168,7 @@ async def test_a_large_segment_of_0_4_0_is_divided_in_the_background(path):
         await assert_whole(journal, UNEVEN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("services", [["checkout"], ["proxy", "checkout", "mail", "job-31"]], ids=["one", "all"])
 async def test_damaged_runs_are_repaired(path, services, monkeypatch):
     """Sources stay apart. A follower misses no message, although two runs may now have the same arrival number."""
