@@ -108,7 +108,15 @@ def _serve(
     )
     tls = (lambda: certificates.current.context) if certificates else None
     requests = settings.facade.threads + settings.facade.streams
-    serving = HttpServer(scheduler, facade.app, listening, requests=requests, limits=settings.limits, tls=tls)
+    serving = HttpServer(
+        scheduler,
+        facade.app,
+        listening,
+        requests=requests,
+        limits=settings.limits,
+        tls=tls,
+        on_lone_post=facade.look_up_early,
+    )
     facade.metrics.add(partial(_load, serving))
     # Event streams never end on their own, so `on_stop` ends them.
     serving.run(stop, drain_s=settings.facade.deadline_s + SENDING_S, on_stop=facade.subscriptions.stop)

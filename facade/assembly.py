@@ -60,6 +60,7 @@ class Assembly:
         metrics: served at `/metrics`.
         pools: the connections to registries and nodes.
         subscriptions: feeds the event streams.
+        look_up_early: see `SharedDiscovery`.
     """
 
     def __init__(
@@ -88,6 +89,7 @@ class Assembly:
             reset_after_s=settings.storage.assemble_s,
             abandon=pools.abandon,
         )
+        self.look_up_early = client.connection.discovery.look_up_early
         self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
         streams = StreamSemaphore(settings.facade.streams)
         name = hosts.roster.own if hosts else own or ""  # under which the registries list this facade

@@ -37,6 +37,10 @@ def configure(service: str, environ: Mapping[str, str] = os.environ) -> None:
     _recorder = SpanRecorder(service)
 
 
+def is_recording() -> bool:
+    return _recorder is not None
+
+
 def start_request(
     name: str, request_id: str | None, traceparent: str | None, tracestate: str | None
 ) -> contextlib.ExitStack | None:

@@ -1,5 +1,6 @@
 """Runs the client of the log (`common.client`) in a facade's greenlets, and watches the nodes in the background."""
 
+import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Coroutine, Iterator, Sequence
@@ -13,10 +14,12 @@ from common.errors import PeerError, UnavailableError
 from common.protocol.codec import Reply, Request
 from common.protocol.messages import Ping, State, Status, Tail
 from common.rpc.client import Transport, ask
+from common.telemetry import tracing
 from facade import previous_release
 from facade.scheduler import Event, Scheduler, SingleFlight, is_abandoned
 
 LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
+EARLY_S = 0.005  # an early lookup serves only a request that needs it within this time
 SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
 STATE_TIMEOUT_S = 0.5  # of the ping for a readiness check
 ONLY_NODE_TIMEOUT_S = 3.0  # the same if there is no other node to ask
@@ -42,15 +45,33 @@ class SharedDiscovery(Discovery):
     """
 
     def __init__(
-        self, connection: "ClusterConnection", registries: Sequence[str], abandon: Callable[[str], None]
+        self,
+        connection: "ClusterConnection",
+        registries: Sequence[str],
+        abandon: Callable[[str], None],
+        clock: Callable[[], float],
     ) -> None:
-        self._scheduler, self._abandon = connection.scheduler, abandon
+        self._scheduler, self._abandon, self._clock = connection.scheduler, abandon, clock
+        self._early: asyncio.Future[tuple[str, ...]] | None = None
+        self._early_ends_s = 0.0
         self.listed: dict[str, tuple[str, ...]] = {}
         self.has_suspects = self._scheduler.event()
         self._lookups: dict[str, SingleFlight[tuple[str, ...]]] = {}
         super().__init__(connection, registries, on_suspect=self.has_suspects.set, log_level=logging.WARNING)
 
+    def look_up_early(self) -> None:
+        """Begin the lookup of a post that has just arrived, so that the registry answers while the post is parsed."""
+        if tracing.is_recording():  # the span of a lookup belongs below that of its request, which has not begun
+            return
+        if self._early is None or self._early.done():
+            self._early = self._scheduler.started(partial(self._look_up, LOGGING))
+            self._early_ends_s = self._clock() + EARLY_S
+
     async def addresses(self, service: str) -> tuple[str, ...]:
+        if self._early and service == LOGGING:
+            early, self._early = self._early, None
+            if self._clock() <= self._early_ends_s:
+                return self._scheduler.wait(early)
         if self._scheduler.turn is None:  # the caller is outside of the loop, and alone
             return self._look_up(service)
         if service not in self._lookups:
@@ -84,7 +105,7 @@ class ClusterConnection:
         shuffled: Callable[[Sequence[str]], Sequence[str]],
     ) -> None:
         self.scheduler, self.transport = scheduler, transport
-        self.discovery = SharedDiscovery(self, registries, abandon)
+        self.discovery = SharedDiscovery(self, registries, abandon, clock)
         self.log = LogClient(
             self.discovery,
             policy,

@@ -32,6 +32,7 @@ EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueue
 QUERY_PATHS = frozenset(
     path for path, route in ROUTES.items() if route.scope("post") is Scope.READ
 )  # read by POST, too
+POST_PATHS = ("/facade", "/v1/messages")  # at which clients post single messages
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
@@ -46,6 +47,7 @@ class HttpServer:
         listening: the socket; other processes may share it.
         requests: limit on the requests that run at once.
         tls: returns the context for a new connection; None: plain HTTP.
+        on_lone_post: called just before a request to POST_PATHS starts while no other write runs. It must not wait.
 
     Attributes:
         connections: those that are open.
@@ -70,6 +72,7 @@ class HttpServer:
         requests: int,
         limits: Limits = DEFAULT,
         tls: Callable[[], ssl.SSLContext] | None = None,
+        on_lone_post: Callable[[], object] = lambda: None,
     ) -> None:
         refuse_untested(version("waitress"))
         self.scheduler = scheduler
@@ -83,6 +86,7 @@ class HttpServer:
         self.body_slots = threading.Semaphore(BODY_SLOTS)
         self.handshakes = HandshakeQueue(scheduler.loop)
         self._tls = tls
+        self._on_lone_post = on_lone_post
         self._listening = listening
         self._free = requests
         self._requests = requests
@@ -191,6 +195,8 @@ class HttpServer:
 
     def _spawn(self, connection: Connection) -> None:
         is_write = not _is_read(connection)
+        if is_write and not self._writes and connection.requests and connection.requests[0].path in POST_PATHS:
+            self._on_lone_post()
         self._writes += is_write
         self.scheduler.spawn(self._serve, connection, is_write)
 

@@ -12,6 +12,7 @@ from common.errors import UnavailableError
 from common.protocol.content import Message, VectorEntry
 from common.protocol.messages import Append, Code, Failure, Lookup, LookupResult, Read
 from facade.client.client import Client
+from facade.client.connection import EARLY_S
 from facade.scheduler import Scheduler
 from tests.support.facade import MESSAGES, NODES, OTHER_REGISTRY, REGISTRY, MemorySystem
 from tests.support.memory_node import MemoryNode, incarnation_of
@@ -122,6 +123,24 @@ def test_callers_of_one_turn_share_one_lookup():
     assert 2 == registry.lookups
     assert [NODES] * 2 == [registry.look_up() for _ in range(2)]
     assert 4 == registry.lookups
+
+
+def test_an_early_lookup_serves_one_request_that_follows_at_once(system):
+    """Each post still has a lookup of its own. That of a post which was refused is not used later."""
+
+    def lookups():
+        return sum(isinstance(request, Lookup) for _, request in system.transport.called)
+
+    system.client.connection.discovery.look_up_early()
+    post(system)
+    assert 1 == lookups()
+    post(system)
+    assert 2 == lookups()
+
+    system.client.connection.discovery.look_up_early()
+    system.advance(2 * EARLY_S)
+    post(system)
+    assert 4 == lookups()
 
 
 def test_a_defect_is_raised_to_all_callers_of_a_lookup():
