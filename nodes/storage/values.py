@@ -154,7 +154,7 @@ class SegmentLimits(NamedTuple):
     Attributes:
         segment_rows, segment_bytes: limits on the messages of a segment, and on their texts and fields. Sealing takes
             about four times these bytes in memory.
-        group_rows: limit on a row group, which is decoded to read one message. Runs have twice as many.
+        group_rows: limit on a row group, which is decoded to read one message.
         step_rows: limit on the rows that one transaction moves into a segment; commits wait for it.
         block_rows: the fewest records that are stored as a block. A scan pays for each block, however short it is.
         large_parts, large_bytes: limits on the full segments that are merged into a large one, and on their files. A
@@ -181,6 +181,16 @@ class SegmentLimits(NamedTuple):
     indexed_rows: int = 200
     unpacked_erasures: int = 10_000
     page_erasures: int = 500
+
+    @property
+    def run_group_rows(self) -> int:
+        """The limit on a row group of a run. It is larger, because a run stays for long and compresses better so."""
+        return 2 * self.group_rows
+
+    @property
+    def run_group_bytes(self) -> int:
+        """The limit on its texts and fields. One of each run must fit into the cache, also on a small host."""
+        return self.segment_bytes // 5
 
     @classmethod
     def for_segments_of(cls, rows: int) -> "SegmentLimits":

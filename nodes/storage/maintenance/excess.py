@@ -15,7 +15,7 @@ from common import ids
 from common.errors import StoreError
 from nodes.storage.log import unsealed
 from nodes.storage.log.reader import Log
-from nodes.storage.maintenance.compaction.merge_policy import fullness
+from nodes.storage.maintenance.compaction.merge_policy import Merge, fullness
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
@@ -25,6 +25,8 @@ from nodes.storage.write.retention import EXPIRE_SEGMENTS
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+    from nodes.storage.segments.file_reader import FileReader
 
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
@@ -218,8 +220,26 @@ def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
 
     if not isinstance(reader, FileReader):
         return _encoded_bytes(reader.records(), limits)
-    parts = rewriting.parts_of([reader], limits, lambda: None)
-    return sum(len(new.data) for new in rewriting.encode_parts(parts, limits, lambda: None, reader.segment.run_set))
+    segment, whole_bytes = reader.segment, 0
+    if segment.run_set:  # the limit passes through all runs of a set at once, and encoding them would take seconds
+        whole_bytes, segment = _without_whole_groups(reader)
+    if not segment.messages:
+        return whole_bytes
+    merge = Merge([segment], run_set=segment.run_set)
+    files = rewriting.encode_merge(merge, [reader.showing(segment)], limits, lambda: None)
+    return whole_bytes + sum(len(new.data) for new in files if new)
+
+
+def _without_whole_groups(reader: "FileReader") -> tuple[int, Segment]:
+    """The share of a file's size that its row groups without hidden rows have, and its entry with those hidden."""
+    visible, whole_bytes, all_bytes = bytearray(reader.visible), 0, 0
+    for group, (start, stop) in enumerate(itertools.pairwise(reader.footer.starts)):
+        group_bytes = reader.stored_bytes(group)
+        all_bytes += group_bytes
+        if reader.shows_all(range(start, stop)):
+            whole_bytes += group_bytes
+            visible[start:stop] = bytes(stop - start)
+    return reader.segment.size_bytes * whole_bytes // all_bytes, reader.segment.showing(visible)
 
 
 def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:

@@ -341,6 +341,10 @@ class FileReader(Reader):
         """The footer has the average of each row group."""
         return max(self.footer.row_bytes) if row is None else self.footer.row_bytes[self.group_of(row)]
 
+    def stored_bytes(self, group: int) -> int:
+        """The compressed size of a row group."""
+        return sum(end - start for start, end in self._chunks([group], list(self._metadata.leaves)))
+
     def group_ends(self, *, newest_first: bool) -> Sequence[str]:
         """The footer has the bounds of each row group."""
         return self.footer.first_ids[::-1] if newest_first else self.footer.last_ids

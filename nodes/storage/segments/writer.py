@@ -30,7 +30,6 @@ from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_
 from nodes.storage.values import SegmentLimits
 
 GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
-RUN_GROUP_BYTES = 4_000_000  # the same in a run
 RECORD_BYTES = 96  # memory for a decoded record, besides its text, its fields and its key
 RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
 SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
@@ -140,8 +139,8 @@ class FileWriter:
     def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None], run_set: str = "") -> None:
         self._rest = rest
         self._run_set = run_set
-        self._group_rows = 2 * limits.group_rows if run_set else limits.group_rows
-        self._group_bytes = RUN_GROUP_BYTES if run_set else GROUP_BYTES
+        self._group_rows = limits.run_group_rows if run_set else limits.group_rows
+        self._group_bytes = limits.run_group_bytes if run_set else GROUP_BYTES
         self._key_hashes = outline.key_hashes()
         self._is_indexed = outline.length >= limits.indexed_rows
         self._sink = _Sink()

@@ -80,11 +80,12 @@ def choose(
 def rewrite_of(segment: Segment, limits: SegmentLimits) -> Merge:
     """How a file is rewritten without its hidden rows. A run stays in its set.
 
-    A large file stays large, unless retention or an upload has begun to remove it from its first row on. Then it is
-    cut into pieces of normal size once, so that it is not rewritten for each further eighth.
+    A run or a large file stays one file, unless retention or an upload has begun to remove it from its first row on.
+    Then it is cut into pieces once, so that it is not rewritten for each further eighth.
     """
-    stays_large = is_large(segment, limits) and bool(segment.urgent or segment.visible()[0])
-    return Merge([segment], stays_large, segment.run_set)
+    is_expiring = not (segment.urgent or segment.visible()[0])
+    stays_whole = bool(segment.run_set or is_large(segment, limits)) and not is_expiring
+    return Merge([segment], stays_whole, segment.run_set)
 
 
 def is_large(segment: Segment, limits: SegmentLimits) -> bool:

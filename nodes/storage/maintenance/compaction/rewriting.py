@@ -89,6 +89,8 @@ def encode_merge(
     """
     if merge.is_large:
         return _encode_large(merge, readers, limits, rest, change)
+    if merge.run_set:  # all runs of a set expire at once, so each has short pieces
+        limits = limits._replace(segment_rows=min(limits.run_group_rows, limits.segment_rows))
     parts = ([*map(change, part)] for part in parts_of(readers, limits, rest))
     return encode_parts(parts, limits, rest, merge.run_set)
 

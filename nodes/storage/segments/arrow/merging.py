@@ -24,7 +24,7 @@ from nodes.storage.segments.parquet.columns import CHECKSUM, FIELD, FIELD_COLUMN
 from nodes.storage.segments.sums import Sums
 from nodes.storage.values import HOUR_MS, SegmentLimits
 
-BATCH_SHARE, MOST_BATCHES = 0.4, 8  # limits on what is processed at once: of the bytes of a segment, and row groups
+BATCH_SHARE, MOST_BATCHES = 0.3, 8  # limits on what is processed at once: of the bytes of a segment, and row groups
 
 _SPACE = pa.scalar(" ", pa.string())
 
