@@ -66,7 +66,9 @@ def main(*, commit, folder, records, count, nodes, rounds, engine):
         for name, (route, query) in QUESTIONS.items():
             if "extract" not in name:
                 _compare(name, sides, [partial(ask, route, query)] * (1 + rounds))
-        _compare("one id", sides, [partial(_look_up, place / IDS) for place in random.Random(0).sample(range(IDS), IDS)])
+        sampled = {side: _sample_ids(side) for side in sides}
+        numbers = random.Random(0).sample(range(IDS), IDS)
+        _compare("one id", sides, [partial(_look_up, sampled, number) for number in numbers])
         _compare("a consumer by position", sides, [_consume] * (1 + rounds))
 
 
@@ -112,7 +114,9 @@ def _service_questions(lines):
         others = {record["log"] for name, records in by_service.items() if name != service for record in records}
         word = Counter(word for record in own for word in re.findall("[a-z]{5,}", record["log"])).most_common(3)[-1][0]
         phrases = Counter(phrase for record in own for phrase in re.findall(r"[A-Za-z]{4,} (?=\S)", record["log"]))
-        phrase = next(text for text, _ in phrases.most_common() if not any(text.lower() in log.lower() for log in others))
+        phrase = next(
+            text for text, _ in phrases.most_common() if not any(text.lower() in log.lower() for log in others)
+        )
         kinds = {
             "a number of five digits": partial(_count, f"service={service} 38926"),
             "one pod, and a word": partial(_count, f"kubernetes.pod={own[0]['kubernetes']['pod']} {word}"),
@@ -132,9 +136,8 @@ def _table(search, side):
     return urllib3.request("GET", f"http://{side.address}/v1/table", fields={"q": search}, timeout=60).json()["rows"]
 
 
-def _look_up(place, side):
-    """Read the message at some share of the log. Its id is found before the clock starts; see `_compare`."""
-    return urllib3.request("GET", f"http://{side.address}/v1/messages/{side.sample_ids[int(place * IDS)]}").status
+def _look_up(sampled, number, side):
+    return urllib3.request("GET", f"http://{side.address}/v1/messages/{sampled[side][number]}").status
 
 
 def _sample_ids(side):

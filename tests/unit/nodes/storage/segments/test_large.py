@@ -189,13 +189,13 @@ async def test_a_compaction_leaves_what_arrives_meanwhile(path, monkeypatch):
 
 
 async def test_retention_divides_the_oldest_large_segment_once(path):
-    """From then on it rewrites and deletes normal segments."""
+    """From then on it rewrites and deletes short pieces."""
     with sealing(path, LARGE) as journal:
         await fill(journal, ALL[:160])
         assert 25 == await expire(journal, ALL[24].id)
         await journal.engine.compactor.rewrite()
         await merge_all(journal)
-        assert ([19, 19, 17, 80], ALL[25:160]) == (await lengths(journal), await everything(journal))
+        assert ([11, 11, 11, 11, 11, 80], ALL[25:160]) == (await lengths(journal), await everything(journal))
         await check_journal(journal)
 
 
