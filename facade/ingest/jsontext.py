@@ -23,7 +23,7 @@ from facade.coding import codec_of, text_of
 from facade.ingest.columns import rows_with
 from facade.ingest.names import object_of
 from facade.ingest.records import RECORDS, TOO_MANY_RECORDS, TOO_MANY_VALUES, VALUES
-from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, slices
+from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns, short_lists, slices
 
 Raw = bytes | memoryview  # JSON that is not decoded yet
 
@@ -97,7 +97,7 @@ class JsonDialect:
         for chunk in _chunks(body, _NEWLINE, chunk_bytes(body)):
             lines = len(chunk) - len(chunk[:-1].replace(b"\n", b""))  # several times as fast as `count`
             if (values := self._fast(chunk)) and len(values) == lines:
-                yield from _short_lists(values)
+                yield from short_lists(values)
                 continue
             # Concatenated files have a byte order mark at the start of each.
             found = _LINE.finditer((b"\n" + chunk).replace(b"\n" + codecs.BOM_UTF8, b"\n"))
@@ -107,7 +107,7 @@ class JsonDialect:
         """Values that follow each other, with any white space in and between them; in lists, as `lines`."""
         for chunk in _chunks(body, _BETWEEN_OBJECTS, chunk_bytes(body)):
             if values := self._fast(chunk):
-                yield from _short_lists(values)
+                yield from short_lists(values)
             else:
                 yield from slices(chain.from_iterable(map(self._slow, _chunks(chunk, _BETWEEN_OBJECTS, 0))))
 
@@ -323,12 +323,6 @@ def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
     renamed = {f"member_{index}": name for index, name in enumerate(names)}
     attributes = [(attribute, msgspec.Raw, None) for attribute in renamed]
     return msgspec.json.Decoder(msgspec.defstruct("Members", attributes, rename=renamed))
-
-
-def _short_lists(values: list[Any]) -> Iterator[list[Any]]:
-    """The values in equal lists of at most SLICE_ITEMS."""
-    step = math.ceil(len(values) / math.ceil(len(values) / SLICE_ITEMS))
-    return (values[start : start + step] for start in range(0, len(values), step))
 
 
 def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[list[Raw]]:

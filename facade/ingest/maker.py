@@ -198,11 +198,10 @@ class MessageMaker:
                 members = [with_time(fields, name or "time", time) for name, time, fields in given]
                 run_type = UndatedRun
             made = self._record_ids[topic].ids_at(times_of_run, now_ms) if kind == _VALID else [*islice(new_ids, count)]
-            texts, fields = (
-                (run.texts, run.encoded)
-                if run.encoded and members is run.fields
-                else encoder.encode(run.texts, members)
-            )
+            if run.encoded and members is run.fields:
+                texts, fields = run.texts, run.encoded
+            else:
+                texts, fields = encoder.encode(run.texts, members)
             if run.pushes:
                 texts, fields = layouts.with_notes(run, texts, fields, is_dated=kind == _VALID)
             else:

@@ -156,6 +156,7 @@ class RunReader(LineReader):
 
     def read_run(self, run: RecordRun) -> RecordRun:
         """Change the records of a run by what their lines hold, and return it."""
+        checkpoint()
         proses = run.texts
         if Reading.VERBATIM in run.readings:
             proses = ["" if how is Reading.VERBATIM else text for text, how in zip(proses, run.readings, strict=True)]
@@ -188,8 +189,13 @@ class RunReader(LineReader):
         self._finish(run, self._flattened(run, odd.unusual), names, odd)
 
     def _read_json(self, run: RecordRun, proses: list[str], are_json: list[bool]) -> None:
-        """Read a run with lines of JSON. Any other line counts as an empty object."""
+        """Read a run with lines of JSON. Any other line counts as an empty object.
+
+        The irregular records are found first and set aside. Then the columns are changed for all records, and those
+        that need more are finished one by one.
+        """
         lines = DecodedLines(proses, are_json)
+        checkpoint()
         objects, irregular = lines.objects, {*lines.invalid, *_rows_without_own_time(run)}
         shapes = list(map(tuple, objects)) if run.pushes else []
         names = set[str]().union(*objects)
@@ -227,9 +233,8 @@ class RunReader(LineReader):
             self.complete(record, messages[row], {}, has_job_of_line=record.has_job_of_line or JOB not in outer[row])
             run.put(row, record)
         if flat and shapes:
-            _note_forms(
-                run, lines, [shapes, *(flat.forms or [map(form_of, _usual_fields(run, odd.unusual))])], texts, times
-            )
+            forms_of_fields = flat.forms or [map(form_of, _usual_fields(run, odd.unusual))]
+            _note_forms(run, lines, [shapes, *forms_of_fields], texts, times)
         self._finish(run, flat, names, odd)
 
     def _take_times(self, run: RecordRun, objects: list[Members], times: MemberColumn) -> dict[int, ReplacedTime]:
@@ -242,9 +247,9 @@ class RunReader(LineReader):
         written = picked(times.values, rows)
         inner_ns, outer_ns = ns_of_each(written), run.ns()
         delays_ns = list(map(sub, picked(outer_ns, rows), inner_ns))
-        differing = range(len(rows))
-        if run.pushes:
-            differing = cast("range", rows_where(map(not_, are_roundings(inner_ns, delays_ns))))
+        differing: Iterable[int] = range(len(rows))
+        if run.pushes:  # a pushed time is more precise than one that only rounds it
+            differing = rows_where(map(not_, are_roundings(inner_ns, delays_ns)))
         may_take = self._may_take(written, inner_ns, picked(run.dated, rows))
         replaced, kept = {}, []
         for index in differing:
@@ -308,6 +313,7 @@ class RunReader(LineReader):
 
     def _flattened(self, run: RecordRun, unusual: set[int]) -> FlatRecords | None:
         """The `_usual_fields`, flattened; None if they need repair."""
+        checkpoint()
         with suppress(ValueError):
             return self._encoder_of(run).flattened(_usual_fields(run, unusual))
         return None

@@ -5,6 +5,7 @@ functions of bytes, which also work outside of a request.
 """
 
 import itertools
+import math
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextvars import ContextVar
@@ -66,6 +67,12 @@ def checkpoint() -> None:
 def has_long_turns() -> bool:
     """False while this request should work in small steps, because others wait for it."""
     return (turns := _current.get()) is None or turns.length_s >= TURN_S
+
+
+def short_lists(values: list[T]) -> Iterator[list[T]]:
+    """At least one value, in equal lists of at most SLICE_ITEMS."""
+    step = math.ceil(len(values) / math.ceil(len(values) / SLICE_ITEMS))
+    return (values[start : start + step] for start in range(0, len(values), step))
 
 
 def slices(items: Iterable[T]) -> Iterator[list[T]]:

@@ -18,7 +18,7 @@ from facade.ingest.formats.inference import Inference, Inferred
 from facade.ingest.jsontext import DecodedLines, json_in
 from facade.ingest.lines import LineReader
 from facade.ingest.records import SHORTEST_RUN, Dated, Item, LogRecord, RecordRun
-from facade.ingest.turns import checkpoint
+from facade.ingest.turns import checkpoint, short_lists
 
 _NOT_A_TITLE = re.compile(r'"?sep=.|#TYPE ')  # what Excel and PowerShell put above a header
 _WRAPPERS = ('{"log":"', '{"date":')  # how Docker and Fluent Bit start the JSON around a container's line
@@ -117,6 +117,12 @@ class LogFile:
                 checkpoint()
                 yield from self._of_rows(self._table.add(line))
             return
+        for some in short_lists(lines) if lines else ():
+            checkpoint()
+            yield from self._by_format(some)
+
+    def _by_format(self, lines: list[str]) -> Iterator[Item]:
+        """The records of some lines. Those of a sequence with one format are taken together."""
         start = end = 0
         for line_format, alike in groupby(self._formats_of(lines) if self._gathers else ()):
             count = len(list(alike))
