@@ -118,6 +118,8 @@ def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
     """The name of an object, its rows whose messages a later object has too, and their sums."""
     near = log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~")
     near = (other for other in near if other.is_archived)
+    if segment.run_set:  # a merge writes each id once, so the runs of a set share none
+        near = (other for other in near if other.run_set != segment.run_set)
     if not (
         later := [other for other in near if (other.last_arrival, other.name) > (segment.last_arrival, segment.name)]
     ):

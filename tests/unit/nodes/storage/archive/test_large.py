@@ -11,6 +11,8 @@ from common.protocol.search import Search
 from common.query.parser import parse
 from common.query.steps import ALL_MS
 from nodes.query.scanner import Scanner
+from nodes.storage.archive import restore_journal
+from nodes.storage.archive.bucket import Bucket
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
 from nodes.storage.values import SegmentLimits
@@ -136,3 +138,17 @@ async def test_a_large_object_of_0_4_0_is_divided_in_the_background(node):
     for one in (first, second):
         assert [4, 4, 12, 108] == sorted(await lengths(one))
         await assert_whole(one.journal, UNEVEN)
+
+
+async def test_a_restore_reads_no_run(node, tmp_path):
+    """It compares objects that overlap. For sets, that would fetch the ids of the whole archive."""
+    first = node("first", leads=True, sizes=SIZES)
+    await first.journal.commit([range_of(UNEVEN)], None)
+    await first.settle()
+    assert 4 == len(objects(tmp_path))
+    for file in objects(tmp_path):
+        file.write_bytes(b"unreadable")
+
+    await restore_journal(Bucket(first.url), "test", tmp_path / "restored" / "journal.sqlite")
+
+    assert [4, 4, 12, 108] == sorted(await lengths(node("restored")))
