@@ -511,6 +511,8 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
         unmatched: the messages up to `next` that did not fit a stage of the search.
         is_readable: the node has checked that the comparisons and statistics can read all values up to `next`.
             None if the request has neither.
+        omits_nothing: the node has checked that the search has no omission up to `next`; see `common.query.omissions`.
+            None if there was nothing to check.
     """
 
     next: Cursor | None
@@ -519,6 +521,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
     cuts: Cuts = ()
     unmatched: Unmatched = ()
     is_readable: bool | None = None
+    omits_nothing: bool | None = None
 
     @property
     def results(self) -> int:
@@ -529,7 +532,7 @@ class BaseScanReply(WireReply, frozen=True, kw_only=True):
 class Page(BaseScanReply, frozen=True, kw_only=True):
     """Messages in the requested order, and the milliseconds that the node took."""
 
-    ADDED = ("cuts", "unmatched", "is_readable")
+    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing")
 
     entries: Annotated[tuple[Message, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
@@ -609,7 +612,7 @@ class Counted(BaseScanReply, frozen=True, kw_only=True):
         caveats: for each step, if the request has `of`. Nodes of 0.4.0 send none.
     """
 
-    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats")
+    ADDED = ("vector", "summaries", "cuts", "unmatched", "histograms", "is_readable", "caveats", "omits_nothing")
 
     steps: Annotated[tuple[StepCount, ...], Meta(max_length=PAGE_MESSAGES)]
     node: Name
@@ -631,7 +634,7 @@ class Surveyed(BaseScanReply, frozen=True, kw_only=True):
         has_more: less frequent names were left out.
     """
 
-    ADDED = ("cuts", "unmatched", "is_readable")
+    ADDED = ("cuts", "unmatched", "is_readable", "omits_nothing")
 
     messages: Annotated[int, Meta(ge=0)]
     fields: Annotated[tuple[tuple[Wanted, SentSummary], ...], Meta(max_length=FIELD_NAMES)]
@@ -646,7 +649,7 @@ class Classified(BaseScanReply, frozen=True, kw_only=True):
         step_ms: the length of the steps of their trends.
     """
 
-    ADDED = ("is_readable",)
+    ADDED = ("is_readable", "omits_nothing")
 
     forms: Annotated[tuple[FormCount, ...], Meta(max_length=REPLY_FORMS)]
     step_ms: Annotated[int, Meta(ge=1)]

@@ -74,7 +74,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
         pages: the page count; 0 while the node is computing. Only the first page has the attributes below.
         messages: the number of messages that the search has selected.
         skipped, approximate, unmatched, unreadable, hint: its Caveats.
-        is_readable, node, vector: as in BaseScanReply.
+        is_readable, omits_nothing, node, vector: as in BaseScanReply.
     """
 
     rows: bytes
@@ -88,6 +88,7 @@ class Tabulated(WireReply, frozen=True, kw_only=True):
     unreadable: UnreadableCell | None = None
     hint: Annotated[str, Meta(max_length=REASON_CHARACTERS)] = ""
     is_readable: bool | None = None
+    omits_nothing: bool | None = None
     node: Annotated[str, Meta(max_length=64)] = ""
     vector: Vector = ()
 
@@ -140,6 +141,11 @@ class Answer(NamedTuple):
     def is_readable(self) -> bool | None:
         """As in BaseScanReply."""
         return self.pages[0].is_readable
+
+    @property
+    def omits_nothing(self) -> bool | None:
+        """As in BaseScanReply."""
+        return self.pages[0].omits_nothing
 
     @property
     def node(self) -> str:

@@ -66,6 +66,7 @@ class Label(NamedTuple):
         return [*ordered, Builtin.TEXT] if self.or_text else [*ordered]
 
 
+@functools.lru_cache(maxsize=1_024)
 def label_of(subject: Subject) -> Label | None:
     """The label that a subject stands for; None for any other subject."""
     if isinstance(subject, str) and (parts := _SUBJECT.fullmatch(subject)):

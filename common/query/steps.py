@@ -65,7 +65,7 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
     if isinstance(step_ms, str):
         return _calendar_step_at(time_ms, step_ms, zone or UTC)
     if zone is None or step_ms <= HOUR_MS or step_ms >= ALL_MS:
-        offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() if step_ms <= HOUR_MS else None
+        offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() if zone and step_ms <= HOUR_MS else None
         begin_ms = time_ms - (time_ms + (offset // timedelta(milliseconds=1) if offset else 0)) % step_ms
         return max(begin_ms, 0), begin_ms + step_ms
 

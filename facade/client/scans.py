@@ -121,6 +121,7 @@ class DividedScan(Generic[ReplyT]):
         self._work = 0.0  # of all replies
         self._runs_ahead = self._needs_scan
         self.has_probed, self.is_readable = False, True
+        self._has_no_omission = True  # in any reply so far
         self._newest_first = request.newest_first
         self._unmatched: list[tuple[str | None, int]] | None = [] if stages_of(request.search) else None
         self._abandoned = client.scheduler.event()
@@ -156,6 +157,7 @@ class DividedScan(Generic[ReplyT]):
         self._release(self._splits.pop(0))
         self._returned += reply.results
         self.is_readable &= bool(reply.is_readable)
+        self._has_no_omission &= bool(reply.omits_nothing)
         if self._splits:
             following = self._splits[0].request
             reply = replace(reply, next=following.before if following.newest_first else following.after)
@@ -189,6 +191,11 @@ class DividedScan(Generic[ReplyT]):
                     if not (drains and self._splits[0].reply):
                         break
         return reply.next
+
+    @property
+    def omits_nothing(self) -> bool:
+        """True if the scan is complete, and every reply has confirmed that its search has no omission."""
+        return self._has_no_omission and not self._splits
 
     def unmatched(self, end: str | None = None) -> int | UnsetType:
         """The number of messages that did not fit a stage, so far or up to a cursor; UNSET without stages."""

@@ -2,9 +2,8 @@
 
 import functools
 import re
-from collections.abc import Callable
-from typing import TypeVar
-from weakref import WeakKeyDictionary
+from collections.abc import Callable, Iterable
+from typing import TypeVar, cast
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -38,13 +37,12 @@ _FALSE = pa.scalar(value=False)
 
 def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, PartIndex], T]:
     """Keep the results while the snapshot of a part lasts: planning a window and filtering it ask the same."""
-    by_part = WeakKeyDictionary[PartIndex, dict[KeyT, T]]()
 
     @functools.wraps(function)
     def cached(key: KeyT, part: PartIndex) -> T:
-        if key not in (results := by_part.setdefault(part, {})):
-            results[key] = function(key, part)
-        return results[key]
+        if (result := part.verdicts.get((function, key))) is None:
+            result = part.verdicts[function, key] = function(key, part)
+        return cast("T", result)
 
     return cached
 
@@ -52,20 +50,51 @@ def _once_per_part(function: Callable[[KeyT, PartIndex], T]) -> Callable[[KeyT, 
 @functools.lru_cache(maxsize=256)
 def uses_indexes(search: Search) -> bool:
     """False if a search has too many words to use indexes."""
-    terms = [term for term, _ in tree.terms(condition_of(search)) if not isinstance(term, tree.HasElement)]
-    return sum(max(1, len(list(words.required_by(term)))) for term in terms) <= MOST_WORDS
+    return _count_words(term for term, _ in tree.terms(condition_of(search))) <= MOST_WORDS
+
+
+@functools.lru_cache(maxsize=256)
+def cost_of(search: Search) -> int:
+    """The work of `may_match`, in look-ups of one word. A term is tested once, however often it occurs."""
+    return max(1, _count_words({term for term, _ in tree.terms(condition_of(search))}))
+
+
+def _count_words(terms: Iterable[tree.Term]) -> int:
+    return sum(max(1, len(list(words.required_by(term)))) for term in terms if not isinstance(term, tree.HasElement))
 
 
 def may_match(condition: tree.Condition, part: PartIndex) -> bool:
     """False if no message of a part meets a condition."""
+    return pruner_of(condition)(part)
+
+
+@functools.lru_cache(maxsize=1_024)
+def pruner_of(condition: tree.Condition) -> Callable[[PartIndex], bool]:
+    """`may_match` for one condition. A scan asks it about each part, so the tree is taken apart only once."""
     match condition:
+        case tree.And((operand,)) | tree.Or((operand,)):
+            return pruner_of(operand)
         case tree.And(operands):
-            return all(may_match(operand, part) for operand in operands)
+            return functools.partial(_all_allow, tuple(map(pruner_of, operands)))
         case tree.Or(operands):
-            return any(may_match(operand, part) for operand in operands)
+            return functools.partial(_any_allows, tuple(map(pruner_of, operands)))
         case tree.Not(operand):
-            return not all_match(operand, part)
-    return may_pass(condition, part)
+            return lambda part: not all_match(operand, part)
+    return functools.partial(may_pass, condition)
+
+
+def _all_allow(pruners: Iterable[Callable[[PartIndex], bool]], part: PartIndex) -> bool:
+    for allows in pruners:  # noqa: SIM110 (twice as fast as a generator)
+        if not allows(part):
+            return False
+    return True
+
+
+def _any_allows(pruners: Iterable[Callable[[PartIndex], bool]], part: PartIndex) -> bool:
+    for allows in pruners:  # noqa: SIM110
+        if allows(part):
+            return True
+    return False
 
 
 def all_match(condition: tree.Condition, part: PartIndex) -> bool:
@@ -166,9 +195,16 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
     return any((name := name_in(field, value)) is not None and term.passes(name) for value in known.values)
 
 
+@functools.lru_cache(maxsize=1_024)
 def is_cheap(term: tree.Term) -> bool:
     """True if `term.accepts` may be called for each value in an index."""
     return term_cost(term) <= PYTHON_COST
+
+
+@functools.lru_cache(maxsize=64)
+def _test_of(term: tree.Term) -> Callable[[str], bool]:
+    """`term.accepts` with a cache, because most parts have the same few values."""
+    return functools.lru_cache(maxsize=2 * PYTHON_VALUES)(term.accepts)
 
 
 def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
@@ -177,9 +213,11 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
         return True
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
+    if isinstance(term, tree.HasElement) and not parsing_terms.may_pass(term, FIELD + name, part):  # beside each `=`
+        return False
     if (known := part.values(name)).is_complete and len(known.values) <= PYTHON_VALUES and is_cheap(term):
         plain = map(without_colours, known.values) if part.may_have_colours(FIELD + name) else ()
-        return any(map(term.accepts, (*known.values, *plain)))  # both, because the term may stand for one on a label
+        return any(map(_test_of(term), (*known.values, *plain)))  # both, because the term may stand for one on a label
     return may_pass_column(term, FIELD + name, part)
 
 

@@ -20,8 +20,7 @@ from msgspec.structs import replace
 
 from common import ids
 from common.protocol.messages import BaseScanReply, ScanRequest, Unmatched
-from common.protocol.search import condition_of, search_cost, stages_of
-from common.query import tree
+from common.protocol.search import NO_SEARCH, condition_of, search_cost, stages_of
 from nodes.query import cuts, pruning, reducers, searching, threads
 from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, Reducer, WindowOverflowError
@@ -100,7 +99,13 @@ class Scan:
             suggested = cuts.suggest(snapshot, request, self.cursor, split_ratio)
         reply = self.reducer.finish(self.cursor)
         unmatched = _count_unmatched(self.unmatched, self.reducer, self.cursor) if self.unmatched else ()
-        return replace(reply, cuts=suggested, unmatched=unmatched, is_readable=self.reducer.readability.is_readable)
+        return replace(
+            reply,
+            cuts=suggested,
+            unmatched=unmatched,
+            is_readable=self.reducer.readability.is_readable,
+            omits_nothing=self.reducer.omissions.omits_nothing,
+        )
 
     def _gains_by_division(self, snapshot: Snapshot) -> bool:
         """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
@@ -143,6 +148,7 @@ class Scan:
         reducer, search, unmatched = self.reducer, self.reducer.request.search, list[pa.Array]()
 
         def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
+            reducer.omissions.add(batch, limits.budget)
             if not stages_of(search):
                 reducer.readability.add(batch, limits.budget)
                 return batch
@@ -188,13 +194,18 @@ def _has_room(started: Sequence[_Window], ahead: int) -> bool:
 def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
     request, search = reducer.request, reducer.request.search
-    condition = condition_of(search) if pruning.uses_indexes(search) else tree.EVERYTHING
+    indexed = search if pruning.uses_indexes(search) else NO_SEARCH
+    allows = pruning.pruner_of(condition_of(indexed))
 
     def may_match(part: PartIndex) -> bool:
-        if not (is_wanted := pruning.may_match(condition, part)):
+        if not (is_wanted := allows(part)):
             reducer.readability.add_skipped(part)
+            reducer.omissions.add_part(part)
         return is_wanted
 
+    shortcuts = Shortcuts(may_match, cost=pruning.cost_of(indexed))
+    if not stages_of(search):  # an index knows nothing about extracted fields
+        shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)
     after, before = request.after, request.before or ABOVE_ALL
     return snapshot.windows(
         *((after, cursor or before) if request.newest_first else (cursor or after, before)),
@@ -204,8 +215,7 @@ def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> I
         reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
         reads_all=reducer.reads_all,
-        # An index knows nothing about extracted fields.
-        shortcuts=Shortcuts(may_match) if stages_of(search) else Shortcuts(may_match, reducer.is_summarised),
+        shortcuts=shortcuts,
     )
 
 

@@ -51,6 +51,21 @@ def needs_texts(part: PartIndex, subject: Subject) -> bool:
     return not part.is_proven(_ONLY_FIELDS.format(subject), prove)
 
 
+def is_named_by(field: str, part: PartIndex) -> bool:
+    """True if no message of a part has its service or host from anywhere but `field`, which is `service` or `host`."""
+    subject = SUBJECTS[f"@{field}"]
+
+    def prove() -> bool:
+        fields = fields_in(part, subject)
+        if fields[:1] == [field] and part.has_everywhere(field):
+            known = part.values(field)
+            if known.is_complete and all(name_in(field, value) is not None for value in known.values):
+                return True
+        return set(fields) <= {field} and not needs_texts(part, subject)
+
+    return part.is_proven(f"only the field {field} names it", prove)
+
+
 def fields_in(part: PartIndex, subject: Subject) -> list[str]:
     """The fields that may name the service or the host in a part, in the order of precedence."""
     if part.entry.overflow_names is None:

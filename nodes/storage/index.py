@@ -17,8 +17,8 @@ and values are passed in folded form. `segments/index/layout` documents the attr
 
 import functools
 import zlib
-from collections.abc import Callable, Collection, Iterable
-from typing import Any, NamedTuple, TypeVar
+from collections.abc import Callable, Collection, Hashable, Iterable
+from typing import Any, NamedTuple, TypeVar, cast
 
 import msgspec
 import pyarrow as pa
@@ -53,7 +53,7 @@ __all__ = [
 
 CACHED_WORDS = 800  # whose keys are kept: those of four of the longest searches that use indexes
 OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
-SMALL_CUBE_BYTES = 2_000
+SMALL_CUBE_BYTES, SMALL_VALUES_BYTES = 2_000, 300  # limits on the sections that are loaded before a search needs them
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
 ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 
@@ -78,11 +78,14 @@ class PartIndex:
         entry: what is known without reading a section.
         rows: those of the part in its file.
         topic: of its messages.
+        verdicts: for a scan to keep its results about this part, because planning and filtering ask the same.
     """
 
     def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
         self._source, self.entry, self.rows, self.topic = source, entry, rows, topic
-        self._has_digits: dict[str, bool] = {}  # by word; planning a window and filtering it ask the same
+        self.verdicts: dict[Hashable, Any] = {}
+        self._sections: dict[str, Any] = {}  # the small ones that were read, which spares the lock of the cache
+        self._has_digits: dict[str, bool] = {}  # by word
         self._coloured: dict[str, bool] = {}  # the same by column
 
     # Bounds, fields and levels
@@ -277,13 +280,17 @@ class PartIndex:
         self.confirm("current levels")
 
     def preload(self) -> int:
-        """Cache the shapes and the small cubes; returns the memory that they take."""
+        """Cache the shapes, the small cubes and the short lists of values; returns the memory that they take."""
         self._all_shapes()
         size = self.entry.sections[layout.SHAPES].full_size
         for number in range(len(self.entry.cubes)):
             if (cube_bytes := self.entry.sections[f"{layout.CUBE}{number}"].full_size) <= SMALL_CUBE_BYTES:
                 self._section(f"{layout.CUBE}{number}", _CUBE, OBJECT_GROWTH)
                 size += OBJECT_GROWTH * cube_bytes
+        for field in self.entry.fields:
+            if (values_bytes := self.entry.sections[layout.VALUES + field].full_size) <= SMALL_VALUES_BYTES:
+                self.values(field)
+                size += STRING_GROWTH * values_bytes + ENTRY_BYTES
         return size
 
     # Internals
@@ -385,6 +392,8 @@ class PartIndex:
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
         """A decoded section. A bulky one is cached like `derived`."""
+        if name in self._sections:
+            return cast("T", self._sections[name])
         (segments, file, read_at, end), section = self._source, self.entry.sections[name]
 
         def load() -> tuple[T, int]:
@@ -397,7 +406,10 @@ class PartIndex:
 
         if is_bulky:
             return segments.decoded.get((file, (name, self.rows.start)), load)
-        return segments.indexes.get((file, self.rows.start, name), load)
+        decoded = segments.indexes.get((file, self.rows.start, name), load)
+        if section.full_size <= SMALL_VALUES_BYTES:
+            self._sections[name] = decoded
+        return decoded
 
 
 class Shortcuts(NamedTuple):
@@ -406,10 +418,12 @@ class Shortcuts(NamedTuple):
     Attributes:
         may_match: False if it can skip the part.
         is_summarised: True if it needs no rows for a batch that is the whole part.
+        cost: of these tests, in look-ups of one word. A regular expression takes no longer than its words.
     """
 
     may_match: Callable[[PartIndex], bool] = lambda _part: True
     is_summarised: Callable[[PartIndex], bool] = lambda _part: False
+    cost: int = 1
 
 
 class IndexSource(NamedTuple):

@@ -133,20 +133,20 @@ def count(
     must_end: Callable[[], bool],
     *,
     clock: Callable[[], float] = time.monotonic,
-) -> tuple[Counts, bool]:
+) -> tuple[Counts, DividedScan[Counted]]:
     """Up to PAGE_MESSAGES steps that are complete after about SEARCH_S, and the cursor from which to continue.
 
     If not even one step is complete by then, the answer has a part of it. Clients cannot add up percentiles, so a step
     with statistics is scanned to its end instead.
 
-    Returns: the answer, and `DividedScan.is_readable`.
+    Returns: the answer, and its scan, which tells what the nodes have checked.
 
     Raises:
         UnavailableError: no node answers.
         RequestError: one step with statistics takes longer than LONGEST_QUESTION_S.
     """
 
-    def attempt(*, probes: bool) -> tuple[Counts, bool]:
+    def attempt(*, probes: bool) -> tuple[Counts, DividedScan[Counted]]:
         began_s = clock()
         scan = DividedScan(client, question.request, Counted, timing, wanted=PAGE_MESSAGES, probes=probes)
         merger = _StepMerger(
@@ -165,7 +165,7 @@ def count(
         if not merger.has_answer():
             raise RequestError("one step takes over an hour; use a shorter one, such as step=1h")
         answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
-        return replace(answer, unmatched=scan.unmatched(answer.next)), scan.is_readable
+        return replace(answer, unmatched=scan.unmatched(answer.next)), scan
 
     try:
         return attempt(probes=True)

@@ -61,16 +61,18 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
-    answer, is_readable = counts.count(services.client, question, context.timing, context.must_end)
+    answer, scan = counts.count(services.client, question, context.timing, context.must_end)
     wanted, field = question.messages, question.request.of
     has_matches = bool(answer.counts)
-    hint = _mistake(services, request, wanted, has_matches=has_matches, end=answer.next, is_readable=is_readable)
-    if field and answer.counts and not (hint or is_readable):
+    hint = _mistake(services, request, wanted, has_matches=has_matches, end=answer.next, is_readable=scan.is_readable)
+    if field and answer.counts and not (hint or scan.is_readable):
         hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next) or hint
     lacks_numbers = answer.counts and field and not any(step.stats for step in answer.counts)
     if lacks_numbers and not (hint or answer.next):
         hint = f"None of these messages has a number in the field {field}."
-    hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=answer.next)
+    hint = hint or _omission(
+        services, request, wanted, has_matches=has_matches, end=answer.next, omits_nothing=scan.omits_nothing
+    )
     response.data = msgspec.json.encode(replace(answer, hint=hint or msgspec.UNSET))
 
 
@@ -100,10 +102,12 @@ def _hint(
     has_matches: bool,
     end: str | None = None,
     is_readable: bool = False,
+    omits_nothing: bool = False,
 ) -> str | msgspec.UnsetType:
     """The hint of a response whose `next` is `end`."""
     hint = _mistake(services, request, wanted, has_matches=has_matches, end=end, is_readable=is_readable)
-    return hint or _omission(services, request, wanted, has_matches=has_matches, end=end) or msgspec.UNSET
+    hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=end, omits_nothing=omits_nothing)
+    return hint or msgspec.UNSET
 
 
 def _mistake(
@@ -127,12 +131,19 @@ def _mistake(
 
 
 def _omission(
-    services: Services, request: falcon.Request, wanted: query.Query, *, has_matches: bool, end: str | None
+    services: Services,
+    request: falcon.Request,
+    wanted: query.Query,
+    *,
+    has_matches: bool,
+    end: str | None,
+    omits_nothing: bool,
 ) -> str:
     """The hint for what a query leaves out. Only the first and the last response look for that."""
     if end and "after" in wanted.given:
         return ""
-    return hints.for_omissions(services, wanted, request.context.must_end, has_matches=has_matches)
+    must_end = request.context.must_end
+    return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
 
 
 def _since(
@@ -212,7 +223,15 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
     messages = list(_presenter(services, wanted).bodies(page.entries))
-    hint = _hint(services, request, wanted, has_matches=bool(messages), end=page.next, is_readable=scan.is_readable)
+    hint = _hint(
+        services,
+        request,
+        wanted,
+        has_matches=bool(messages),
+        end=page.next,
+        is_readable=scan.is_readable,
+        omits_nothing=scan.omits_nothing,
+    )
     answer = schema.MessagePage(messages, page.next, hint=hint, unmatched=scan.unmatched(page.next))
     response.data = msgspec.json.encode(answer)
     if page.next:

@@ -142,9 +142,19 @@ def for_search(services: Services, wanted: query.Query, must_end: Callable[[], b
     return hint or for_omissions(services, wanted, must_end, has_matches=has_matches)
 
 
-def for_omissions(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
-    """The hint for messages in the range that a typed query was probably meant to find as well; else ""."""
-    if not _typed(wanted):
+def for_omissions(
+    services: Services,
+    wanted: query.Query,
+    must_end: Callable[[], bool],
+    *,
+    has_matches: bool,
+    omits_nothing: bool = False,
+) -> str:
+    """The hint for messages in the range that a typed query was probably meant to find as well; else "".
+
+    `omits_nothing` says that the nodes have ruled those out for `wanted`, whose cursor may narrow the range.
+    """
+    if (omits_nothing and "after" not in wanted.given) or not _typed(wanted):
         return ""
     whole = replace(_range(wanted), search=wanted.search)
     return omissions.for_search(services.client, whole, must_end, has_matches=has_matches)

@@ -31,7 +31,9 @@ def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answe
         return hint
     if caveats.skipped:
         return caveats.about_skipped(next(iter(caveats.skipped)))
-    return caveats.hint or for_stages(plan) or hints.for_omissions(services, wanted, must_end, has_matches=has_matches)
+    hint = caveats.hint or for_stages(plan)
+    omits_nothing = bool(answer.omits_nothing)
+    return hint or hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
 
 
 def with_conditions_of(plan: Plan, search: Search) -> Search:

@@ -10,6 +10,7 @@ from common.protocol.messages import BaseScanReply, ScanRequest
 from common.protocol.tables import Tabulate
 from nodes.query import searching
 from nodes.query.limits import ScanLimits
+from nodes.query.omissions import OmissionCheck
 from nodes.query.readability import ReadabilityCheck
 from nodes.storage.batch import Batch
 from nodes.storage.index import PartIndex
@@ -50,6 +51,7 @@ class Reducer(ABC, Generic[RequestT]):
     def __init__(self, request: RequestT, limits: ScanLimits) -> None:
         self.request, self.limits = request, limits
         self.readability = ReadabilityCheck(request)
+        self.omissions = OmissionCheck(request)
 
     @abstractmethod
     def add(self, batches: Iterable[Batch]) -> str | None:

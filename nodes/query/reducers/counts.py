@@ -66,7 +66,7 @@ class _BatchSteps(NamedTuple):
             offset += messages
 
 
-class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
+class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Count):
     """The summary of each step. The first and last may continue in other replies, so they keep over `top` values."""
 
     reads_all = True
@@ -95,13 +95,12 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
         self._workspace = Workspace(limits.memory)  # it never spills, because a reply can end early instead
         self._values = grouping.Grouping(["group"], _MERGES, self._workspace)  # not in its summary yet either
 
-    def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps:
+    def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps | CubeSteps:
         request, prepared = self.request, None
         if batch.index and batch.is_whole_part and (counted := self._cube_steps(batch.index)) is not None:
-            starts, steps = [begin_ms for begin_ms, _ in counted], [groups for _, groups in counted]
-            prepared = _BatchSteps(starts, [sum(groups.values()) for groups in steps], map(self._by_key, steps))
             if not (counted and request.of):
-                return prepared
+                return counted
+            prepared = self._from_cubes([counted])
         if not (mask := searching.matching(batch, request.search, limits)).true_count:
             return _BatchSteps()
         groups = _groups(batch, request, mask)
@@ -110,12 +109,14 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
             return prepared
         return prepared._replace(rows=aggregates.rows_of(dimensions.first_of(named, mask), groups))
 
-    def merge(self, prepared: Sequence[_BatchSteps]) -> str | None:
+    def merge(self, prepared: Sequence[_BatchSteps | CubeSteps]) -> str | None:
+        batches = [steps for steps in prepared if isinstance(steps, _BatchSteps)]
+        batches.append(self._from_cubes(steps for steps in prepared if isinstance(steps, list)))
         if not (self.request.is_grouped or self.request.of):
-            return self._add_totals(prepared)
+            return self._add_totals(batches)
         # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read.
-        last_step_ms = max((steps.starts[-1] for steps in prepared if steps.starts), default=None)
-        for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, prepared), key=itemgetter(0)):
+        last_step_ms = max((steps.starts[-1] for steps in batches if steps.starts), default=None)
+        for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, batches), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
                 is_late = (self.is_last_window and begin_ms == last_step_ms) or self.limits.is_very_late()
                 if self._begin_ms is not None and (self.is_full() or self.is_overdue or is_late):
@@ -174,6 +175,17 @@ class CountReducer(ParallelReducer[Count, _BatchSteps], answers=Count):
 
     def _cube_steps(self, part: PartIndex) -> CubeSteps | None:
         return self._cubes.steps(part) if self._uses_cubes else None
+
+    def _from_cubes(self, parts: Iterable[CubeSteps]) -> _BatchSteps:
+        """The sum of some parts. The runs of a large segment all have the same steps, so it has far fewer than they."""
+        by_step: dict[int, dict[Group, int]] = {}
+        for begin_ms, groups in itertools.chain.from_iterable(parts):
+            totals = by_step.setdefault(begin_ms, {})
+            for group, messages in groups.items():
+                totals[group] = totals.get(group, 0) + messages
+        starts = sorted(by_step)
+        steps = [by_step[begin_ms] for begin_ms in starts]
+        return _BatchSteps(starts, [sum(groups.values()) for groups in steps], map(self._by_key, steps))
 
     def _by_key(self, groups: dict[Group, int]) -> dict[str, int]:
         counts: dict[str, int] = {}

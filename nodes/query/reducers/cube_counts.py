@@ -95,11 +95,14 @@ class CubeCounter:
         names, stored = found
         axes: list[tree.Subject] = [Builtin.LEVEL, *names]
         derived = {source: sources.axis(source, names, stored) for source in self._sources}
-        derived[Builtin.TOPIC] = [shown_name(part.topic)], bytes(len(stored.counts))
+        if Builtin.TOPIC in self._subjects:
+            derived[Builtin.TOPIC] = [shown_name(part.topic)], bytes(len(stored.counts))
         for label, subjects in label_sources.items():
             derived[label.subject] = labels.axis(label, list(map(axes.index, subjects)), stored)
         if None in derived.values():
             return None
+        if not derived:
+            return axes, stored
         values, codes = zip(*filter(None, derived.values()), strict=True)
         return [*axes, *derived], replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
 

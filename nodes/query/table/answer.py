@@ -48,7 +48,12 @@ def pages_of(reducer: TableReducer, unmatched: int, limits: ScanLimits) -> list[
     rows = table.in_order().select(list(shown))
     kinds = [column.kind for column in shown.values()]
     first, *others = map(packed_rows, _pages(rows, kinds, limits.budget.check, limits.memory.answer_bytes))
-    head = Tabulated(rows=first, messages=reducer.messages, is_readable=reducer.readability.is_readable)
+    head = Tabulated(
+        rows=first,
+        messages=reducer.messages,
+        is_readable=reducer.readability.is_readable,
+        omits_nothing=reducer.omissions.omits_nothing,
+    )
     return [head.with_caveats(caveats, list(shown)), *(Tabulated(rows=page) for page in others)]
 
 

@@ -63,7 +63,8 @@ def windows(
     shortcuts: Shortcuts | None = None,
 ) -> Iterator[ScanWindow]:
     """The windows between two exclusive ids; `Snapshot.windows` describes the arguments."""
-    shortcuts = Shortcuts(*map(cache, shortcuts or Shortcuts()))
+    may_match, is_summarised, index_cost = shortcuts or Shortcuts()
+    shortcuts = Shortcuts(cache(may_match), cache(is_summarised), index_cost)
     course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
     most_groups = MOST_GROUPS / cost
     rows, groups = FIRST_ROWS, most_groups if likely_end else min(1, most_groups)
@@ -116,13 +117,8 @@ def _is_summarised(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader
     return part.is_between(*bounds) and reader.shows_all(part.rows) and shortcuts.is_summarised(part)
 
 
-def _is_wanted(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
-    """True if a part becomes a batch."""
-    return part.overlaps(*bounds) and (_is_summarised(shortcuts, bounds, reader, part) or shortcuts.may_match(part))
-
-
 def _needs_rows(shortcuts: Shortcuts, bounds: tuple[str, str], reader: Reader, part: PartIndex) -> bool:
-    return _is_wanted(shortcuts, bounds, reader, part) and not _is_summarised(shortcuts, bounds, reader, part)
+    return part.overlaps(*bounds) and shortcuts.may_match(part) and not _is_summarised(shortcuts, bounds, reader, part)
 
 
 def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tuple[str, str]:
@@ -205,7 +201,8 @@ def _end_of_groups(
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
         reader = log.reader(segment)
         most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
-        index_work = min(size.groups * size.cost, MOST_GROUPS) / most_indexes
+        index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
+        index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
         if not reader.indexes:
             pending[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
@@ -213,13 +210,13 @@ def _end_of_groups(
             first_id, last_id = part.entry.first_id, part.entry.last_id
             if not part.overlaps(after, before):
                 continue
-            if _is_wanted(shortcuts, bounds, reader, part):
+            if is_wanted := shortcuts.may_match(part):
                 pending[segment.name] = IdRange(first_id, last_id)
-            if _needs_rows(shortcuts, bounds, reader, part):
+            if is_wanted and not _is_summarised(shortcuts, bounds, reader, part):
                 yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
             else:
                 end = first_id if newest_first else last_id
-                yield end, _End(segment.name, index_work, ends_part=True, reads_rows=False)
+                yield end, index_only
 
     segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
@@ -290,7 +287,7 @@ def _pieces(
         return [(reader, reader.rows_between(after, before), None)]
     pieces: list[tuple[Reader, range, PartIndex | None]] = []
     for part in reader.indexes:
-        if _is_wanted(shortcuts, (after, before), reader, part):
+        if part.overlaps(after, before) and shortcuts.may_match(part):
             rows = part.rows if part.is_between(after, before) else reader.rows_between(after, before)
             pieces.append((reader, range(max(rows.start, part.rows.start), min(rows.stop, part.rows.stop)), part))
     return pieces

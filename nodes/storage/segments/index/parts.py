@@ -36,7 +36,8 @@ def parts_of(segments: Segments, segment: Segment, read_at: ReadAt) -> list[Part
 
     start, entries = segments.indexes.get(segment.name, load)
     source, parts, row = IndexSource(segments, segment.name, read_at, start), [], 0
+    topic = segment.topic
     for entry in entries:
-        parts.append(PartIndex(source, entry, range(row, row + entry.length), segment.topic))
+        parts.append(PartIndex(source, entry, range(row, row + entry.length), topic))
         row += entry.length
     return parts

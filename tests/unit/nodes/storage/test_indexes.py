@@ -26,6 +26,7 @@ from common.query.arrow import strings
 from common.query.labels import Label
 from common.query.message import DecodedMessage
 from common.query.message_row import MessageRow, is_found
+from common.query.omissions import omissions_of
 from common.query.parser import parse
 from common.query.plan import StagedQuery, combined
 from common.query.reducers.summaries import Summary
@@ -36,6 +37,7 @@ from common.query.steps import ALL_MS
 from common.query.text import as_text, composed, folded
 from common.query.value_shapes import shape_of
 from nodes.query import pruning
+from nodes.query.omissions import OmissionCheck
 from nodes.query.scanner import Scanner
 from nodes.storage.journal import SqliteJournal
 from nodes.storage.segments.file_reader import FileReader
@@ -444,6 +446,51 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
         await commit_own(journal, await journal.plan_erasure(rare.id))
         await journal.engine.compactor.compact()
         assert {0} == await parts_left()
+
+
+@pytest.mark.parametrize("seed", range(2))
+async def test_what_an_index_proves_of_all_messages_holds_for_each(seed):
+    """Most fields of a part have one value or few, as in the run of one service."""
+    rng, sizes = random.Random(seed), SegmentLimits(segment_rows=4, indexed_rows=0)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
+    journal.maintenance.sealing = True
+    names = ["web", "web", "Web", "db-1", "-", "", "\x1b[31mweb", 500, '["web"]']
+    texts = [*["ok"] * 9, "service=web", 'a status="500"', "ser\x1b[1mvice=db-1", "Nov 24 08:00:00 h web[7]: error"]
+    messages = []
+    for _ in range(12):
+        choices = {name: rng.sample(names, rng.randint(1, 2)) for name in ("service", "app", "service.name", "host")}
+        choices |= {"status": rng.sample([200, 500, "500"], 2), "level": ["error"]}
+        choices = {name: choices[name] for name in ("service", *rng.sample([*choices], 2))}
+        for _ in range(4):
+            fields = {name: rng.choice(values) for name, values in choices.items() if rng.random() < 0.93}
+            messages.append(Message(ids.new_id(), rng.choice(texts), canonical(fields) if fields else ""))
+    await journal.commit([range_of(messages)], None)
+    await journal.engine.sealer.seal_all()
+    queries = ["service=web", "service=db-1", "service=w*", "@service=web", "host=web", "@host=web", "app=*"]
+    conditions = [*map(parse, [*queries, "status=500", "status>=500", "level=error", "error"])]
+    conditions += [random_condition(rng, messages) for _ in range(30)]
+    conditions += map(tree.Not, conditions[:])
+
+    def check(log):
+        proofs = Counter()
+        for part in (part for segment in log.overlapping("", "~") for part in log.stored_reader(segment).indexes):
+            within = [message for message in messages if part.entry.first_id <= message.id <= part.entry.last_id]
+            decoded = [DecodedMessage(message.msg, message.fields) for message in within]
+            for condition in conditions:
+                if pruning.all_match(condition, part):
+                    proofs["all"] += 1
+                    assert all(message.satisfies(condition) for message in decoded), condition
+                if not pruning.may_match(condition, part):
+                    assert not any(message.satisfies(condition) for message in decoded), condition
+                omissions = OmissionCheck(Count(step_ms=ALL_MS, search=Search.of(condition)))
+                omissions.add_part(part)
+                proofs[omissions.omits_nothing] += 1
+                for omission in omissions_of(condition) if omissions.omits_nothing else ():
+                    assert not any(message.satisfies(omission.missed) for message in decoded), omission
+        return proofs
+
+    proofs = await journal.engine.in_background(check)
+    assert min(proofs["all"], proofs[True], proofs[False]) > 10
 
 
 @pytest.mark.slow

@@ -11,6 +11,7 @@ from common.protocol.content import Message
 from common.protocol.search import Matcher, Search
 from common.query.cost import TimeBudget
 from common.query.parser import parse
+from facade.api.read import omissions
 from nodes.query.watches.prefilter import SharedFilter, prefilter_of
 from nodes.storage.batch import MessageBatch
 from nodes.storage.values import SegmentLimits
@@ -159,6 +160,16 @@ def test_a_search_has_a_hint_if_it_misses_what_was_probably_meant(get, store, q,
 
     for answer in (get("messages", q=q), get("counts", q=q), get("table", q=f"{q} | stats count()")):
         assert hint in answer["hint"] if hint else "hint" not in answer
+
+
+def test_a_search_without_omissions_needs_no_second_one(system, get, store, monkeypatch):
+    store([{"service": "api", "user": "ada"}, {"service": "billing"}])
+    seal(system)
+    store([{"service": "api"}])
+    monkeypatch.delattr(omissions, "for_search")
+
+    for path, q in (("messages", "service=api"), ("counts", "user=ada"), ("table", "service=api | stats count()")):
+        assert "hint" not in get(path, q=q)
 
 
 def test_a_rule_is_warned_of_a_service_that_has_no_match_yet(system, store):
