@@ -41,6 +41,7 @@ LAYERS = 4  # limit on the wrappers around a message, such as a shipper's, Docke
 # A pattern, also for RE2, that finds at least the lines that `unwrapped` changes.
 _ANY_PREFIX = re.sub(r"\?P<\w+>", "?:", f"(?:{PREFIX.pattern}|{WITHOUT_COLON.pattern})")
 MAY_WRAP = "^" + _ANY_PREFIX + r"(?:\s*\{|std(?:out|err) |(?:[^\s=]+=.*)?(?:msg|message)=)"
+WRAPPER_MARKS = (b"{", b"stdout ", b"stderr ", b"msg=", b"message=")  # each line that MAY_WRAP finds has one of these
 _MAY_WRAP = lazy_regex(MAY_WRAP, re.ASCII)
 _decode = json.JSONDecoder(strict=False).decode
 

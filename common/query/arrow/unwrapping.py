@@ -7,15 +7,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from common.formats.plain import LINE_CHARACTERS
-from common.formats.wrappers import MAY_WRAP, PLAIN_WRAPPERS, PlainWrapper, unwrapped
+from common.formats.wrappers import MAY_WRAP, PLAIN_WRAPPERS, WRAPPER_MARKS, PlainWrapper, unwrapped
+from common.query.arrow import strings
 
 FEW_LINES = 200  # are unwrapped one by one in the time that compiling the expressions takes
 
 
 def inner_texts(lines: pa.Array) -> pa.Array:
     """The message inside each line; null if the line is no wrapper."""
-    may_wrap = pc.match_substring_regex(lines, MAY_WRAP).fill_null(fill_value=False)
     inner = pa.nulls(len(lines), pa.string())
+    joined = bytes(strings.content(lines)) if lines.null_count < len(lines) else b""
+    if not any(mark[-1:] in joined and mark in joined for mark in WRAPPER_MARKS):  # one byte is found much faster
+        return inner
+    may_wrap = pc.match_substring_regex(lines, MAY_WRAP).fill_null(fill_value=False)
     if not may_wrap.true_count:
         return inner
     lines = lines.filter(may_wrap)

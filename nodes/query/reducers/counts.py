@@ -12,6 +12,7 @@ import pyarrow.compute as pc
 
 from common import ids
 from common.protocol.messages import COUNTED_VALUES, PAGE_BYTES, PAGE_MESSAGES, REPLY_BYTES, Count, Counted, StepCount
+from common.protocol.search import NO_SEARCH
 from common.protocol.summaries import SENT_VALUES, FinalSteps, SentCaveats, SentHistogram, SentSummary
 from common.query.arrow.columns import constant
 from common.query.dimensions import LEVEL, PATTERN, VALUE_CHARACTERS, characters_of, is_field, key_of
@@ -83,6 +84,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             self.likely_end = ids.last_id(min(full_ms, ids.HIGHEST_MS))
         names = request.group or ((LEVEL,) if request.by_level else request.by)
         self._cubes = CubeCounter(request.search, self._steps.at, names)
+        self._step_sizes = CubeCounter(NO_SEARCH, self._steps.at, ())
         self._uses_cubes = all(map(is_field, request.by))  # in `by`, even `@level` names a stored field
         self._key_of = functools.lru_cache(SENT_VALUES)(functools.partial(_key_of, request.group))
         self._finished: dict[int, SentSummary] = {}
@@ -200,7 +202,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         begin_ms, end_ms = self._steps.at(first_ms)
         starts, messages = [begin_ms], [mask.true_count]
         if last_ms >= end_ms:
-            runs = self._steps.runs(batch.times().filter(mask) if mask.false_count else batch.times())
+            runs = self._step_runs(batch, mask)
             starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (runs.values, runs.run_ends))
             messages = list(map(sub, ends, [0, *ends]))
         if groups is None:
@@ -214,6 +216,20 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
         return _BatchSteps(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
+
+    def _step_runs(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
+        """`Steps.runs` for the matches. A cube tells at which row each step ends, which saves decoding the times."""
+        if not (batch.index and batch.is_whole_part and (sizes := self._step_sizes.steps(batch.index))):
+            return self._steps.runs(batch.times().filter(mask) if mask.false_count else batch.times())
+        starts, ends = list[int](), list[int]()
+        row = total = 0
+        for begin_ms, groups in sizes:
+            if matches := mask.slice(row, groups[()]).true_count:
+                total += matches
+                starts.append(begin_ms)
+                ends.append(total)
+            row += groups[()]
+        return pa.RunEndEncodedArray.from_arrays(pa.array(ends, pa.int32()), pa.array(starts, pa.int64()))
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
         """The groups of each step. A statistic can rank any value first, so then the summary needs them all."""

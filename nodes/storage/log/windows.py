@@ -217,6 +217,7 @@ def _end_of_groups(
             else:
                 end = first_id if newest_first else last_id
                 yield end, index_only
+        pending.pop(segment.name, None)
 
     segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
