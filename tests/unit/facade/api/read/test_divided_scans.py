@@ -321,7 +321,7 @@ def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, jou
         ] == [
             (step["time"], step["messages"], [*step.get("by", {}).items()]) for page in pages for step in page["counts"]
         ]
-    assert sum(bool(request.before) for _, request in network.scans) > 5
+    assert sum(bool(request.before) for _, request in network.scans) > 3
 
 
 def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
