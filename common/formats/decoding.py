@@ -22,6 +22,7 @@ _UNMARKED = {  # UTF-16 without a byte order mark, recognised by four Latin char
     re.compile(rb"(?:[^\0]\0){4}"): codecs.BOM_UTF16_LE,
     re.compile(rb"(?:\0[^\0]){4}"): codecs.BOM_UTF16_BE,
 }
+_ODD_BYTES = b"\0\r\x1a"  # only a line with one of these needs `_decoded`
 _CELL = re.compile(rb'"[^"]*+"')  # a spreadsheet keeps LF inside of quotes, whatever ends its rows
 _UTF_16 = re.compile(rb"(?:[^\0]\0){4}|\xff\xfe.\0|\xfe\xff\0")  # a line that PowerShell's >> has added to another file
 
@@ -54,9 +55,17 @@ def text_lines(chunks: Iterable[bytes], *, verbatim: bool = False) -> Iterator[l
         raise RequestError(f"the input is not valid {error.encoding}: save it as UTF-8") from error
 
 
+def lines_within(data: bytes) -> list[str]:
+    """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
+    if not any(byte in data for byte in _ODD_BYTES) and not (codecs.BOM_UTF8[0] in data and codecs.BOM_UTF8 in data):
+        lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
+        return lines if lines[-1] else lines[:-1]
+    return [*itertools.chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
+
+
 def _decoded_lines(lines: list[bytes]) -> list[str]:
     joined = b"\n".join(lines)
-    if any(byte in joined for byte in b"\0\r\x1a"):
+    if any(byte in joined for byte in _ODD_BYTES):
         return list(map(_decoded, lines))
     return joined.decode("utf-8", AS_WINDOWS_1252).split("\n")
 

@@ -7,7 +7,6 @@ An entry is one record, whatever it holds: it is never a batch or a request. It 
 nor for its time unless it is history (`arrivals`).
 """
 
-import codecs
 import hashlib
 import itertools
 import math
@@ -23,7 +22,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 
 from common.config import Limits
 from common.errors import RequestError, TooLargeError
-from common.formats.decoding import text_lines
+from common.formats.decoding import lines_within, text_lines
 from common.formats.prefixes import Hosts, certain_host
 from common.formats.timestamps import Timestamps
 from common.formats.traces import DOTNET_INDENT, ENTRY_BYTES, FLAT_LINES, MAY_JOIN, LogEntry
@@ -215,7 +214,7 @@ class ChunkReader:
         texts, values = [], []
         for entry in chunk.entries:
             checkpoint()
-            texts.append("\n".join(_decoded(entry.rstrip(b"\0\r\n"))))
+            texts.append("\n".join(lines_within(entry.rstrip(b"\0\r\n"))))
             values.append(value if isinstance(value := json_in(texts[-1]), dict) else None)
         joined = join_entries(values, is_open=chunk.end == "open", entry_bytes=BODY_BYTES)
         result.left = joined.left or UNSET
@@ -470,7 +469,7 @@ class _GrowingFile:
     def _lines(self, data: bytes) -> list[str]:
         if self._utf_16:
             data = data.decode(self._utf_16, "replace").encode()
-        return _decoded(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
+        return lines_within(data.replace(b"\r", b"\n") if self._ends_with_cr else data)
 
 
 def _ends_with_json(data: bytes) -> bool:
@@ -484,11 +483,6 @@ def _ends_with_json(data: bytes) -> bool:
         for start in range(0, len(data) - DOCKER_PIECE // 2, DOCKER_PIECE // 2)
     )
     return not has_long_line and not _PIECE.search(data)
-
-
-def _decoded(data: bytes) -> list[str]:
-    """The lines of bytes from the middle of a file, where nothing is a signature of its type."""
-    return [*chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
 
 
 def _texts(items: Iterable[Item]) -> set[str]:
