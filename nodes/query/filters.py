@@ -166,6 +166,12 @@ class Evaluator:
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
         is_sparse = wanted.true_count < SPARSE * len(wanted)
+        if not is_sparse and batch is self._batch and name in batch.columns:
+            narrowed = self._narrowed(term, FIELD + name, wanted)
+            if not narrowed.true_count:
+                return narrowed
+            if 2 * narrowed.true_count <= wanted.true_count:
+                wanted, is_sparse = narrowed, True
         if (column := batch.field_where(name, wanted if is_sparse else None)) is None:
             return constant(len(wanted), value=False)
         if batch.index and batch.is_whole_part and not is_sparse:
@@ -196,9 +202,8 @@ class Evaluator:
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
         """The results for the wanted texts. Another text has its result, or false."""
         is_dense = wanted.true_count > (OFTEN if _is_verbatim(term) else MOSTLY) * len(wanted)
-        may_narrow = is_dense and not self._keeps_texts and not self._may_have_colours
-        if may_narrow and _is_verbatim(term) and len(term.text) >= RARE_NUMBER:
-            wanted = self._batch.narrowed(wanted, substrings.finder(term.text))
+        if is_dense and not self._keeps_texts:
+            wanted = self._narrowed(term, TEXT_COLUMN, wanted)
         if not wanted.true_count:
             return wanted
         chunks = self._batch.text_chunks(wanted, keep=self._keeps_texts)
@@ -207,6 +212,12 @@ class Evaluator:
             return pa.concat_arrays(results)
         chosen = pa.concat_arrays([texts.filter(within) for within, texts in chunks if texts is not None])
         return _spread(self._test_column(term, chosen), wanted)  # each test compiles its expression again
+
+    def _narrowed(self, term: tree.Term, column: str, wanted: pa.Array) -> pa.Array:
+        """`wanted` without the row groups whose undecoded pages lack the number that a term looks for."""
+        if _is_verbatim(term) and len(term.text) >= RARE_NUMBER and not self._may_have_colours:
+            return self._batch.narrowed(wanted, column, substrings.finder(term.text))
+        return wanted
 
     @cached_property
     def _may_have_colours(self) -> bool:

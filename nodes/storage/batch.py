@@ -131,8 +131,11 @@ class Batch(ABC):
         """
         yield mask, self.texts()
 
-    def narrowed(self, mask: pa.Array, _finds: Callable[[memoryview], object], /) -> pa.Array:
-        """The mask, maybe without some messages whose texts lie in stored bytes in which a search finds nothing."""
+    def narrowed(self, mask: pa.Array, _column: str, _finds: Callable[[memoryview], object], /) -> pa.Array:
+        """The mask, maybe without some messages whose values lie in stored bytes in which a search finds nothing.
+
+        The column is that of the texts or of a field, named as in an index.
+        """
         return mask
 
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:

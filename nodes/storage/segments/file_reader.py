@@ -253,12 +253,12 @@ class FileReader(Reader):
             return (self._cached(("msg", group), partial(self.column, "msg", [group])) for group in groups)
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
 
-    def groups_lacking(self, groups: Sequence[int], finds: Callable[[memoryview], object]) -> list[int]:
-        """Some row groups in whose undecoded texts a search `finds` nothing. It stops if hits are frequent."""
+    def groups_lacking(self, name: str, groups: Sequence[int], finds: Callable[[memoryview], object]) -> list[int]:
+        """Some row groups in whose undecoded column a search `finds` nothing. It stops if hits are frequent."""
         lacking = list[int]()
-        if groups := [group for group in groups if not self._is_cached(("msg", group))]:
-            with self._verified(groups, ["msg"]) as image:
-                for tried, (start, end) in enumerate(self._chunks(groups, ["msg"])):
+        if groups := [group for group in groups if not self._is_cached((name, group))]:
+            with self._verified(groups, [name]) as image:
+                for tried, (start, end) in enumerate(self._chunks(groups, [name])):
                     if len(lacking) < LACKING_SHARE * tried:
                         break
                     if (contents := pages.plain_contents(image[start:end])) and not any(map(finds, contents)):

@@ -12,7 +12,7 @@ from common.query.level_fields import is_read
 from common.query.level_versions import CHANGES_SINCE, RULES
 from common.topics import shown_name
 from nodes.storage.batch import Batch
-from nodes.storage.index import PartIndex
+from nodes.storage.index import TEXT_COLUMN, PartIndex
 from nodes.storage.segments.arrow import levels
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.file_reader import FileReader
@@ -94,13 +94,14 @@ class FileBatch(Batch):
                 self._texts[group] = texts
             yield within, texts
 
-    def narrowed(self, mask: pa.Array, finds: Callable[[memoryview], object], /) -> pa.Array:
+    def narrowed(self, mask: pa.Array, column: str, finds: Callable[[memoryview], object], /) -> pa.Array:
         """Rules out whole row groups."""
-        if self._texts or "msg" in self._arrays or len(self._group_slices) == 1:
+        is_decoded = column in self._arrays or (column == TEXT_COLUMN and self._texts)
+        if is_decoded or column in self._reader.footer.dictionaries or len(self._group_slices) == 1:
             return mask
         slices, none = self._group_slices, pc.and_not(mask, mask)
         wanted = [group for group, rows in slices.items() if mask[rows].true_count]
-        if (lacking := self._reader.groups_lacking(wanted, finds)) == wanted:
+        if (lacking := self._reader.groups_lacking(column, wanted, finds)) == wanted:
             return none
         return pa.concat_arrays([(none if group in lacking else mask)[rows] for group, rows in slices.items()])
 

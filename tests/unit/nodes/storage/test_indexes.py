@@ -720,6 +720,21 @@ async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(j
     assert (1_000, True) == (len(found), journal.secret_id in found)
 
 
+async def test_a_number_within_an_id_is_found_in_any_row_group():
+    """Row groups whose undecoded pages lack it are not read."""
+    rng, sizes = random.Random(1), SegmentLimits(segment_rows=1_200, group_rows=200)
+    journal = MemoryJournal(MemoryTables(), itertools.count(100).__next__, sizes=sizes)
+    journal.maintenance.sealing, journal.scan_s = True, math.inf
+    traces = {ids.new_id(): f"{rng.getrandbits(128):032x}" if number % 9 else "" for number in range(1_200)}
+    messages = [Message(key, "paid", canonical({"trace": trace}) if trace else "") for key, trace in traces.items()]
+    await journal.commit([range_of(messages)], None)
+    await journal.engine.sealer.seal_all()
+
+    for number in rng.sample(re.findall(r"\d{5}", " ".join(traces.values())), 12):
+        expected = [key for key, trace in traces.items() if number in trace]
+        assert expected == await searched(journal, Search.of(parse(number)))
+
+
 async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     """No answer has it from the commit on, and no section once the file is rewritten."""
 

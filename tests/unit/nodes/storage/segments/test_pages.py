@@ -20,11 +20,14 @@ def contents_of(texts, **options):
 
 @pytest.mark.parametrize("version", ["1.0", "2.0"])
 @pytest.mark.parametrize("count", [1, 300])
-def test_each_number_is_found(version, count):
+@pytest.mark.parametrize("encoding", ["PLAIN", "DELTA_LENGTH_BYTE_ARRAY"])
+def test_each_number_is_found(version, count, encoding):
     chance = random.Random(1)
     numbers = [f"{chance.randrange(10**6)}.1" for _ in range(count)]
     texts = [number + "é" * row for row, number in enumerate(numbers)]
-    contents = contents_of(texts, use_dictionary=False, data_page_version=version, max_rows_per_page=70)
+    contents = contents_of(
+        texts, use_dictionary=False, column_encoding=encoding, data_page_version=version, max_rows_per_page=70
+    )
     assert all(any(map(substrings.finder(number), contents)) for number in numbers)
     assert not any(map(substrings.finder("....."), contents))
 
