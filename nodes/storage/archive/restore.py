@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import tempfile
 import time
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
@@ -89,7 +90,7 @@ async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> No
         for name, rows, sums in repeated:
             log.hide(name, rows, sums)
 
-    objects = await engine.in_background(lambda log: list(catalog.in_tier(log.sql, Tier.OBJECT)))
+    objects = await engine.in_background(lambda log: _overlapping(catalog.in_tier(log.sql, Tier.OBJECT)))
     for start in range(0, len(objects), AT_ONCE):
         checks = (
             engine.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
@@ -103,6 +104,23 @@ async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> No
                 await engine.in_transaction(partial(hide, repeated=repeated))
         except DamagedError:
             await engine.in_transaction(partial(LogWriter.defer, entries=list(map(Unresolved, message_ids))))
+
+
+def _overlapping(objects: Iterable[Segment]) -> list[Segment]:
+    """The objects of the segments that overlap another one of their topic. A set of runs is one segment."""
+    by_segment = defaultdict[tuple[str, str], list[Segment]](list)
+    for segment in objects:
+        by_segment[segment.topic, segment.run_set or segment.name].append(segment)
+
+    starts = sorted((topic, min(run.first_id for run in runs), name) for (topic, name), runs in by_segment.items())
+    chains, reach = list[list[list[Segment]]](), ("", "")
+    for topic, first_id, name in starts:
+        runs = by_segment[topic, name]
+        if (topic, first_id) > reach:
+            chains.append([])
+        chains[-1].append(runs)
+        reach = max(reach, (topic, max(run.last_id for run in runs)))
+    return [run for chain in chains if len(chain) > 1 for runs in chain for run in runs]
 
 
 def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[str, list[int], list[Sums]]]:
