@@ -37,11 +37,11 @@ class NodeMetrics:
         self.registry = new_registry()
         self._state: _State | None = None
         self._requests = RequestMetrics(
-            "threefold_node",
-            ["type", "outcome"],
-            SECONDS,
-            counted="Requests by type and outcome",
-            timed="Time to answer a request",
+            counter=("threefold_node_requests", "Requests by type and outcome"),
+            histogram=("threefold_node_request_duration_seconds", "Time to answer a request"),
+            gauge="threefold_node_requests_in_flight",
+            labels=["type", "outcome"],
+            bounds_s=SECONDS,
         )
         self.commit_s = DurationHistogram(
             "threefold_journal_commit_duration_seconds",

@@ -82,17 +82,26 @@ class RequestMetrics(Collector):
     """The requests of a server: their number, their durations, and how many are in flight. Any thread may use it.
 
     Args:
-        prefix: of the names of the three metrics.
+        counter: the name and the description of the number of requests.
+        histogram: the same for their durations.
+        gauge: the name of the number in flight.
         labels: the names of the labels of a request. The last one is its outcome, which durations do not have.
         bounds_s: the upper limits of the buckets of the durations.
-        counted, timed: the descriptions of the counter and of the histogram.
     """
 
     def __init__(
-        self, prefix: str, labels: Sequence[str], bounds_s: Sequence[float], *, counted: str, timed: str
+        self,
+        *,
+        counter: tuple[str, str],
+        histogram: tuple[str, str],
+        gauge: str,
+        labels: Sequence[str],
+        bounds_s: Sequence[float],
     ) -> None:
-        self._prefix, self._labels, self._counted = prefix, labels, counted
-        self._durations = DurationHistogram(f"{prefix}_request_duration_seconds", timed, bounds_s, labels[:-1])
+        self._counter = counter
+        self._gauge = gauge
+        self._labels = labels
+        self._durations = DurationHistogram(*histogram, bounds_s, labels[:-1])
         self._lock = threading.Lock()
         self._counts: dict[tuple[str, ...], int] = {}
         self._in_flight = 0
@@ -108,14 +117,13 @@ class RequestMetrics(Collector):
         self._durations.observe(seconds, labels[:-1])
 
     def collect(self) -> Iterator[Metric]:
-        requests = CounterMetricFamily(f"{self._prefix}_requests", self._counted, labels=self._labels)
+        requests = CounterMetricFamily(*self._counter, labels=self._labels)
         with self._lock:
             for labels, count in self._counts.items():
                 requests.add_metric(labels, float(count))
         yield requests
         yield from self._durations.collect()
-        name = f"{self._prefix}_requests_in_flight"
-        yield GaugeMetricFamily(name, "Requests that are being answered", float(self._in_flight))
+        yield GaugeMetricFamily(self._gauge, "Requests that are being answered", float(self._in_flight))
 
 
 @dataclass(slots=True)

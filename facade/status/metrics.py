@@ -42,11 +42,14 @@ class FacadeMetrics:
         self._request_rate = collector.request_rate
         self._registry = new_registry()
         self._requests = RequestMetrics(
-            "threefold_http",
-            ["method", "route", "status"],
-            SECONDS,
-            counted="Requests by method, route and status",
-            timed="Time to answer a request; for a stream, up to its first byte",
+            counter=("threefold_http_requests", "Requests by method, route and status"),
+            histogram=(
+                "threefold_http_request_duration_seconds",
+                "Time to answer a request; for a stream, up to its first byte",
+            ),
+            gauge="threefold_http_requests_in_flight",
+            labels=["method", "route", "status"],
+            bounds_s=SECONDS,
         )
         self._registry.register(self._requests)
         self.add(partial(_of_client, collector.client))

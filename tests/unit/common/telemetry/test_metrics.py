@@ -14,7 +14,13 @@ def test_request_metrics_are_written_like_those_of_the_library():
     """Also for a duration that equals the limit of a bucket, and for one above all limits."""
     ours, theirs, bounds_s = prometheus_client.CollectorRegistry(), prometheus_client.CollectorRegistry(), (0.001, 1.0)
     new_registry()  # switches creation times off
-    requests = RequestMetrics("x", ["type", "outcome"], bounds_s, counted="Counted", timed="Timed")
+    requests = RequestMetrics(
+        counter=("x_requests", "Counted"),
+        histogram=("x_request_duration_seconds", "Timed"),
+        gauge="x_requests_in_flight",
+        labels=["type", "outcome"],
+        bounds_s=bounds_s,
+    )
     ours.register(requests)
     counter = Counter("x_requests", "Counted", ["type", "outcome"], registry=theirs)
     histogram = Histogram("x_request_duration_seconds", "Timed", ["type"], buckets=bounds_s, registry=theirs)
