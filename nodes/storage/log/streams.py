@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 from nodes.storage.segments.reader import Reader
-from nodes.storage.values import LOAD_BYTES, Stored
+from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
 OBJECTS_AHEAD = 8  # limit on the archived segments among them
+RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # that limit if they include runs, whose rows alternate
 
 
 class Place(NamedTuple):
@@ -66,15 +67,18 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
             yield first
             continue
         chunk, size, objects = [], 0, set()
+        most_objects = OBJECTS_AHEAD
         for message in itertools.chain([first], messages):
             chunk.append(message)
             if isinstance(message, Stored):
                 size += len(message.record.msg) + len(message.record.fields)
             else:
                 size += message.content_bytes()
-                if message.reader.segment.is_archived:
+                if message.reader not in objects and message.reader.segment.is_archived:
                     objects.add(message.reader)
-            if len(chunk) >= read_ahead or size > LOAD_BYTES or len(objects) >= OBJECTS_AHEAD:
+                    if message.reader.segment.run_set:
+                        most_objects = RUNS_AHEAD
+            if len(chunk) >= read_ahead or size > LOAD_BYTES or len(objects) >= most_objects:
                 break
         places = by_reader(message for message in chunk if isinstance(message, Place))
         records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}
