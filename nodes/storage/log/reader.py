@@ -15,7 +15,7 @@ from functools import cached_property
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
 
-from common.errors import DamagedError
+from common.errors import DamagedError, StoreError
 from common.protocol.content import Message
 from common.protocol.replication import Record
 from common.topics import includes
@@ -235,8 +235,8 @@ class Log:
         # The merge opens these before its first record, so fetch their numbers in parallel.
         begun = (segment for _, segment in itertools.takewhile(lambda pair: pair[0] <= after + 1, early))
         if remote := list(filter(self.segments.is_remote, begun)):
-            together(lambda segment: next(self._by_number(segment, origin, after, upto), None), [first[1], *remote])
-        sources = ((bound, self._by_number(segment, origin, after, upto)) for bound, segment in segments)
+            together(lambda segment: next(self._fetching_set(segment, origin, after, upto), None), [first[1], *remote])
+        sources = ((bound, self._fetching_set(segment, origin, after, upto)) for bound, segment in segments)
         entries = merge(((row.record.sequence, row) for row in rows), sources, int)
         return decoded((message for _, message in entries), read_ahead)
 
@@ -368,6 +368,28 @@ class Log:
             for segment in self.overlapping(after, before, newest_first=newest_first)
         )
         return merge(rows, sources, descending_id if newest_first else str)
+
+    def _fetching_set(self, segment: Segment, origin: int, after: int, upto: int) -> Iterator[tuple[int, Place]]:
+        """Like `_by_number`. If a run needs the bucket, so will the others of its set, and they share the wait."""
+        try:
+            yield from self._by_number(segment, origin, after, upto)
+        except NotFetchedError as miss:
+            for run in self._other_runs(segment):
+                try:
+                    list(itertools.islice(self._by_number(run, origin, after, upto), 2))  # the second needs its part
+                except NotFetchedError as other:
+                    miss.needed += other.needed
+                except StoreError:
+                    continue  # the read fails only if it reaches that run
+            raise
+
+    def _other_runs(self, run: Segment) -> list[Segment]:
+        """The other runs of a set that overlap this one and are only in the bucket."""
+        if not run.run_set:
+            return []
+        near = catalog.overlapping(self.sql, run.first_id, run.last_id, tiers=[Tier.OBJECT], topic=run.topic)
+        others = (other for other in near if other.run_set == run.run_set and other.name != run.name)
+        return list(filter(self.segments.is_remote, others))
 
     def _by_number(self, segment: Segment, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, Place]]:
         if self.pending.has_expired(segment):

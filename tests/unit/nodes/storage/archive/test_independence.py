@@ -20,9 +20,10 @@ from nodes.storage.log import reader as log_reader
 from nodes.storage.log.read_ahead import MOST_SEGMENTS
 from nodes.storage.maintenance.compaction import settling
 from tests.support.nodes.journals import ORIGIN, commit_own, execute, expire, range_of, search_page
+from tests.support.nodes.runs import divided_sets
 from tests.unit.nodes.storage.archive.nodes import objects
 from tests.unit.nodes.storage.archive.test_archiver import ENTRIES, IDS, archived
-from tests.unit.nodes.storage.segments.journals import BEGIN_S, erase, everything, messages
+from tests.unit.nodes.storage.segments.journals import BEGIN_S, LARGE, erase, everything, messages
 
 OTHER_ORIGIN = 12
 
@@ -96,6 +97,23 @@ async def test_a_search_fetches_objects_in_parallel(node):
     found = await search_page(first.journal, "", 10, newest_first=True, search=Search.of(parse('"<3>"')))
 
     assert [IDS[3]] == [message.id for message in found.entries]
+
+
+@pytest.mark.slow
+async def test_a_page_in_the_order_of_records_fetches_the_runs_of_a_set_in_parallel(node, tmp_path):
+    """The bucket answers only once it has a request for each run."""
+    entries = [entry._replace(fields=f'{{"service":"s{row % 3}"}}') for row, entry in enumerate(messages(60))]
+    first, _ = await archived(node, entries=entries, sizes=LARGE)
+    await first.settle()
+    first.open()
+    runs = objects(tmp_path)
+    together, get_ranges = threading.Barrier(len(runs)), first.bucket.get_ranges
+    first.bucket.get_ranges = lambda *arguments: (together.wait(30), get_ranges(*arguments))[1]
+
+    loaded = await first.journal.load(ORIGIN, 0, 60)
+
+    assert divided_sets(run.name for run in runs)
+    assert [entry.id for entry in entries] == [record.id for record in loaded.records]
 
 
 async def test_a_lost_object_holds_up_no_other_erasure(node, tmp_path):
