@@ -30,6 +30,7 @@ from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
+FIELD_ROWS_FACTOR = 8  # factor on that for a scan without texts, whose short batches mostly hold the interpreter lock
 AHEAD_ROWS = 500_000  # no window is started while threads have so many rows beyond the next window to read
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
@@ -178,7 +179,8 @@ class Scan:
         return _Window(lambda: reducer.merge([result() for result in results]), window.end, unmatched, threaded_rows)
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
-        if not batch.allows_threads or len(batch) < THREAD_ROWS:
+        reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
+        if not batch.allows_threads or len(batch) < THREAD_ROWS * (1 if reads_texts else FIELD_ROWS_FACTOR):
             return False
         if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
             return True

@@ -1,6 +1,8 @@
 """Summaries of bounded size that can be merged: a node adds up batches, and a facade adds up the nodes' replies."""
 
+import itertools
 import math
+import operator
 import sys
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
@@ -40,7 +42,9 @@ class Tally:
         """Add the most frequent values of further messages."""
         self.has_more |= has_more
         self.is_approximate |= is_approximate or bool(self.has_more and self.counts and counts)
-        self.counts.update(dict(counts))
+        added = dict(counts)
+        sums = map(operator.add, added.values(), map(self.counts.get, added, itertools.repeat(0)))
+        dict.update(self.counts, zip(added, sums, strict=True))  # Counter.update adds in Python, at half the speed
         if len(self.counts) > 2 * self.limit:
             self.keep(self.limit)
 

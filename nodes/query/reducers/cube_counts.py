@@ -107,8 +107,9 @@ class CubeCounter:
         return [*axes, *derived], replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
 
     def _count(self, axes: list[tree.Subject], cube: Cube) -> CubeSteps | None:
-        stops, end_ms = dict[int, int](), 0  # the index at which the combinations of each step end
-        edges = dict[int, int]()  # the same for the intervals that may have messages of the step before theirs
+        end_ms = 0
+        stops: dict[int, int] = {}  # the index at which the combinations of each step end
+        edges: dict[int, int] = {}  # the same for the intervals that may have messages of the step before theirs
         for first_ms, last_ms, stop in cube.cells:
             if first_ms >= end_ms:
                 begin_ms, end_ms = self._step_at(first_ms)
@@ -121,12 +122,16 @@ class CubeCounter:
             return None
         matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))
         codes, groups = self._groups(axes, cube)
-        steps = CubeSteps()
+        steps: CubeSteps = []
         for begin_ms, span, counts in self._shares(cube, stops, edges):
-            if 1 in (within := matches[span]):
+            if 0 not in (within := matches[span]):
+                totals = _totals(codes[span], counts, groups)
+            elif 1 in within:
                 totals = _totals(itertools.compress(codes[span], within), itertools.compress(counts, within), groups)
-                if any(totals.values()):
-                    steps.append((begin_ms, totals))
+            else:
+                continue
+            if totals:
+                steps.append((begin_ms, totals))
         return steps
 
     def _shares(
@@ -165,7 +170,7 @@ class CubeCounter:
 
     def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
         """For each combination an index into a list of groups, and that list, in which a group may repeat."""
-        columns = list[tuple[bytes, list[str | None]]]()
+        columns: list[tuple[bytes, list[str | None]]] = []
         for subject, is_shaped in self._dimensions:
             if subject in axes:
                 values = cube.values[axis := axes.index(subject)]
@@ -182,14 +187,16 @@ class CubeCounter:
 
 
 def _totals(codes: Iterable[int], counts: Iterable[int], groups: list[Group]) -> dict[Group, int]:
-    """Add up some counts by the groups that their codes stand for."""
+    """Add up some counts by the groups that their codes stand for. A group without messages is left out."""
     if len(groups) == 1:
-        return {groups[0]: sum(counts)}
-    by_code, totals = [0] * len(groups), dict[Group, int]()
-    for code, count in zip(codes, counts, strict=True):
+        return {groups[0]: total} if (total := sum(counts)) else {}
+    by_code = [0] * len(groups)
+    totals: dict[Group, int] = {}
+    for code, count in zip(codes, counts):  # noqa: B905 (a keyword makes the call slow, and most steps are short)
         by_code[code] += count
-    for group, count in zip(itertools.compress(groups, by_code), filter(None, by_code), strict=True):
-        totals[group] = totals.get(group, 0) + count
+    for code, count in enumerate(by_code):
+        if count:
+            totals[groups[code]] = totals.get(groups[code], 0) + count
     return totals
 
 

@@ -1,12 +1,15 @@
 """Plans the fetches ahead of an ordered read, so that it needs few round trips to the bucket in a row."""
 
+import contextlib
 import itertools
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from functools import partial
 from operator import methodcaller
 
+from common.errors import StoreError
 from nodes.storage.log.reader import Course, Log
 from nodes.storage.segments import catalog
+from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import INDEX_SHARE, FileReader, fetch_for
 from nodes.storage.segments.remote import Fetch, NotFetchedError
 
@@ -19,22 +22,21 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
     """The fetches for the segment of a miss and for those that follow it; `missed` names the read's earlier ones."""
     if not (course := log.course) or not (first := catalog.find(log.sql, miss.name)):
         return []
-    following = itertools.dropwhile(
-        lambda segment: segment.name != first.name,
-        log.overlapping(course.after, course.before, newest_first=course.newest_first),
-    )
+    following = _following(log, course, first)
     count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
     names = None if course.reads_texts else tuple(miss.columns)
     if course.is_scan and not miss.columns:  # fetch only the indexes, which may rule out the rows
         names = ()
     if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
         parts = _parts(course, reader)
-        return [
-            Fetch(
-                (first.name, names, part), partial(fetch_for, log.segments, first, methodcaller("require", names, part))
-            )
-            for part in itertools.dropwhile(lambda part: miss.group not in part, parts)
-        ][: 1 if parts and miss.group in parts[0] else MOST_SEGMENTS]  # a page may fill up in the first
+        rest = list(itertools.dropwhile(lambda part: miss.group not in part, parts))
+        if not rest:
+            return []
+        if rest != parts:
+            own = [_part_fetch(log, first, names, part) for part in rest[:MOST_SEGMENTS]]
+            return own + _of_other_runs(log, course, first, names)
+        if not first.run_set:  # a page may fill up in the first part; of a set it needs that of each run
+            return [_part_fetch(log, first, names, parts[0])]
     remote = list(filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)))
     if first.run_set:  # a page merges all runs of a set
         count = max(count, sum(segment.run_set == first.run_set for segment in remote))
@@ -46,6 +48,30 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
         if len(fetches) == count or size >= MOST_BYTES:
             break
     return fetches
+
+
+def _following(log: Log, course: Course, first: Segment) -> Iterator[Segment]:
+    """A segment and those that the read reaches next. A scan reads all runs of a set side by side."""
+    in_range = log.overlapping(course.after, course.before, newest_first=course.newest_first)
+    if not (course.is_scan and first.run_set):
+        return itertools.dropwhile(lambda segment: segment.name != first.name, in_range)
+    from_set = itertools.dropwhile(lambda segment: segment.run_set != first.run_set, in_range)
+    return itertools.chain([first], (segment for segment in from_set if segment.name != first.name))
+
+
+def _of_other_runs(log: Log, course: Course, run: Segment, names: tuple[str, ...] | None) -> list[Fetch]:
+    """The fetches for the parts that a scan needs of the other runs of a set, after the first one of each."""
+    fetches = list[Fetch]()
+    for other in log.overlapping(run.first_id, run.last_id) if run.run_set else ():
+        if other.run_set == run.run_set and other.name != run.name and log.segments.is_remote(other):
+            with contextlib.suppress(NotFetchedError, StoreError):  # the scan will meet that itself
+                fetches += [_part_fetch(log, other, names, part) for part in _parts(course, log.file_reader(other))[1:]]
+    return fetches[:MOST_SEGMENTS]
+
+
+def _part_fetch(log: Log, segment: Segment, names: tuple[str, ...] | None, part: range) -> Fetch:
+    read = methodcaller("require", names, part)
+    return Fetch((segment.name, names, part), partial(fetch_for, log.segments, segment, read))
 
 
 def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) -> None:

@@ -1,5 +1,6 @@
 """Objects of history are merged into large ones, of which reads fetch only small ranges."""
 
+import asyncio
 import random
 
 import pytest
@@ -15,12 +16,13 @@ from nodes.storage.archive import restore_journal
 from nodes.storage.archive.bucket import Bucket
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier
+from nodes.storage.segments.remote import Downloads
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.entries import bare
 from tests.support.nodes.journals import ORIGIN, check_journal, execute, range_of, search_page
 from tests.unit.nodes.storage.archive.nodes import archived_ids, objects
 from tests.unit.nodes.storage.segments.journals import LARGE, erase, everything, files, messages
-from tests.unit.nodes.storage.segments.test_runs import SIZES, UNEVEN, assert_whole
+from tests.unit.nodes.storage.segments.test_runs import SIZES, UNEVEN, assert_whole, with_fields
 from tests.unit.nodes.storage.test_indexes import as_in_0_3_0
 
 ALL = messages(120)
@@ -78,6 +80,35 @@ async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
         assert expected in repr(await read())
         assert 0 < first.bucket.received_bytes < file.stat().st_size / 2
     assert [entries[0]] == bare((await search("<0>")).entries)
+
+
+async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_needs(node, monkeypatch):
+    monkeypatch.setattr("nodes.storage.segments.index.id_filter.MOST_KEYS", 100)  # keeps the index small
+    draw, complete, rounds = random.Random(0).randbytes, Downloads.complete, []
+    entries = with_fields(48, lambda number: {"service": f"s{number % 4}"})
+    entries = [one._replace(msg=f"{one.msg} {draw(3_000).hex()}") for one in entries]
+    first = node("first", leads=True, sizes=SegmentLimits(segment_rows=4, large_parts=12, indexed_rows=0))
+    await first.journal.commit([range_of(entries)], None)
+    await first.settle()
+
+    async def with_all_ahead(downloads, miss):
+        rounds.append(miss.name)
+        await complete(downloads, miss)
+        for fetched in await asyncio.gather(*downloads._begun.values()):
+            downloads.fetched.update(fetched)
+
+    async def received_for(query):
+        first.open()
+        first.journal.scan_s = 600
+        await Scanner(first.journal).scan(Count(step_ms=ALL_MS, search=Search.of(parse(query))))
+        return first.bucket.received_bytes
+
+    monkeypatch.setattr(Downloads, "complete", with_all_ahead)
+    for limit in ("store.SMALL_BYTES", "file_reader.TAIL_BYTES"):
+        monkeypatch.setattr(f"nodes.storage.segments.{limit}", 0)
+    whole = await received_for('msg~"0.1.2"')
+    assert len(rounds) <= 3  # the indexes, the first part of each run, and the other parts
+    assert await received_for('@service=s1 msg~"0.1.2"') < 0.7 * whole
 
 
 async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
