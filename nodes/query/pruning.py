@@ -170,20 +170,26 @@ def _may_pass_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     if not label.reading or part.lacks(LAYOUT):
         return _may_pass_stored_label(term, label, part)
     if pushed_subjects.may_have_value(part, label) and may_match(loki_required.for_term(term, label), part):
-        return True
+        # The texts of a proxy may name every service, so the words alone do not rule out its run.
+        known = None if label.or_text else pushed_subjects.sources_in(part, label)
+        return known is None or _may_pass_sources(term, label, known, part)
     return not part.has_everywhere(LAYOUT) and _may_pass_stored_label(term, label, part)
 
 
 def _may_pass_stored_label(term: tree.Term, label: Label, part: PartIndex) -> bool:
     if label.wrapper_start is not None:  # the index knows the message only with the escapes of its wrapper
         return True
+    if (known := labels.sources_in(part, label)) is not None:
+        return _may_pass_sources(term, label, known, part)
+    in_columns = _may_pass_sources(term, label, label.sources(part.entry.fields), part)
+    return in_columns or may_pass_column(term, OVERFLOW_COLUMN, part)
+
+
+def _may_pass_sources(term: tree.Term, label: Label, subjects: Iterable[tree.Subject], part: PartIndex) -> bool:
+    """False if neither the default of a label nor a value of some of its sources passes a term."""
     if label.default and (not is_cheap(term) or term.accepts(label.default)):
         return True
-    known = labels.sources_in(part, label)
-    subjects = label.sources(part.entry.fields) if known is None else known
-    if any(may_pass(replace(term, subject=subject), part) for subject in subjects):
-        return True
-    return known is None and may_pass_column(term, OVERFLOW_COLUMN, part)
+    return any(may_pass(replace(term, subject=subject), part) for subject in subjects)
 
 
 def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:

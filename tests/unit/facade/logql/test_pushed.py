@@ -3,16 +3,18 @@
 tests/tools/compare_loki compares the answers with those of Loki itself.
 """
 
+import itertools
 import json
 import random
 from contextlib import suppress
 
 import pytest
 
+from common import ids
 from common.config import Limits
 from common.errors import RequestError
 from common.protocol.content import FIELDS_BYTES, check_fields
-from common.protocol.search import Matcher
+from common.protocol.search import Matcher, condition_of
 from common.protocol.spellings import as_sent
 from common.query.arrow.columns import constant
 from common.query.cost import TimeBudget
@@ -22,10 +24,14 @@ from facade.ingest.formats import loki
 from facade.ingest.runs import RunReader
 from facade.logql.parser import parse_log
 from facade.logql.pipeline import LogPipeline
+from nodes.query import pruning
 from nodes.query.pushed import pipeline, records
 from nodes.query.searching import matching
 from nodes.storage.batch import MessageBatch
+from nodes.storage.values import SegmentLimits
 from tests.support.ingest import converted
+from tests.support.nodes.journals import range_of
+from tests.support.nodes.memory import MemoryJournal, MemoryTables
 from tests.tools.compare_loki import cases, streams
 
 NS = "1763971200123000000"
@@ -266,3 +272,31 @@ def test_an_oversized_stream_keeps_its_service():
     labels = {"app": "checkout-service"} | {f"l{number}": f"v{number}" for number in range(3_000)}
 
     assert 1 == len(found('{app="checkout-service", service_name="checkout-service"}', pushed(["hello"], labels)))
+
+
+async def test_a_selector_skips_only_parts_without_its_streams_also_if_their_lines_name_them():
+    rng = random.Random(1)
+    journal = MemoryJournal(
+        MemoryTables(), itertools.count(100).__next__, sizes=SegmentLimits(segment_rows=4, indexed_rows=0)
+    )
+    journal.maintenance.sealing = True
+    lines = ["GET /shop", "app=shop service_name=shop", ORDER, '{"msg":"paid","service_name":"shop"}']
+    parts = [pushed(["GET /shop"] * 4, {"service_name": "proxy", "app": "proxy"})]
+    for _ in range(15):
+        senders = [{rng.choice(["app", "service_name", "job", "pod"]): rng.choice(["shop", "proxy"])} for _ in range(2)]
+        metadata = rng.choice([{}, {}, {"app": "shop"}])
+        parts.append([pushed([rng.choice(lines)], rng.choice(senders), metadata)[0] for _ in range(4)])
+    parts = [[message._replace(id=ids.new_id()) for message in part] for part in parts]
+    await journal.commit([range_of([message for part in parts for message in part])], None)
+    await journal.engine.sealer.seal_all()
+
+    def check(log):
+        indexes = [index for segment in log.overlapping("", "~") for index in log.stored_reader(segment).indexes]
+        for name, test in itertools.product(["app", "service_name"], ['="shop"', '=~"sh.p"', '="unknown_service"']):
+            search = LogPipeline(parse_log(f"{{{name}{test}}}")).translation.search
+            kept = [pruning.may_match(condition_of(search), index) for index in indexes]
+            assert not kept[0] or "unknown" in test
+            for part, is_kept in zip(parts, kept, strict=True):
+                assert is_kept or not matching(MessageBatch(part), search).true_count, (name, test, part)
+
+    await journal.engine.in_background(check)
