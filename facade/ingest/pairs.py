@@ -11,13 +11,14 @@ from typing import Any
 
 from common.formats.plain import pairs_at_end
 from common.formats.traces import from_logged_line
+from common.formats.values import unique
 from common.query import levels, sources
 from common.query.labels import DEFAULTS, SERVICE_LABELS, SERVICE_NAME, Label
 from common.query.level_fields import is_read, stated_by
 from common.query.sources import JOB
 from common.query.text import SERVICE_NAME_NOTE
 from common.query.tree import Subject
-from facade.ingest.members import leaves_of, name_beside
+from facade.ingest.members import Leaf, leaves_of, name_beside
 from facade.ingest.records import LogRecord, line_of
 from facade.ingest.turns import CHECKPOINT_CHARACTERS, checkpoint
 
@@ -68,7 +69,7 @@ class PairReader:
         if _has_level_names(tuple(added)) and _changes_level(record.text, known, added):  # as in "battery low level=3"
             added = {f"{name}_2" if is_read(name) else name: value for name, value in added.items()}
             added = {name: value for name, value in added.items() if name not in known}
-        record.fields = {**record.fields, **added}
+        record.fields = _with_pairs(record.fields, added)
         return tuple(_SOURCE_FIELDS.intersection(added))
 
     def _note_sources(self, record: LogRecord, doubtful: tuple[str, ...]) -> None:
@@ -92,6 +93,16 @@ def _flat(*layers_of_fields: Mapping[str, Any]) -> dict[str, Any]:
         is_flat = {dict, NoneType}.isdisjoint(map(type, members.values()))
         flat.update(members if is_flat else leaves_of(members))
     return flat
+
+
+def _with_pairs(fields: Mapping[str, Any], pairs: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields and some pairs. An object with the name of a pair is flattened, so that the pair cannot replace it."""
+    if fields.keys().isdisjoint(pairs):
+        return {**fields, **pairs}
+    members: list[Leaf] = []
+    for name, value in fields.items():
+        members += leaves_of({name: value}) if name in pairs else [(name, value)]
+    return unique([*members, *pairs.items()])
 
 
 def _source(subject: Subject, text: str, fields: Mapping[str, Any]) -> str:

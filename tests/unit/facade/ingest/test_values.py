@@ -232,3 +232,11 @@ def test_a_retry_of_what_0_3_0_has_changed_is_replayed(system, members, text, fi
     (result,) = system.http().simulate_post(path, body=body, content_type="application/json").json["results"]
 
     assert is_replayed == ("replayed" in result)
+
+
+def test_a_pair_after_the_text_does_not_replace_an_object_of_its_name(http):
+    line = '{"msg":"signed in user=bob","user":{"id":7},"request":{"id":8}}'
+    http.simulate_post("/v1/ingest", body=line, content_type="application/x-ndjson")
+
+    (message,) = http.simulate_get("/v1/messages").json["messages"]
+    assert {"user.id": 7, "request.id": 8, "user": "bob"} == message["fields"]
