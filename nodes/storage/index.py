@@ -193,8 +193,7 @@ class PartIndex:
         def load() -> tuple[bytes | None, int]:
             if not (known := self.values(field)).is_complete:
                 return None, ENTRY_BYTES
-            values = [*known.values, *(without_colours(value) for value in known.values if ESCAPE in value)]
-            joined = shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in values), b""])
+            joined = _folded_and_joined(known.values)
             return joined, len(joined) + ENTRY_BYTES
 
         return self._source.segments.indexes.get((self._source.name, self.rows.start, "folded", field), load)
@@ -433,3 +432,12 @@ class IndexSource(NamedTuple):
     name: str
     read_at: ReadAt
     directory_start: int
+
+
+def _folded_and_joined(values: list[str]) -> bytes:
+    """See `PartIndex.folded_values`."""
+    text = "".join(values)
+    if text.isascii() and ESCAPE not in text:  # then all are folded at once, which a first search would wait for
+        return shapes.SEPARATOR.decode("latin-1").join(["", *values, ""]).encode("latin-1").lower()
+    plain = (without_colours(value) for value in values if ESCAPE in value)
+    return shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in (*values, *plain)), b""])
