@@ -16,15 +16,18 @@ from typing import Any, cast
 from common.config import Limits
 from common.formats.colours import ESCAPE
 from common.formats.plain import STARTS_WITH_PAIR, logfmt_line
+from common.formats.prefixes import WITHOUT_COLON
 from common.formats.timestamps import Timestamps, is_exact
 from common.formats.wrappers import (
     BUSINESS_TIME_NAMES,
     DATA_NAMES,
     HOISTED_NAMES,
     LOGFMT_TIME_NAMES,
+    PLAIN,
     TEXT_NAMES,
     TIME_NAMES,
     hoisted,
+    layers,
 )
 from common.query import levels
 from common.query.level_fields import may_state
@@ -108,15 +111,25 @@ class _OddRows:
         for row in rows_where(map(_MAY_START_LAYER.match, texts)):
             self._add_start(row, texts[row])
         self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
-        for row in rows_with(texts, "=") if "=" in joined else ():
-            checkpoint()
-            if row not in self.logfmt and row not in self.layered and (pairs := pairs_in(texts[row])):
-                self.pairs[row] = pairs
+        self.doubtful -= {row for row in self.doubtful - self.layered if _is_only_text(texts[row])}
+        if "=" in joined:
+            self._add_pairs(texts)
 
     def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
         """Call this before the run is changed, with the rows that are certainly read by themselves."""
         self.unusual |= singles
         self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
+
+    def _add_pairs(self, texts: list[str]) -> None:
+        """Programs repeat their texts, so each distinct one is read once."""
+        rows = list(filterfalse((self.logfmt | self.layered).__contains__, rows_with(texts, "=")))
+        candidates = picked(texts, rows)
+        pairs_by_text = {}
+        for text in set(candidates):
+            checkpoint()
+            pairs_by_text[text] = pairs_in(text)
+        pairs_of_each = list(map(pairs_by_text.__getitem__, candidates))
+        self.pairs.update(compress(zip(rows, pairs_of_each, strict=True), pairs_of_each))
 
     def _add_start(self, row: int, text: str) -> None:
         if row in self.doubtful or not STARTS_WITH_PAIR.match(text):
@@ -352,6 +365,17 @@ class RunReader(LineReader):
         room = self._most_fields - max(flat.width, *map(len, run.fields)) - len(common) - len(run.shared) - len(HIDDEN)
         taken.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
         return {row: added for row, added in pairs.items() if len(added) <= room and taken.isdisjoint(added)}
+
+
+def _is_only_text(text: str) -> bool:
+    """True if a text only looks as if it had layers, even as the message of JSON, which is always searched for them."""
+    checkpoint()
+    if '] "' in text or WITHOUT_COLON.match(text):  # the second depends on the hosts that are known by then
+        return False
+    layer = layers(text, json_in)[0]
+    if layer.syntax is not PLAIN or layer.prefix:
+        return False
+    return layer.source == text or pairs_in(layer.source) == pairs_in(text)  # the source lacks leading blanks
 
 
 def _usual_fields(run: RecordRun, unusual: set[int]) -> list[Mapping[str, Any]]:

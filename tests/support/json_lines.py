@@ -33,6 +33,17 @@ ODD_TEXTS = (
     *('{"msg":"inner","n":1}', '{"n":1}', '{"broken', "  at a.B.c(B.java:1)", "panic: boom", "password=hunter22"),
     *("Nov 24 07:00:00 web-1 cron[7]: ran", "Nov 24 07:00:01 web-1 backup finished", "2026-11-24T07:00:00Z INFO up"),
     *('10.0.0.1 - - [24/Nov/2026:07:00:00 +0000] "GET / HTTP/1.1" 200 5', "web-1  | up", "a line on stdout", "info"),
+    *(
+        " steps = 7",
+        "  a=1 b=2",
+        " 'bob user=root'",
+        "\tpaid n=2",
+        "lock:id=7, n=2",
+        "@ada left",
+        "<none>",
+        "ERROR | x",
+    ),
+    *("2026-11-24 07:00:00 up n=2", "@cee: up", "Nov 24 07:00:01 INFO backup done", "{ a=1 }", ' {"n":1}', "<7>up"),
 )
 # Members as JSON, where # is a random digit.
 PLAIN_MEMBERS = (

@@ -16,6 +16,7 @@ TICKS = 4_096  # of a millisecond in an id
 TICK_NS = 244  # the time in an id is rounded down by up to this
 
 _EPOCH = datetime.fromtimestamp(0, UTC).replace(tzinfo=None)
+_SECONDS = [f":{second:02}." for second in range(60)]
 _ISO = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}([T ])[0-9]{2}:[0-9]{2}:[0-9]{2}[.,0-9]*+(Z|[-+][01][0-9]:?[0-5][0-9]|)")
 _NUMBER = re.compile(r"[0-9]{10}(\.?)[0-9]*+")
 _ENCODED = re.compile(rf"({'|'.join(STYLES)}) ([036])(\+?) ?(Z|[-+][01][0-9]:?[0-5][0-9]|)")
@@ -163,12 +164,16 @@ def _fractions() -> tuple[list[str], list[str]]:
     return digits, [digits[min((tick_ns + TICK_NS) // 1_000, 999)] for tick_ns in ticks_ns]
 
 
-@functools.lru_cache(maxsize=1_024)
 def _whole_seconds(style: str, zone: str, seconds: int) -> str:
     if style in (EPOCH, DIGITS):
         return f"{seconds:010}." if style == EPOCH else f"{seconds:010}"
-    moment = _EPOCH + timedelta(0, seconds + _offset_s(zone))
-    return f"{moment.isoformat('T' if style == ISO else ' ')}."
+    return _whole_minutes(style, zone, seconds // 60) + _SECONDS[seconds % 60]
+
+
+@functools.lru_cache(maxsize=1_024)
+def _whole_minutes(style: str, zone: str, minutes: int) -> str:
+    moment = _EPOCH + timedelta(0, 60 * minutes + _offset_s(zone))
+    return moment.isoformat("T" if style == ISO else " ", "minutes")
 
 
 @functools.cache

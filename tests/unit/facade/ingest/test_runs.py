@@ -94,6 +94,18 @@ def test_the_lines_of_common_loggers_are_not_read_one_by_one(system, http, monke
     assert json.loads(dated[-1][1])[loggers.LOGGERS[logger][1]] == sent[-1].msg
 
 
+def test_messages_that_only_start_like_a_layer_are_not_read_one_by_one(system, http, monkeypatch):
+    sent = sent_messages(system)
+    texts = [" steps = 7", "lock:id=7, n=2", "<none>", "paid n=2"] * 10
+    values = [[str(NOW_S * 10**9), json.dumps({"msg": text})] for text in texts]
+    monkeypatch.setattr(runs.RunReader, "read", None)
+
+    http.simulate_post("/loki/api/v1/push", json={"streams": [{"stream": {"app": "web"}, "values": values}]})
+
+    assert texts == [message.msg for message in sent]
+    assert [None, 2, None, 2] * 10 == [fields_of(message.fields).get("n") for message in sent]
+
+
 def test_pushed_lines_of_one_form_keep_their_own_deep_arrays(system, http):
     sent = sent_messages(system)
     lines = [f'{{"msg":"paid","matrix":[[[[{number}]]]]}}' for number in range(30)]
