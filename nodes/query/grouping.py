@@ -24,6 +24,7 @@ STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memor
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
+SAMPLED_ROWS = 20_000  # a shorter table is merged without looking for its unique keys first
 PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
 
 
@@ -94,15 +95,17 @@ class Grouping:
             return table
         merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
         texts = [key for key in self.keys if table[key].type == pa.string()]
-        if not texts or len(table) < PARTITIONED_ROWS:
+        if not texts or len(table) < SAMPLED_ROWS:
             return merge(table)
         sample = repeats.sample_of(table.select(self.keys))
         if len(merge(sample)) < repeats.DISTINCT_SHARE * len(sample):  # so few groups fit into the processor's cache
             return merge(table)
         if (may_repeat := repeats.candidates(table, sample.select(texts))) is not None:
-            if len(groups := merge(table.filter(may_repeat))) == may_repeat.true_count:
-                return table
-            return pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
+            groups = merge(table.filter(may_repeat))
+            is_unique = len(groups) == may_repeat.true_count
+            return table if is_unique else pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
+        if len(table) < PARTITIONED_ROWS:
+            return merge(table)
         slices, table = slices_of(table), None  # each copy is freed when the next one exists
         slices = threads.each(functools.partial(_partitions, texts=texts), slices)
         return pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
