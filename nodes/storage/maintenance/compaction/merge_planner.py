@@ -11,7 +11,7 @@ from functools import partial
 from nodes.storage.db.tables import RECENT_AFTER, meta_number
 from nodes.storage.log.reader import Log
 from nodes.storage.maintenance.compaction import merge_policy
-from nodes.storage.maintenance.compaction.merge_policy import LONGEST_SERIES, Merge
+from nodes.storage.maintenance.compaction.merge_policy import LONGEST_SERIES, NO_IDS, Merge
 from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
@@ -21,7 +21,6 @@ WINDOW = 512  # limit on the segments of a changed range that are compared at on
 MOST_NEAR = 2_000  # limit on the segments among which the other runs of their sets are looked for
 UNSEEN_S = 30.0  # pause between two windows of the pass after a start
 MARGIN = LONGEST_SERIES + 1  # neighbours on each side of them; a series and the segment that ends it
-NO_IDS = IdRange(ABOVE_ALL, "")
 
 
 @dataclass(slots=True)

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from common.ids import time_ms
 from nodes.storage.segments.catalog import Segment, hash_of
-from nodes.storage.values import HOUR_MS, IdRange, SegmentLimits
+from nodes.storage.values import ABOVE_ALL, HOUR_MS, IdRange, SegmentLimits
 
 FAN_IN = 16  # limit on the full segments of one merge, which then takes some seconds
 BUSY_OVERLAP = 8  # similar segments that must overlap while more such segments are arriving
@@ -26,6 +26,8 @@ SHORTEST_SERIES, LONGEST_SERIES = 4, 64  # the fewest and the most small segment
 SMALL_SHARE = 3 / 4  # of a full segment
 SET_DIGITS = 12  # of the id of a set
 GAP_MS, GAP_RATIO = 24 * HOUR_MS, 8  # no merge bridges a pause that is this long, and so many times its other time
+NO_IDS = IdRange(ABOVE_ALL, "")
+WIDENING = 1.25  # limit on the factor by which late messages may lengthen the time of a set
 
 
 class Merge(NamedTuple):
@@ -56,7 +58,7 @@ def choose(
         segments: neighbours in one tier and one topic that may be merged.
         limits: the sizes of a full segment and of a large one.
         recent_after: segments with a higher `newest_arrival` have just arrived.
-        history: the ids that may be in new large segments.
+        history: the ids that may be in new large segments; NO_IDS if no large merge may begin.
         eager: merge whatever overlaps, and any two neighbours.
     """
     files_of = _by_set(segment for segment in segments if segment.messages)
@@ -66,10 +68,10 @@ def choose(
         return [file for segment in chosen for file in files_of[segment]]
 
     if overlapping := _overlapping(ordered, recent_after, eager=eager):
-        # Some may be large. The result is merged into large segments again later.
         fitting = list(_fitting(overlapping, limits, 2 * FAN_IN))
         file_counts = list(itertools.accumulate(len(files_of[segment]) for segment in fitting))
-        return Merge(files(overlapping[: max(2, bisect.bisect(file_counts, limits.fan_in))]))
+        chosen = overlapping[: max(2, bisect.bisect(file_counts, limits.fan_in))]
+        return Merge(files(chosen), is_large=history != NO_IDS and _fit_into_their_set(chosen, limits))
     if small := _small(ordered, limits, eager=eager):
         return Merge(files(small))
     if large := _large(ordered, limits, history, eager=eager) or _undivided(ordered, limits, history):
@@ -154,6 +156,26 @@ def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) 
         if chosen:
             return [ordered[index] for index in (seed, *chosen[: FAN_IN - 1])]
     return ()
+
+
+def _fit_into_their_set(overlapping: Sequence[Segment], limits: SegmentLimits) -> bool:
+    """True if these are sets and late messages of their time, which can become one set again.
+
+    Normal segments would take more space until their next merge, and a size limit would remove messages for that.
+    """
+    sets = [segment for segment in overlapping if segment.run_set]
+    if not sets or _duration(overlapping) > WIDENING * _duration(sets):
+        return False
+    file_bytes = sum(segment.share(segment.size_bytes) for segment in overlapping)
+    fitting = list(_fitting(overlapping, limits, 2 * limits.large_parts))
+    return len(fitting) == len(overlapping) and file_bytes <= limits.large_bytes
+
+
+def _duration(segments: Sequence[Segment]) -> int:
+    """The milliseconds from the first message of some segments to the last."""
+    first_id = min(segment.first_id for segment in segments)
+    last_id = max(segment.last_id for segment in segments)
+    return time_ms(last_id) - time_ms(first_id)
 
 
 def _small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) -> Sequence[Segment]:

@@ -138,6 +138,7 @@ async def test_a_field_moves_between_the_overflow_and_a_column(path):
         late = [message._replace(id=message.id[:-3] + "fff") for message in entries[::2]]
         await journal.commit([range_of(late, after=len(entries))], None)
         await journal.engine.sealer.seal_all()
+        journal.engine.sizes = SIZES._replace(large_parts=1)  # so that they do not fit into a set
         await journal.engine.compactor.merge(eager=True)
         assert [True, True, True] == overflows()
         await assert_whole(journal, sorted(entries + late))
@@ -186,3 +187,18 @@ async def test_damaged_runs_are_repaired(path, services, monkeypatch):
         assert ["checkout"] in map(services_in, files(path))
         assert UNEVEN == sorted(await arrived(journal))
         await assert_whole(journal, UNEVEN)
+
+
+async def test_late_messages_join_a_set_without_a_detour_through_normal_segments(path):
+    """Those would take more space, for which a size limit removes messages."""
+    late = with_fields(192, uneven)[1::3]
+    on_time = [message for message in with_fields(192, uneven) if message not in late]
+    with sealing(path, SIZES._replace(large_parts=3)) as journal:
+        await compacted(journal, on_time)
+        await journal.commit([range_of(late, origin=ORIGIN + 1)], None)
+        await journal.engine.sealer.seal_all()
+
+        assert await journal.engine.compactor.merge(eager=True)
+
+        assert all(segment.run_set for segment in await listed(journal))
+        await assert_whole(journal, with_fields(192, uneven))
