@@ -66,7 +66,8 @@ _LAST_PAIR = (
     rf'|{_BEFORE_COMMA}|{_NAME}=(?!")\S*?{_BLANK_FOLLOWS})'
 )
 _LAST_PAIRS = lazy_regex(rf"({_LAST_PAIR})[,;]?\s*+", re.ASCII)
-_SIMPLE_PAIRS = lazy_regex(r"(?:[A-Za-z_][\w.-]{0,99}+=[\w.:/@%+#*|-]*+(?:,? ++|\Z))++", re.ASCII)
+# An atomic group, because `(?:…)++` keeps the characters of a failed last round in Python before 3.11.5.
+_SIMPLE_PAIRS = lazy_regex(r"(?>(?:[A-Za-z_][\w.-]{0,99}+=[\w.:/@%+#*|-]*+(?:,? ++|\Z))+)", re.ASCII)
 _STRAY_QUOTE = r'(?<=\d)"|(?<=\w)"(?!\S)'  # opens nothing, as in 5" disk
 _OUTSIDE_QUOTES = lazy_regex(rf'(?>(?:[^"]++|{_STRAY_QUOTE}|"{_QUOTED}")*)', re.ASCII)
 # Each round takes the pairs before a word, and that word. What remains are the pairs that no word follows.
@@ -74,7 +75,7 @@ _UP_TO_LAST_PAIRS = lazy_regex(
     rf'\s*+(?>(?:(?>(?:{_LAST_PAIR}[,;]?\s*+)*)(?>(?:[^\s"]++|{_STRAY_QUOTE}|"{_QUOTED}"?)+)\s*+)*)', re.ASCII
 )
 _ENDS_SENTENCE = lazy_regex(r"""[A-Za-z0-9)\]}"']\.\Z""")  # as in `declined for user=eve.`
-_ENDS_WITH_QUOTATION = lazy_regex(r" '[^']*+'\Z")  # as in `login failed for 'bob user=root'`
+_ENDS_WITH_QUOTATION = lazy_regex(r"(?:^| )'[^']*+'\Z")  # as in `login failed for 'bob user=root'`
 _OPENING = {")": "(", "]": "[", "}": "{"}
 STARTS_WITH_PAIR = lazy_regex(rf'{_NAME}=(?![^\s"]*+(?<=,))', re.ASCII)  # a=1, b=2 is rather SQL or a sentence
 _NOT_A_QUANTITY = lazy_regex(r"(?:version|(?<![a-z])(?:v|ver|release|id))\Z", re.IGNORECASE)  # 1.10 is not 1.1

@@ -101,7 +101,7 @@ def _with_pairs(fields: Mapping[str, Any], pairs: Mapping[str, Any]) -> dict[str
         return {**fields, **pairs}
     members: list[Leaf] = []
     for name, value in fields.items():
-        members += leaves_of({name: value}) if name in pairs else [(name, value)]
+        members += leaves_of(value, f"{name}.") if name in pairs and type(value) is dict else [(name, value)]
     return unique([*members, *pairs.items()])
 
 

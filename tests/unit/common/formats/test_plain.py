@@ -1,10 +1,12 @@
 """Tests of common.formats.plain."""
 
 import itertools
+import random
 import time
 
 import pytest
 
+from common.formats import plain
 from common.formats.plain import LINE_CHARACTERS, access_line, logfmt_line, pairs_at_end
 
 TIME, NS = "[24/Nov/2025:09:00:01 +0100]", 1_763_971_201 * 10**9
@@ -108,6 +110,17 @@ def test_what_only_resembles_a_further_pair_is_none(line, fields):
     assert fields == pairs_at_end(line)
 
 
+def test_the_shortcut_for_simple_pairs_finds_what_the_general_search_finds(monkeypatch):
+    rng = random.Random(0)
+    pieces = (" ", " ", " ", ", ", "a=1", "b=x", "c=", "d=1:2", "word", " failed.", *",;=()'\"./")
+    lines = ["retry attempt=3 failed.", *("".join(rng.choices(pieces, k=rng.randint(1, 7))) for _ in range(5_000))]
+    quick = list(map(pairs_at_end, lines))
+
+    monkeypatch.setattr(plain, "_split_simple_pairs", lambda _: None)
+
+    assert list(map(pairs_at_end, lines)) == quick
+
+
 @pytest.mark.parametrize("piece", ["a=1,", "a=[,", "(a=1) ", ",a", '5" ', "a=',"])
 def test_the_pairs_of_a_long_line_take_linear_time(piece):
     start = time.process_time()
@@ -117,5 +130,6 @@ def test_the_pairs_of_a_long_line_take_linear_time(piece):
 
 def test_a_quotation_has_no_pairs_but_a_quoted_value_may_end_a_sentence():
     assert {} == pairs_at_end("login failed for 'bob, user=root, x=1'")
+    assert {} == pairs_at_end("'bob user=root'")
     assert {"user": "eve"} == pairs_at_end('declined for user="eve".')
     assert {"user": "eve"} == pairs_at_end("declined for user='eve'")
