@@ -27,13 +27,13 @@ class Steps:
 
     def starts(self, times: pa.Array) -> pa.Array:
         """The start of the step of each time. There is at least one, and they ascend."""
-        return pc.run_end_decode(self.runs(times))
+        return pc.run_end_decode(self.encoded_starts(times))
 
-    def runs(self, times: pa.Array) -> pa.RunEndEncodedArray:
-        """Like `starts`, with one run for each step that has a time."""
+    def encoded_starts(self, times: pa.Array) -> pa.RunEndEncodedArray:
+        """Like `starts`, but run-end encoded: one entry for each step that has a time."""
         length_ms = even_ms(self._step, self._zone)
         if length_ms is None:
-            return self._uneven_runs(times)
+            return self._uneven_starts(times)
         first_ms, last_ms = self.at(times[0].as_py())[1] - length_ms, times[-1].as_py()
         first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(length_ms, pa.int64())
         if (last_ms - first_ms) // length_ms < len(times) / SEARCHED_TIMES:
@@ -46,7 +46,7 @@ class Steps:
             starts, ends = pc.add(pc.multiply(numbers.values, length), first), numbers.run_ends
         return pa.RunEndEncodedArray.from_arrays(ends, starts if first_ms >= 0 else pc.max_element_wise(starts, 0))
 
-    def _uneven_runs(self, times: pa.Array) -> pa.RunEndEncodedArray:
+    def _uneven_starts(self, times: pa.Array) -> pa.RunEndEncodedArray:
         starts, ends = list[int](), [0]
         while ends[-1] < len(times):
             begin_ms, end_ms = self.at(times[ends[-1]].as_py())

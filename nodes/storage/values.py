@@ -27,7 +27,7 @@ HOUR_MS = 3_600_000  # journals are compared by digests of hours
 MERGED_ORIGINS = 6  # limit on the origins that one read by position merges, because its positions name them
 SCAN_S = 0.25  # after which a scan returns a cursor, so that other scans get their turn
 FINGERPRINT_DIGITS = 12
-MERGE_SOURCE_BYTES = 9_000_000  # memory for each source of a merge: a decoded row group, and two copies to sort it
+MERGE_INPUT_BYTES = 9_000_000  # memory for each input of a merge: a decoded row group, and two copies to sort it
 
 
 class RecordColumn(NamedTuple):
@@ -184,12 +184,12 @@ class SegmentLimits(NamedTuple):
 
     @property
     def run_group_rows(self) -> int:
-        """The limit on a row group of a run. It is larger, because a run stays for long and compresses better so."""
+        """The limit on a row group of a run. Runs are kept for long, and larger row groups compress better."""
         return 2 * self.group_rows
 
     @property
     def run_group_bytes(self) -> int:
-        """The limit on its texts and fields. One of each run must fit into the cache, also on a small host."""
+        """The limit on the bytes of such a row group. One of each run must fit into the cache, also on a small host."""
         return self.segment_bytes // 5
 
     @classmethod
@@ -202,8 +202,8 @@ class SegmentLimits(NamedTuple):
         return self._replace(
             segment_bytes=min(self.segment_bytes, memory_bytes // 5),
             large_bytes=min(self.large_bytes, memory_bytes // 3),
-            fan_in=min(self.fan_in, max(memory_bytes // MERGE_SOURCE_BYTES, 3)),
-            runs=min(self.runs, max(memory_bytes // MERGE_SOURCE_BYTES, 3)),
+            fan_in=min(self.fan_in, max(memory_bytes // MERGE_INPUT_BYTES, 3)),
+            runs=min(self.runs, max(memory_bytes // MERGE_INPUT_BYTES, 3)),
         )
 
 

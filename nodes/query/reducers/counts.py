@@ -179,7 +179,7 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         return self._cubes.steps(part) if self._uses_cubes else None
 
     def _from_cubes(self, parts: Iterable[CubeSteps]) -> _BatchSteps:
-        """The sum of some parts. The runs of a large segment all have the same steps, so it has far fewer than they."""
+        """Add up some parts by step. The runs of a set share their steps, so this leaves far fewer to merge."""
         by_step: dict[int, dict[Group, int]] = {}
         for begin_ms, groups in itertools.chain.from_iterable(parts):
             totals = by_step.setdefault(begin_ms, {})
@@ -202,13 +202,13 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         begin_ms, end_ms = self._steps.at(first_ms)
         starts, messages = [begin_ms], [mask.true_count]
         if last_ms >= end_ms:
-            runs = self._step_runs(batch, mask)
-            starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (runs.values, runs.run_ends))
+            encoded = self._encoded_starts(batch, mask)
+            starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (encoded.values, encoded.run_ends))
             messages = list(map(sub, ends, [0, *ends]))
         if groups is None:
             return _BatchSteps(starts, messages)
         length = sum(messages)
-        keys = {"step": pc.run_end_decode(runs[:length])} if len(starts) > 1 else {}
+        keys = {"step": pc.run_end_decode(encoded[:length])} if len(starts) > 1 else {}
         states = {"messages": constant(length, value=True)}
         partial = grouping.partial_of(keys | {"group": groups[:length]}, states, _MERGES).drop_null()
         bounds = [0]
@@ -217,18 +217,19 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
         return _BatchSteps(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
 
-    def _step_runs(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
-        """`Steps.runs` for the matches. A cube tells at which row each step ends, which saves decoding the times."""
+    def _encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
+        """The same as in Steps, for the matches. A cube tells where each step ends, which saves decoding the times."""
         if not (batch.index and batch.is_whole_part and (sizes := self._step_sizes.steps(batch.index))):
-            return self._steps.runs(batch.times().filter(mask) if mask.false_count else batch.times())
+            return self._steps.encoded_starts(batch.times().filter(mask) if mask.false_count else batch.times())
         starts, ends = list[int](), list[int]()
         row = total = 0
         for begin_ms, groups in sizes:
-            if matches := mask.slice(row, groups[()]).true_count:
+            step_rows = groups[()]  # these counts have no dimensions, and so one group
+            if matches := mask.slice(row, step_rows).true_count:
                 total += matches
                 starts.append(begin_ms)
                 ends.append(total)
-            row += groups[()]
+            row += step_rows
         return pa.RunEndEncodedArray.from_arrays(pa.array(ends, pa.int32()), pa.array(starts, pa.int64()))
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:

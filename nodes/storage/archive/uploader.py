@@ -205,7 +205,7 @@ class Uploader:
         """Merge objects that overlap or are small, or make a large one; False if no merge is worth it now."""
         if not (merge := await self._planner.next(eager=eager)):
             return False
-        if merge.is_large and not eager and not self._large_pace.allows(len(merge.sources)):
+        if merge.is_large and not eager and not self._large_pace.allows(len(merge.inputs)):
             return False
         return await self._replace(merge, only_wasteful=False)
 
@@ -337,7 +337,7 @@ class Uploader:
 
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
         """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
-        engine, old = self._engine, merge.sources
+        engine, old = self._engine, merge.inputs
         await engine.require_checked_catalog()
         try:
             fetched = await copies.read(engine, self._bucket, old)

@@ -111,10 +111,10 @@ class LogWriter(Log):
         stored = {(origin, sequence) for _, origin, sequence, _ in inserted}
         return [(number, record) for number, record in new if (number, record.sequence) not in stored], last_arrival
 
-    def insert_blocks(self, origin: int, runs: Sequence[Sequence[Record]]) -> int:
-        """Store runs of records with new and distinct ids and keys as a block each; returns the last arrival number."""
-        arrivals = draw_arrivals(self.sql, sum(map(len, runs)))
-        self._list(blocks.write(self.sql, self.segments, origin, runs, arrivals.start))
+    def insert_blocks(self, origin: int, batches: Sequence[Sequence[Record]]) -> int:
+        """Store batches with new and distinct ids and keys as a block each; returns the last arrival number."""
+        arrivals = draw_arrivals(self.sql, sum(map(len, batches)))
+        self._list(blocks.write(self.sql, self.segments, origin, batches, arrivals.start))
         return arrivals[-1]
 
     def remove(self, message_ids: Collection[str]) -> None:

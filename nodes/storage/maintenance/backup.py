@@ -34,7 +34,7 @@ DATABASE = "journal.sqlite"  # the name of the database in the folder of a snaps
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
 LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
 ATTEMPTS = 50  # to get all listed segments before the node merges or rewrites one of them
-VERIFIED_BYTES = 500_000_000  # of the segments that a backup already has, each run reads this much again
+VERIFIED_BYTES = 500_000_000  # of the segments that a backup already has, each update reads this much again
 VERIFIED = "verified"  # a file in the folder of a larger backup, with the name of the last segment that was read
 SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
 
@@ -213,9 +213,9 @@ def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
 
 
 def _trusted(backup: Path) -> tuple[set[str], str]:
-    """The segments of a backup that this run may skip, and the cursor for the next run; "" if it reads all.
+    """The segments of a backup that this update may skip, and the cursor for the next one; "" if it reads all.
 
-    The runs take turns through the segments. A file whose size or time has changed is always read.
+    Successive updates take turns through the segments. A file whose size or time has changed is always read.
     """
     if not backup.exists():
         return set(), ""

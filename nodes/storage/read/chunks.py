@@ -93,18 +93,18 @@ def _extent(log: Log, span: Span, records: float, size_bytes: float) -> tuple[Sp
 
 
 def _file_batches(log: Log, reader: FileReader, spans: Sequence[Span]) -> Iterator[Batch]:
-    """The rows of a file within some spans: a batch for each run of row groups in a part."""
+    """The rows of a file within some spans: consecutive row groups of a part form one batch."""
     if 1 not in (visible := reader.within(spans)):
         return
     reader = reader.showing(reader.segment.showing(visible))
     starts = reader.footer.starts
     parts = [index.rows for index in reader.indexes] or list(map(reader.rows_of, reader.parts))
     for part, index in itertools.zip_longest(parts, reader.indexes):
-        for is_needed, run in itertools.groupby(
+        for is_needed, neighbours in itertools.groupby(
             reader.groups_of(part), lambda group: visible.find(1, starts[group], starts[group + 1]) >= 0
         ):
             if is_needed:
-                groups = list(run)
+                groups = list(neighbours)
                 start, stop = max(starts[groups[0]], part.start), min(starts[groups[-1] + 1], part.stop)
                 if (first := visible.find(1, start, stop)) >= 0:
                     yield FileBatch(reader, range(first, visible.rfind(1, start, stop) + 1), log.message, index)
@@ -157,8 +157,8 @@ class _Unsealed:
             joined.extend(values)
 
     def add_messages(self, messages: Iterable[Message]) -> None:
-        for topic, run in itertools.groupby(messages, lambda message: message.topic):
-            self.add(topic, zip(*((message.id, message.msg, message.fields) for message in run), strict=True))
+        for topic, of_topic in itertools.groupby(messages, lambda message: message.topic):
+            self.add(topic, zip(*((message.id, message.msg, message.fields) for message in of_topic), strict=True))
 
     def batches(self) -> list[tuple[str, Batch]]:
         return [(topic, _batch_of(topic, columns)) for topic, columns in self._topics.items() if columns["id"]]

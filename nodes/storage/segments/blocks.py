@@ -86,12 +86,12 @@ def _optional(columns: Mapping[str, Sequence[Any]]) -> dict[str, Sequence[Any]]:
 
 
 def write(
-    connection: sqlite3.Connection, segments: Segments, origin: int, runs: Iterable[Sequence[Record]], arrival: int
+    connection: sqlite3.Connection, segments: Segments, origin: int, batches: Iterable[Sequence[Record]], arrival: int
 ) -> list[Entry]:
-    """Store runs of records with new and distinct ids and keys as a block each, from an arrival number on."""
+    """Store batches of records with new and distinct ids and keys as a block each, from an arrival number on."""
     entries, rows = [], []
-    for run in runs:
-        packed, header = split(origin, run)
+    for batch in batches:
+        packed, header = split(origin, batch)
         message_ids, keys, data = packed.columns.ids, header.keys, packed.data
         encoded = msgspec.msgpack.encode([*header[:3], *map(header.optional.get, _HEADER_COLUMNS)])
         count, crc = len(message_ids), zlib.crc32(data, zlib.crc32(encoded))
@@ -108,7 +108,7 @@ def write(
             first_key=min(keys, default=""),
             last_key=max(keys, default=""),
             keyed=len(keys),
-            last_key_ms=key_time_bounds(with_keys(run))[1] if keys else 0,
+            last_key_ms=key_time_bounds(with_keys(batch))[1] if keys else 0,
             messages=count,
             has_claims=True,  # they are added when it is sealed
             has_index=INDEX_VERSION,

@@ -38,7 +38,7 @@ from nodes.storage.segments.remote import (
     Fetch,
     Fetched,
     NotFetchedError,
-    in_runs,
+    in_reads,
 )
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
@@ -556,11 +556,11 @@ class FileReader(Reader):
         """An image of the file in which these columns of these row groups are intact. Reports errors in decoding it."""
         name, size = self.segment.name, self.segment.size_bytes
         checksums, needed = self._checksums(names, min(groups)), self._chunks(groups, names)
-        runs = [(run[0][0], run[-1][1]) for run in in_runs(needed)]
+        reads = [(read[0][0], read[-1][1]) for read in in_reads(needed)]
         try:
-            with images.borrowed(size, runs[0][0], runs[-1][1]) as image:
+            with images.borrowed(size, reads[0][0], reads[-1][1]) as image:
                 try:
-                    if not self._segments.folder.read_into(name, runs, image):
+                    if not self._segments.folder.read_into(name, reads, image):
                         raise self._segments.report(name, "it has the wrong size")
                 except FileNotFoundError:
                     if not self.segment.is_archived:

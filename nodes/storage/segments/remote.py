@@ -118,24 +118,24 @@ class Remote(Protocol):
         """Parts of an object; None if it does not exist."""
 
 
-def in_runs(parts: Iterable[ByteRange]) -> list[list[ByteRange]]:
+def in_reads(parts: Iterable[ByteRange]) -> list[list[ByteRange]]:
     """Parts of a file in ascending order, grouped so that each group is worth one read."""
-    runs: list[list[ByteRange]] = []
+    reads: list[list[ByteRange]] = []
     for part in sorted(parts):
-        if runs and part[0] - runs[-1][-1][1] <= GAP_BYTES:
-            runs[-1].append(part)
+        if reads and part[0] - reads[-1][-1][1] <= GAP_BYTES:
+            reads[-1].append(part)
         else:
-            runs.append([part])
-    return runs
+            reads.append([part])
+    return reads
 
 
 def fetch(remote: Remote, name: str, parts: Sequence[ByteRange]) -> dict[ByteRange, bytes] | None:
     """Fetch parts of an object in few requests; None if it does not exist. Raises StoreError."""
-    runs = in_runs(parts)
-    if (fetched := remote.get_ranges(name, [(run[0][0], run[-1][1]) for run in runs])) is None:
+    reads = in_reads(parts)
+    if (fetched := remote.get_ranges(name, [(read[0][0], read[-1][1]) for read in reads])) is None:
         return None
     return {
-        (start, end): data[start - run[0][0] : end - run[0][0]]
-        for run, data in zip(runs, fetched, strict=True)
-        for start, end in run
+        (start, end): data[start - read[0][0] : end - read[0][0]]
+        for read, data in zip(reads, fetched, strict=True)
+        for start, end in read
     }

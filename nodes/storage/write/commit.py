@@ -25,7 +25,7 @@ from nodes.storage.write.screening import NO_SUSPECTS, Suspects
 
 SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
 SHORT_CHARACTERS = 65_536  # limit on their texts and fields
-RUN_SHARE = 1 / 4  # of `block_rows`, from which a topic gets a block in a range of several topics
+TOPIC_SHARE = 1 / 4  # of `block_rows`, from which a topic gets a block in a range of several topics
 
 _NAME_NODE = """INSERT INTO incarnations (address, incarnation, guard) VALUES (?, ?, ?)
     ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
@@ -124,21 +124,22 @@ class _Commit:
     def _store_blocks(self, origin: int, number: int, records: Sequence[Record]) -> bool:
         """Store enough records if all are new messages with unused keys, or none; else return False.
 
-        Each run of one topic becomes a block, or rows if it is short.
+        Consecutive records of one topic become a block, or rows if they are few.
         """
         if not (self._limits and self._limits.block_rows <= len(records) <= self._limits.segment_rows):
             return False
         if type(records) is not PackedRecords and not all(map(_is_message, records)):
             return False
-        runs, shortest = _runs(records), self._limits.block_rows * RUN_SHARE
-        if max(map(len, runs)) < shortest:
+        batches = _by_topic(records)
+        shortest = self._limits.block_rows * TOPIC_SHARE
+        if max(map(len, batches)) < shortest:
             return False
         self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
         if not self._are_new(records):
             return False
-        for is_short, neighbours in itertools.groupby(runs, lambda run: len(run) < shortest):
+        for is_short, neighbours in itertools.groupby(batches, lambda batch: len(batch) < shortest):
             if is_short:
-                self._new += [(number, record) for run in neighbours for record in run]
+                self._new += [(number, record) for batch in neighbours for record in batch]
             else:
                 self.store_rows()
                 self.change.last_arrival = self._log.insert_blocks(origin, list(neighbours))
@@ -164,10 +165,10 @@ class _Commit:
         )
 
 
-def _runs(records: Sequence[Record]) -> list[Sequence[Record]]:
-    """The runs of consecutive records that have one topic. A packed batch stays packed."""
+def _by_topic(records: Sequence[Record]) -> list[Sequence[Record]]:
+    """Cut records wherever their topic changes. A packed batch stays packed."""
     if type(records) is not PackedRecords:
-        return [tuple(run) for _, run in itertools.groupby(records, attrgetter("topic"))]
+        return [tuple(batch) for _, batch in itertools.groupby(records, attrgetter("topic"))]
     if not records.packed.runs:
         return [records]
     firsts = itertools.accumulate((count for _, count in records.packed.runs), initial=records.first)

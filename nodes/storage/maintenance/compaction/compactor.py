@@ -201,7 +201,7 @@ class Compactor:
         try:
             async with self.lock:
                 has_merged = await self._merge_next(eager=eager, allows_large=not is_held_back)
-        except (ChangedError, DamagedError):  # the sealer has just finished a source, or the next plan leaves one out
+        except (ChangedError, DamagedError):  # the sealer has just finished an input, or the next plan leaves one out
             has_merged = True
         if not has_merged:
             await asyncio.sleep(HELD_BACK_S if is_held_back else 0)
@@ -289,15 +289,15 @@ class Compactor:
     async def _rewrite(self, names: Sequence[str], *, only_wasteful: bool = True) -> None:
         async with self.lock:
             entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, name) for name in names])
-            if sources := [
+            if inputs := [
                 segment
                 for segment in entries
                 if segment and (segment.mask or not only_wasteful) and self._is_replaceable(segment)
             ]:
                 with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
-                    merge = merge_policy.rewrite_of(sources[0], self._journal.sizes)._replace(sources=sources)
+                    merge = merge_policy.rewrite_of(inputs[0], self._journal.sizes)._replace(inputs=inputs)
                     urgently = partial(Replacement.prepare, self._journal, self._sealer, self._urgent_pace.rest)
-                    await (await (urgently if sources[0].urgent else self._prepare)(merge)).finish()
+                    await (await (urgently if inputs[0].urgent else self._prepare)(merge)).finish()
 
     async def _start_large_rewrite(self, name: str) -> None:
         async with self.lock:

@@ -34,19 +34,19 @@ class Merge(NamedTuple):
     """Segments that are replaced by new ones.
 
     Attributes:
-        sources: the segments.
+        inputs: the segments.
         is_large: the new files may be larger than a normal segment. Without a `run_set`, they are a new set of runs.
         run_set: the set of the one run that is rewritten, and so of the new files.
     """
 
-    sources: Sequence[Segment]
+    inputs: Sequence[Segment]
     is_large: bool = False
     run_set: str = ""
 
     @property
     def new_run_set(self) -> str:
         """The id of the set that this merge makes, if it makes one."""
-        return hash_of(" ".join(source.name for source in self.sources).encode())[:SET_DIGITS]
+        return hash_of(" ".join(segment.name for segment in self.inputs).encode())[:SET_DIGITS]
 
 
 def choose(

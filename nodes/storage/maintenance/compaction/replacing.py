@@ -25,33 +25,33 @@ class Replacement:
 
     Raises:
         StoreError: a file could not be read or written.
-        ChangedError: a source has changed.
+        ChangedError: an input has changed.
     """
 
-    def __init__(self, journal: JobHost, sources: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
-        self._journal, self._sources, self._steps = journal, sources, steps
+    def __init__(self, journal: JobHost, inputs: Sequence[Segment], steps: "Iterator[NewSegment | None]") -> None:
+        self._journal, self._inputs, self._steps = journal, inputs, steps
         self._written: list[NewSegment] = []
 
     @classmethod
     async def prepare(cls, journal: JobHost, sealer: Sealer, rest: Callable[[], None], merge: Merge) -> Self:
-        """Open the sources; `rest` is called between the steps of encoding."""
+        """Open the inputs; `rest` is called between the steps of encoding."""
         await journal.require_checked_catalog()
-        if not (sources := [segment for segment in merge.sources if segment.messages]):
-            return cls(journal, merge.sources, iter(()))
+        if not (inputs := [segment for segment in merge.inputs if segment.messages]):
+            return cls(journal, merge.inputs, iter(()))
         await sealer.load_pyarrow()
         from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
 
-        readers = await journal.in_background(lambda log: list(map(log.file_reader, sources)))
-        return cls(journal, merge.sources, rewriting.encode_merge(merge, readers, journal.sizes, rest))
+        readers = await journal.in_background(lambda log: list(map(log.file_reader, inputs)))
+        return cls(journal, merge.inputs, rewriting.encode_merge(merge, readers, journal.sizes, rest))
 
     async def is_outdated(self) -> bool:
-        """True if another job has changed a source."""
-        sources = self._sources
-        entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in sources])
-        return any(not now or now.mask != old.mask for now, old in zip(entries, sources, strict=True))
+        """True if another job has changed an input."""
+        inputs = self._inputs
+        entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, old.name) for old in inputs])
+        return any(not now or now.mask != old.mask for now, old in zip(entries, inputs, strict=True))
 
     async def advance(self) -> bool:
-        """Do one step; True if the sources are replaced. It never pauses with a file, which a sweep would delete."""
+        """Do one step; True if the inputs are replaced. It never pauses with a file, which a sweep would delete."""
         if await self._journal.in_thread(self._step) and not self._written:
             return False
         await self.finish()
@@ -74,7 +74,7 @@ class Replacement:
         return True
 
     def _swap(self, log: LogWriter) -> None:
-        entries = log.require_unchanged(self._sources)
+        entries = log.require_unchanged(self._inputs)
         for segment in entries:
             log.drop(segment.name)
         stale, has_claims = max(segment.stale for segment in entries), all(segment.has_claims for segment in entries)
@@ -85,7 +85,7 @@ class Replacement:
 class LargeMerger:
     """Runs one large merge at a time, part by part, so that other jobs can run in between.
 
-    If one of them changes a source, the merge is given up, and the next one runs without pauses. So a trickle of
+    If one of them changes an input, the merge is given up, and the next one runs without pauses. So a trickle of
     erasures cannot undo it again and again. Any error also ends the merge.
     """
 

@@ -1,6 +1,6 @@
 """Encodes the visible rows of some segments as new ones: normal segments that do not overlap, or the runs of a set.
 
-Columns stay columns throughout. A large merge has two passes. The first reads its sources in id order, and deals the
+Columns stay columns throughout. A large merge has two passes. The first reads its inputs in id order, and deals the
 rows out to the runs, which keep them compressed in memory. The second writes one run after the other. So only one part
 is decoded at a time, however many runs there are.
 """
@@ -78,11 +78,11 @@ def encode_merge(
     rest: Rest,
     change: Callable[[pa.RecordBatch], pa.RecordBatch] = lambda rows: rows,
 ) -> Iterator[NewSegment | None]:
-    """Encode the visible rows of a merge's sources. A large merge yields None wherever the caller may pause or give up.
+    """Encode the visible rows of a merge's inputs. A large merge yields None wherever the caller may pause or give up.
 
     Args:
         merge: says what the result is.
-        readers: of the sources that have visible rows; at least one.
+        readers: of the inputs that have visible rows; at least one.
         limits: the size of a segment, and the number of runs.
         rest: is called between steps.
         change: may replace the arrival numbers of some rows.

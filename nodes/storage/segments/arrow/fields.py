@@ -87,8 +87,8 @@ def join(members: FieldArrays, count: int) -> pa.Array:
 
 def offsets(rows: pa.Array, count: int) -> pa.Array:
     """The offsets of a list array with `count` lists, whose elements belong to these ascending rows."""
-    runs = pc.run_end_encode(rows)
-    ends = pc.scatter(runs.run_ends, runs.values, max_index=count - 1) if count else runs.run_ends
+    by_row = pc.run_end_encode(rows)
+    ends = pc.scatter(by_row.run_ends, by_row.values, max_index=count - 1) if count else by_row.run_ends
     return pc.fill_null_forward(pa.concat_arrays([_FIRST_OFFSET, ends]))  # an empty list ends where the last one did
 
 

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.storage.segments.index import id_filter
-from nodes.storage.segments.index.masks import WORD_BYTES, ByteMasks, bits_of, bytes_of, indices_of, uint
+from nodes.storage.segments.index.masks import QWORD_BYTES, ByteMasks, bits_of, bytes_of, indices_of, uint
 
 LEAST_KEY_BYTES, KEY_BYTES = 6, 16  # shorter and longer keys are left out
 LAST_DIGITS = 4  # of the last group end a key
@@ -29,9 +29,9 @@ _HIGH_BITS = pa.array([(256**length - 1) >> 64 for length in range(KEY_BYTES + 1
 
 
 def excerpt_of(masks: ByteMasks) -> bytes:
-    """The few bytes of some texts that may belong to a key: the words around each third separator."""
+    """The few bytes of some texts that may belong to a key: the qwords around each third separator."""
     *_, thirds = _separators(masks)
-    return bytes_of(masks.around(thirds, KEY_BYTES // WORD_BYTES)[0]) if thirds else b""
+    return bytes_of(masks.around(thirds, KEY_BYTES // QWORD_BYTES)[0]) if thirds else b""
 
 
 def keys_in(excerpt: bytes) -> pa.Array:
@@ -40,16 +40,17 @@ def keys_in(excerpt: bytes) -> pa.Array:
     firsts, seconds, thirds = _separators(masks)
     if not thirds:
         return id_filter.NO_KEYS
-    ends = ((thirds << 1) + masks.hex_digits) & ~masks.hex_digits
+    ends = ((thirds << 1) + masks.hex_digits) & ~masks.hex_digits  # the byte after the last group
 
-    # An address has four consecutive breaks. The masks have marked all of them, and some others.
+    # An address has four consecutive breaks: three equal separators, and its end. The masks also mark other bytes.
     breaks = masks.positions(firsts | seconds | thirds | ends)
     marks = masks.bytes_at(breaks)
     is_repeated = pc.equal(marks[1:], marks[:-1])
-    is_third = bits_of(masks.by_word(thirds)).take(breaks[2:])
+    is_third = bits_of(masks.by_qword(thirds)).take(breaks[2:])
     found = indices_of(pc.and_(is_third, pc.and_(is_repeated[1:], is_repeated[:-1])))
     starts = pc.subtract(breaks.take(found), uint(1))
-    low, high = masks.words_at(starts), masks.words_at(pc.add(starts, uint(WORD_BYTES)))
+    low = masks.qwords_at(starts)
+    high = masks.qwords_at(pc.add(starts, uint(QWORD_BYTES)))
     shortest = pc.add(pc.subtract(breaks[2:].take(found), starts), uint(2))  # with one digit of the last group
     longest = pc.min_element_wise(pc.subtract(breaks[3:].take(found), starts), uint(KEY_BYTES))
     keys = []

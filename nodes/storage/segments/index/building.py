@@ -64,7 +64,8 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
     texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
-    shared, words = SharedFilters(len(table)), dict[str, _Words]()
+    shared = SharedFilters(len(table))
+    words = dict[str, _Words]()
     for name, chunks in columns.items():
         if name in texts or name in hashed:
             words[name] = _index_words(chunks, shared if name in texts else None, rest, is_hashed=name in hashed)
@@ -111,7 +112,7 @@ class _Words(NamedTuple):
 
 
 def _encoded(column: pa.ChunkedArray) -> pa.Array:
-    """A column as one dictionary array without unused entries, which may be the values of erased messages."""
+    """A column as one dictionary array. Unused entries are dropped, because they may belong to erased messages."""
     if not pa.types.is_dictionary(column.type):
         return column.combine_chunks().dictionary_encode()
     chunks = (column if column.type == _ENCODED else column.cast(_ENCODED)).chunks
@@ -135,14 +136,15 @@ def _index_words(
 ) -> _Words:
     """Index a column without nulls, and add it to the `shared` filters."""
     grams, hashes, blanked = list[pa.Array](), list[pa.Array](), list[pa.Array]()
-    has_shapes, has_filter, has_colours = True, True, False
+    has_shapes = has_filter = True
+    has_colours = False
     longest = 0
     for values in _slices(chunks):
         searched = strings.folded(values)
         masks = ByteMasks(searched)
         if has_shapes:
             blanked.append(shapes.blanked(masks))
-            has_shapes = len(blanked) > 1 or _has_shapes(blanked[0])
+            has_shapes = len(blanked) > 1 or _has_shapes(blanked[0])  # only the first slice is judged
         if strings.has_colours(values):
             has_colours = True
             searched = pa.concat_arrays([searched, strings.folded(strings.without_colours(values))])
@@ -237,7 +239,8 @@ def _values(column: pa.Array) -> Values:
     if not is_short:
         truncated = pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS)
         column = truncated.dictionary_encode().take(column.indices)
-    messages, has_more = len(column) - column.null_count, len(column.dictionary) > SENT_VALUES
+    messages = len(column) - column.null_count
+    has_more = len(column.dictionary) > SENT_VALUES
     if len(column.dictionary) == 1:
         values, counts = column.dictionary, [messages]
     elif len(column.dictionary) == messages:

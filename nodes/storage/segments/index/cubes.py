@@ -21,7 +21,7 @@ MOST_VALUES, MOST_VALUE_BYTES = 255, 16_000  # of a field; one more code stands 
 MOST_FIELDS, JOINT_FIELDS = 24, 10  # limits on the fields with a cube, and on those of the joint one
 # A cube may have so many combinations, or one for so many rows. A larger one would be no faster than a scan.
 FEW_COMBINATIONS, ROWS_PER_COMBINATION = 64, 16
-MOST_KEYS = 2**31  # of combinations that an integer tells apart
+MOST_KEYS = 2**31  # limit on the combinations that a 32-bit key can tell apart
 
 
 class _Combinations(NamedTuple):
@@ -32,9 +32,11 @@ class _Combinations(NamedTuple):
 
     def divided(self, *columns: pa.Array) -> "_Combinations":
         """The combinations of these with the values of some dictionary arrays."""
-        keys, key_count = self
+        keys, key_count = self.numbers, self.size
         for column in columns:
-            radix = len(column.dictionary) + bool(column.null_count)
+            radix = len(column.dictionary)
+            if column.null_count:
+                radix += 1  # see `_codes`
             if key_count * radix > MOST_KEYS:
                 keys, key_count = _numbered(keys)
             if radix > 1:

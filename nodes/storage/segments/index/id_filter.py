@@ -1,9 +1,9 @@
 """A Bloom filter of the ids in a column, which shapes leave out.
 
-A word may begin anywhere in an id. So each run of hexadecimal digits is cut into *grams* of 8 from its start, and a
-search tries each of the 8 ways in which its own run can lie across them. That finds runs of 15 digits and more, and
-runs of 8 that follow another character of the word, as in a UUID. Other ids are found only as the whole value of a
-field, by their hash.
+A word may begin anywhere in an id. So each hex string is cut into *grams* of 8 digits from its start, and a search
+tries each of the 8 ways in which the word's hex string can lie across them. That finds hex strings of 15 digits and
+more, and of 8 if they follow another character of the word, as in a UUID. Other ids are found only as the whole value
+of a field, by their hash.
 
 A word that is as long as the longest value can begin only where a value does. So a whole trace id is tried in one way,
 with all its 4 grams, and a column of such ids needs fewer bits for each.
@@ -16,7 +16,7 @@ from collections.abc import Iterable
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nodes.storage.segments.index.masks import ByteMasks, bitmap_of, run_starts, uint
+from nodes.storage.segments.index.masks import ByteMasks, bitmap_of, sequence_starts, uint
 
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
@@ -29,7 +29,7 @@ NO_KEYS = pa.array([], pa.uint64())
 
 _MULTIPLIERS = (0x9E3779B97F4A7C15, 0xC2B2AE3D27D4EB4F, 0xFF51AFD7ED558CCD, 0xD6E8FEB86659FD93, 0xBF58476D1CE4E5B9)
 _LETTER_BITS = 0x4040404040404040  # set in the bytes of a gram that are letters
-_TWO_GRAMS = f"[0-9a-f]{{{3 * GRAM - 1}}}"  # a value with such a run needs no hash
+_TWO_GRAMS = f"[0-9a-f]{{{3 * GRAM - 1}}}"  # a value with such a hex string needs no hash
 
 Keys = tuple[int, ...]  # 64 bits each
 Alternatives = tuple[Keys, ...]  # a filter must have all keys of one of them
@@ -37,17 +37,17 @@ Alternatives = tuple[Keys, ...]  # a filter must have all keys of one of them
 
 def grams_in(masks: ByteMasks) -> pa.Array:
     """The keys of the grams in some texts."""
-    fitting = run_starts(masks.hex_digits, GRAM)
-    starts = fitting ^ (fitting & (fitting << 1))
+    fitting = sequence_starts(masks.hex_digits, GRAM)
+    starts = fitting ^ (fitting & (fitting << 1))  # the first byte of each hex string that has a gram
     if not starts:
         return NO_KEYS
-    # Each round doubles the grams of a run, so a hexadecimal dump takes few rounds.
+    # Each round doubles the grams of a hex string, so a hexadecimal dump takes few rounds.
     step, reachable = GRAM, fitting & (fitting << GRAM)
     while following := (starts << step) & reachable:
         starts |= following
         reachable &= reachable << step
         step *= 2
-    return masks.words_from(starts)
+    return masks.qwords_from(starts)
 
 
 def hashes_in(folded: pa.Array) -> pa.Array:
@@ -74,7 +74,8 @@ def build(keys: pa.Array, bits_per_key: int = BITS_PER_KEY) -> bytes:
 
 def of_size(keys: pa.Array, size: int) -> bytes:
     """A filter of `size` bytes for some keys."""
-    length, is_set = pa.scalar(8 * size, pa.uint64()), 0
+    length = pa.scalar(8 * size, pa.uint64())
+    is_set = 0
     for multiplier in _MULTIPLIERS:
         hashes = pc.shift_right(pc.multiply(keys, uint(multiplier)), uint(32))
         bits = pc.shift_right(pc.multiply(hashes, length), uint(32)).view(pa.int64())
@@ -83,15 +84,17 @@ def of_size(keys: pa.Array, size: int) -> bytes:
 
 
 def keys_of_word(word: str, room: int = GRAM - 1) -> list[Alternatives]:
-    """For each long run in a folded word, the keys that the filter has if a text contains the word.
+    """For each long hex string in a folded word, the keys that the filter has if a text contains the word.
 
     Args:
         word: the word.
         room: limit on the bytes that precede it in its text, from 0 to 7; 7 stands for any number.
     """
     required = []
-    for run in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
-        digits, shifts = run[0][: 6 * GRAM], [0] if run.start() else [0, *range(GRAM - room, GRAM)]
+    for match in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
+        digits = match[0][: 6 * GRAM]
+        # After another character of the word, the text's hex string begins here too. Otherwise it may begin earlier.
+        shifts = [0] if match.start() else [0, *range(GRAM - room, GRAM)]
         starts = [range(shift, len(digits) - GRAM + 1, GRAM) for shift in shifts]
         if all(starts):
             required.append(tuple(tuple(int.from_bytes(digits[i : i + GRAM], "little") for i in at) for at in starts))
@@ -100,8 +103,12 @@ def keys_of_word(word: str, room: int = GRAM - 1) -> list[Alternatives]:
 
 def without_decimal(required: Iterable[Alternatives]) -> list[Alternatives]:
     """What is left of a result of `keys_of_word` for a filter that has only the grams with a letter."""
-    kept = (tuple(tuple(key for key in keys if key & _LETTER_BITS) for keys in run) for run in required)
-    return [alternatives for alternatives in kept if all(alternatives)]
+    kept = []
+    for alternatives in required:
+        with_letters = tuple(tuple(key for key in keys if key & _LETTER_BITS) for keys in alternatives)
+        if all(with_letters):  # an alternative without keys rules out nothing
+            kept.append(with_letters)
+    return kept
 
 
 def keys_of_value(value: str) -> list[Alternatives]:

@@ -52,7 +52,7 @@ class PartEntry(Struct, frozen=True, array_like=True):
         coloured_columns: the columns with colours, whose filters know each value with and without them. None up to
             0.4.0, whose filters know only the stored values.
         longest_values: for each of `hashed_columns`, the bytes of its longest folded value. Empty up to 0.4.0, whose
-            runs of digits may go on into the next value.
+            hex strings may go on into the next value.
     """
 
     length: int
@@ -118,9 +118,8 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     """Compress and join the sections of a part."""
     data, placed, codec = bytearray(), {}, pa.Codec("zstd", ZSTD_LEVEL)
     for name, content in sections.items():
-        is_compressible = len(content) >= LEAST_COMPRESSED and not name.startswith(
-            (IDS, NUMBERS, LONG_NUMBERS, HEX_IDS)
-        )
+        is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS))  # random bits, or compressed already
+        is_compressible = len(content) >= LEAST_COMPRESSED and not is_dense
         stored = min(content, codec.compress(content, asbytes=True), key=len) if is_compressible else content
         placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
         data += stored

@@ -2,6 +2,7 @@
 
 A *mask* is a Python integer whose bit `i` stands for byte `i`. So `mask << 1` marks the bytes that follow the marked
 ones, and one operation tests 30 bytes a nanosecond. An Arrow function that compares bytes manages two.
+A *qword* is 8 bytes, read as a little-endian number.
 """
 
 import functools
@@ -12,16 +13,17 @@ import pyarrow.compute as pc
 
 from common.query.arrow import strings
 
-GAP = b"\xfe"  # precedes each text, so that no run goes on into the next one; UTF-8 does not have this byte
-WORD_BYTES = 8
-PADDING_WORDS = 3  # follow the texts, so that 16 bytes can be read from any position
-BYTES_PER_LOOP = 16  # Arrow clears 4 bytes for each bit of a bitmap; a loop is faster for one bit in so many bytes
+GAP = b"\xfe"  # precedes each text, so that no hex string goes on into the next one; UTF-8 lacks this byte
+QWORD_BYTES = 8
+PADDING_QWORDS = 3  # follow the texts, so that 16 bytes can be read from any position
+# Arrow clears 4 bytes for each bit of a bitmap. So a Python loop is faster if at most one bit in so many bytes is set.
+SPARSE_BYTES = 16
 
 # Two bits tell four classes of bytes apart: digits have both, letters the first, dots and colons the second.
 _CLASSES = bytes((byte in b"0123456789abcdef") + 2 * (byte in b"0123456789.:") for byte in range(256))
-_LOWEST_BITS = 0x0101010101010101  # of each byte of a word
+_LOWEST_BITS = 0x0101010101010101  # of each byte of a qword
 _GATHERING = 0x0102040810204080  # a multiplication by this moves those bits into the highest byte
-_UNMARKED = pa.array([False] * PADDING_WORDS)
+_UNMARKED = pa.array([False] * PADDING_QWORDS)
 _BYTE_MASKS = [sum(0xFF << 8 * bit for bit in range(8) if bits >> bit & 1) for bits in range(256)]
 _BYTES_OF_BITS = pa.array(_BYTE_MASKS, pa.uint64())
 _SHIFTS = pa.array([8 * (bits >> 1).bit_length() for bits in range(256)], pa.uint64())  # to the byte of a single bit
@@ -32,7 +34,7 @@ class ByteMasks:
 
     Attributes:
         texts: a binary array of the texts, each after a GAP.
-        words: their bytes as 64-bit numbers.
+        qwords: their bytes as 64-bit numbers.
         digits: marks 0 to 9.
         hex_digits: marks those, and a to f.
         separators: marks dots and colons.
@@ -41,62 +43,65 @@ class ByteMasks:
     def __init__(self, folded: pa.Array) -> None:
         self.texts = pc.binary_replace_slice(folded.view(pa.binary()), 0, 0, GAP)
         content = strings.content(self.texts) if len(folded) else b""
-        padding = bytes(PADDING_WORDS * WORD_BYTES + -len(content) % WORD_BYTES)
+        padding = bytes(PADDING_QWORDS * QWORD_BYTES + -len(content) % QWORD_BYTES)
         data = b"".join([content, padding])
-        self.words = array_of(data, pa.uint64())
+        self.qwords = array_of(data, pa.uint64())
         classes = array_of(data.translate(_CLASSES), pa.uint64())
         self.hex_digits = _mask_of_bit(classes, 0)
         digits_and_separators = _mask_of_bit(classes, 1)
         self.digits = digits_and_separators & self.hex_digits
         self.separators = digits_and_separators ^ self.digits
 
-    def by_word(self, mask: int) -> pa.Array:
-        """A mask as one byte for each of the `words`."""
-        return array_of(mask.to_bytes(len(self.words), "little"), pa.uint8())
+    def by_qword(self, mask: int) -> pa.Array:
+        """A mask as one byte for each of the `qwords`."""
+        return array_of(mask.to_bytes(len(self.qwords), "little"), pa.uint8())
 
     def expanded(self, mask: int) -> pa.Array:
-        """A mask in the form of `words`, with all bits of the marked bytes set."""
-        return gathered(_BYTES_OF_BITS, self.by_word(mask))
+        """A mask in the form of `qwords`, with all bits of the marked bytes set."""
+        return gathered(_BYTES_OF_BITS, self.by_qword(mask))
 
     def around(self, mask: int, before: int = 0) -> tuple[pa.Array, pa.Array]:
-        """The words with a mark, `before` words before each and one after it; and `by_word` for these words."""
-        marks = self.by_word(mask)
+        """Select each qword with a mark, the `before` qwords that precede it, and the one that follows it.
+
+        Returns: those qwords, and their entries of `by_qword`.
+        """
+        marks = self.by_qword(mask)
         is_marked = pa.concat_arrays([_UNMARKED[:1], marks.cast(pa.bool_()), _UNMARKED[:before]])
         is_kept = functools.reduce(pc.or_, (is_marked[shift : shift + len(marks)] for shift in range(before + 2)))
-        return self.words.filter(is_kept), marks.filter(is_kept)
+        return self.qwords.filter(is_kept), marks.filter(is_kept)
 
     def positions(self, mask: int) -> pa.Array:
         """The positions of the marked bytes, ascending."""
-        marks = self.by_word(mask)
-        marked_words = indices_of(marks.cast(pa.bool_()))  # most words have no mark, and are passed as a whole
-        places = indices_of(bits_of(gathered(marks, marked_words)))
-        word_starts = gathered(pc.shift_left(marked_words, uint(3)), pc.shift_right(places, uint(3)))
-        return pc.bit_wise_or(word_starts, pc.bit_wise_and(places, uint(7)))
+        marks = self.by_qword(mask)
+        marked_qwords = indices_of(marks.cast(pa.bool_()))  # most qwords have no mark, and are passed as a whole
+        places = indices_of(bits_of(gathered(marks, marked_qwords)))
+        qword_starts = gathered(pc.shift_left(marked_qwords, uint(3)), pc.shift_right(places, uint(3)))
+        return pc.bit_wise_or(qword_starts, pc.bit_wise_and(places, uint(7)))
 
     def bytes_at(self, positions: pa.Array) -> pa.Array:
         """The byte at each position."""
-        return array_of(self.words.buffers()[1], pa.uint8()).take(positions)
+        return array_of(self.qwords.buffers()[1], pa.uint8()).take(positions)
 
-    def words_at(self, positions: pa.Array) -> pa.Array:
-        """The 8 bytes from each position on, as a little-endian number."""
+    def qwords_at(self, positions: pa.Array) -> pa.Array:
+        """The qword that begins at each position."""
         shifts = pc.shift_left(pc.bit_wise_and(positions, uint(7)), uint(3))
         return self._shifted(pc.shift_right(positions, uint(3)), shifts)
 
-    def words_from(self, mask: int) -> pa.Array:
-        """Like `words_at` for the marked bytes, which must be at least 8 bytes apart."""
-        marks = self.by_word(mask)
-        marked_words = indices_of(marks.cast(pa.bool_()))
-        return self._shifted(marked_words, gathered(_SHIFTS, gathered(marks, marked_words)))
+    def qwords_from(self, mask: int) -> pa.Array:
+        """Like `qwords_at` for the marked bytes, which must be at least 8 bytes apart."""
+        marks = self.by_qword(mask)
+        marked_qwords = indices_of(marks.cast(pa.bool_()))
+        return self._shifted(marked_qwords, gathered(_SHIFTS, gathered(marks, marked_qwords)))
 
     def _shifted(self, indices: pa.Array, shifts: pa.Array) -> pa.Array:
-        """The 64 bits that begin some bits into each of some words."""
-        low = pc.shift_right(gathered(self.words, indices), shifts)
-        doubled = pc.shift_left(gathered(self.words[1:], indices), uint(1))  # Arrow ignores a single shift by 64
+        """The 64 bits that begin `shifts` bits into the qwords at `indices`."""
+        low = pc.shift_right(gathered(self.qwords, indices), shifts)
+        doubled = pc.shift_left(gathered(self.qwords[1:], indices), uint(1))  # Arrow ignores a single shift by 64
         return pc.bit_wise_or(low, pc.shift_left(doubled, pc.bit_wise_xor(shifts, uint(63))))
 
 
-def run_starts(mask: int, length: int) -> int:
-    """Marks each byte from which on at least `length` bytes are marked."""
+def sequence_starts(mask: int, length: int) -> int:
+    """Marks each byte that begins a sequence of `length` marked bytes."""
     for shift in _doublings(length):
         mask &= mask >> shift
     return mask
@@ -118,8 +123,8 @@ def bits_of(data: pa.Array) -> pa.Array:
 
 
 def bitmap_of(bits: pa.Array, size: int) -> int:
-    """A bitmap of `size` bytes in which the bits with some signed numbers are set."""
-    if len(bits) < size // BYTES_PER_LOOP:
+    """A bitmap of `size` bytes in which the bits at some positions are set. Arrow needs them as signed integers."""
+    if len(bits) < size // SPARSE_BYTES:
         bitmap = bytearray(size)
         for bit in bits.to_pylist():
             bitmap[bit >> 3] |= 1 << (bit & 7)
@@ -144,9 +149,9 @@ def uint(number: int) -> pa.Scalar:
     return pa.scalar(number, pa.uint64())
 
 
-def _mask_of_bit(words: pa.Array, bit: int) -> int:
+def _mask_of_bit(qwords: pa.Array, bit: int) -> int:
     """Marks the bytes in which a bit is set."""
-    bits = pc.bit_wise_and(words, uint(_LOWEST_BITS << bit))
+    bits = pc.bit_wise_and(qwords, uint(_LOWEST_BITS << bit))
     packed = pc.shift_right(pc.multiply(bits, uint(_GATHERING >> bit)), uint(56)).cast(pa.uint8(), safe=False)
     return int.from_bytes(bytes_of(packed), "little")
 

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from nodes.storage.segments.index.id_filter import EVERYTHING
-from nodes.storage.segments.index.masks import ByteMasks, array_of, bitmap_of, bits_of, bytes_of, run_starts, uint
+from nodes.storage.segments.index.masks import ByteMasks, array_of, bitmap_of, bits_of, bytes_of, sequence_starts, uint
 
 DIGITS, LONG_DIGITS = 6, 7
 FULL_BYTES = 10**DIGITS // 8
@@ -32,18 +32,18 @@ FULLEST = 0.8  # a bitmap with a larger share of set bits is not worth its space
 PAGE_BYTES = 8_192  # are compressed together, so that a look-up decompresses little
 
 _NO_KEYS = pa.array([], pa.int32())
-_DIGIT_BITS = 0x0F0F0F0F0F0F0F0F  # turn the characters of a word into their values
+_DIGIT_BITS = 0x0F0F0F0F0F0F0F0F  # turn the characters of a qword into their values
 _TEN, _HUNDRED = pa.scalar(10, pa.int16()), pa.scalar(100, pa.int32())
 _DECODE = msgspec.msgpack.Decoder(tuple[int, list[memoryview]]).decode  # the size of a bitmap, and its pages
 
 
 def keys_in(masks: ByteMasks) -> pa.Array:
     """The keys of some texts, as 32-bit integers."""
-    if not (starts := run_starts(masks.digits, DIGITS)):
+    if not (starts := sequence_starts(masks.digits, DIGITS)):
         return _NO_KEYS
-    # A number is computed at each byte of the words that have a start, and of those after them.
-    words, marks = masks.around(starts)
-    digits = array_of(bytes_of(pc.bit_wise_and(words, uint(_DIGIT_BITS))), pa.uint8()).cast(pa.int16())
+    # A number is computed at each byte of the qwords that have a start, and of those after them.
+    qwords, marks = masks.around(starts)
+    digits = array_of(bytes_of(pc.bit_wise_and(qwords, uint(_DIGIT_BITS))), pa.uint8()).cast(pa.int16())
     pairs = pc.add(pc.multiply(digits[:-1], _TEN), digits[1:]).cast(pa.int32())
     numbers = pc.add(pc.multiply(pairs[:-4], _HUNDRED), pairs[2:-2])
     numbers = pc.add(pc.multiply(numbers, _HUNDRED), pairs[4:])
@@ -73,14 +73,15 @@ def build(bits: int, most_bytes: int) -> bytes:
 
 def of_long_numbers(keys: Iterable[pa.Array], size: int) -> bytes:
     """The filter of long numbers for some results of `keys_in`, which takes about `size` bytes or less."""
-    bits, long_keys = _int32(8 * size), [_NO_KEYS]
+    bits = _int32(8 * size)
+    long_keys = [_NO_KEYS]
     for some in keys:
         # Seven digits are two consecutive keys that agree in five. Keys of different numbers rarely do.
         tens = pc.divide(some, _int32(10))
         heads = pc.multiply(pc.divide(some, _int32(10 ** (DIGITS - 1))), _int32(10 ** (DIGITS - 1)))
         is_continued = pc.equal(pc.subtract(some, heads)[:-1], tens[1:])
         numbers = pc.add(pc.multiply(heads[:-1], _int32(10)), some[1:]).filter(is_continued)
-        long_keys.append(pc.subtract(numbers, pc.multiply(pc.divide(numbers, bits), bits)))
+        long_keys.append(pc.subtract(numbers, pc.multiply(pc.divide(numbers, bits), bits)))  # modulo `bits`
     return _stored(bitmap_of(pa.concat_arrays(long_keys), size), size)
 
 

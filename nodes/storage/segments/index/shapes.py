@@ -1,7 +1,8 @@
 """Shapes: folded texts in which each number and each hexadecimal id is replaced by "0".
 
-Logs have few distinct shapes, so a word is searched in those instead of in every text. What is replaced is a *run*, a
-longest sequence of the characters 0-9 and a-f, if it has a digit. "Retry 12 of blk_7f3a" becomes "retry 0 of blk_0".
+Logs have few distinct shapes, so a word is searched in those instead of in every text. A *hex string* is a longest
+sequence of the characters 0-9 and a-f. Each one that has a digit is replaced, so "Retry 12 of blk_7f3a" becomes
+"retry 0 of blk_0".
 """
 
 import re
@@ -17,11 +18,11 @@ from nodes.storage.segments.index.masks import GAP, ByteMasks, array_of, bytes_o
 
 SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this byte
 
-_RUN = "[a-f]*[0-9][0-9a-f]*"
+_REPLACED = "[a-f]*[0-9][0-9a-f]*"
 _LETTERS = "abcdef"
 _GAP = f"(?:[0a-f]|{colours.CODE_IN_SHAPE})*"
 _GAPPED_CHARACTERS = 24  # of a word; further ones would rule out little more
-_BLANK = b"\xff"  # each byte of a run in a blanked text
+_BLANK = b"\xff"  # each replaced byte in a blanked text
 
 
 class WordForms(NamedTuple):
@@ -43,8 +44,8 @@ class WordForms(NamedTuple):
 
 
 def forms_of(word: str) -> WordForms:
-    """The forms of a folded word. Letters from a to f at its ends may belong to a run that goes on in the text."""
-    shape = re.sub(f"(?<![a-f]){_RUN}", "0", word)
+    """The forms of a folded word. Letters from a to f at its ends may belong to a longer hex string in the text."""
+    shape = re.sub(f"(?<![a-f]){_REPLACED}", "0", word)
     core = shape.strip(_LETTERS)
     if shape and not core:
         variants = [shape, "0"]
@@ -57,7 +58,7 @@ def forms_of(word: str) -> WordForms:
 def among_colours(word: str) -> str:
     """An RE2 expression that a shape matches if its text contains a folded word once its colours are removed.
 
-    Colours may divide a run, so only the characters outside of runs are looked for.
+    Colours may divide a hex string, so only the other characters are looked for.
     """
     kept = re.sub("[0-9a-f]", "", word)[:_GAPPED_CHARACTERS] if word.isascii() else ""
     return _GAP.join(map(re2.escape, kept))
@@ -69,9 +70,12 @@ def shapes_of(folded: pa.Array) -> pa.Array:
 
 
 def blanked(masks: ByteMasks) -> pa.Array:
-    """The texts with their runs overwritten, as a dictionary array. That leaves few whose runs must be shortened."""
-    words = pc.bit_wise_or(masks.words, masks.expanded(_runs(masks)))
-    buffers = [None, masks.texts.buffers()[1], words.buffers()[1]]
+    """The texts with _BLANK for each byte that a shape replaces, as a dictionary array.
+
+    Few of these are distinct, so `of_blanked` has few texts to shorten.
+    """
+    qwords = pc.bit_wise_or(masks.qwords, masks.expanded(_replaced_bytes(masks)))
+    buffers = [None, masks.texts.buffers()[1], qwords.buffers()[1]]
     return pa.Array.from_buffers(pa.binary(), len(masks.texts), buffers).dictionary_encode()
 
 
@@ -81,7 +85,8 @@ def of_blanked(texts: pa.Array) -> pa.Array:
         return pa.array([], pa.string()).dictionary_encode()
     data = array_of(strings.content(texts.dictionary), pa.uint8())
     is_other = pc.not_equal(data, pa.scalar(ord(_BLANK), pa.uint8()))
-    kept = data[1:].filter(pc.or_(is_other[1:], is_other[:-1]))  # without the first gap
+    # Consecutive blanks become one, and the first gap is dropped.
+    kept = data[1:].filter(pc.or_(is_other[1:], is_other[:-1]))
     shapes = bytes_of(kept).replace(_BLANK, b"0").split(GAP)
     return pa.array(shapes, pa.binary()).view(pa.string()).dictionary_encode().take(texts.indices)
 
@@ -102,14 +107,15 @@ def split(shapes: bytes) -> pa.Array:
     return pa.array(shapes.split(SEPARATOR), pa.binary()).view(pa.string())
 
 
-def _runs(masks: ByteMasks) -> int:
-    """Marks the bytes of the runs that have a digit."""
+def _replaced_bytes(masks: ByteMasks) -> int:
+    """Marks the bytes of the hex strings that have a digit."""
     hex_digits, digits = masks.hex_digits, masks.digits
-    runs = digits | (hex_digits & ((hex_digits + digits) ^ hex_digits))  # a carry goes from the first digit to the end
+    # The addition sends a carry from the first digit of each hex string to its end.
+    replaced = digits | (hex_digits & ((hex_digits + digits) ^ hex_digits))
     # No carry goes backwards to the letters before the first digit, so each round doubles their number.
-    step, reachable = 1, hex_digits ^ runs
-    while preceding := (runs >> step) & reachable:
-        runs |= preceding
+    step, reachable = 1, hex_digits ^ replaced
+    while preceding := (replaced >> step) & reachable:
+        replaced |= preceding
         reachable &= reachable >> step
         step *= 2
-    return runs
+    return replaced

@@ -21,9 +21,9 @@ class SharedFilters:
         self._most_bytes = max(LEAST_BYTES, int(ROW_BYTES * rows))
         self._address_bytes = int(ADDRESS_SHARE * self._most_bytes)
         self._address_keys = id_filter.NO_KEYS
-        self._excerpts: list[bytes] = []  # whose keys are not among those yet
+        self._excerpts: list[bytes] = []  # whose keys are not in `_address_keys` yet
         self._number_bits = 0
-        self._number_keys: list[pa.Array] = []  # that are not in those bits yet
+        self._number_keys: list[pa.Array] = []  # that are not in `_number_bits` yet
 
     def add_texts(self, masks: ByteMasks) -> None:
         self._add_number_keys(masks)
@@ -39,11 +39,11 @@ class SharedFilters:
 
     def is_full_of_numbers(self, decimal_grams: int) -> bool:
         """True if the texts, which have so many distinct grams of decimal digits, need the filter of long numbers."""
-        has_all_keys = not self._number_bits
+        has_all_keys = not self._number_bits  # that filter is built from keys, not from their bitmap
         return has_all_keys and decimal_grams * id_filter.BITS_PER_KEY >= 8 * self._most_bytes
 
     def sections(self, decimal_grams: int = 0) -> dict[str, bytes]:
-        """The sections of the filters. With `decimal_grams`, that of long numbers replaces so many grams."""
+        """The sections of the filters. With `decimal_grams`, the filter of long numbers replaces so many grams."""
         self._add_excerpts()
         addresses = address_filter.build(self._address_keys, self._address_bytes)
         size = self._most_bytes - len(addresses)
