@@ -69,8 +69,8 @@ def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> It
             # The end of a line that is too long must not follow its begin: both may be valid together.
             lines[0] = rest + lines[0] if longest is None or len(rest) < longest else rest
             rest = last
-            # Files that were joined have a mark at the begin of each.
-            if any(mark in chunk or mark in lines[0] for mark in (codecs.BOM_UTF8[0], *b"\r")):
+            # Joined files may each begin with a byte order mark. Most chunks have neither that nor a carriage return.
+            if any(byte in chunk or byte in lines[0] for byte in (codecs.BOM_UTF8[0], ord("\r"))):
                 lines = [line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r") for line in lines]
             yield lines
         elif longest is None or len(rest) < longest:

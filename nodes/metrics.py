@@ -58,7 +58,8 @@ class NodeMetrics:
         """A handler that calls the given one, and counts and times its answers."""
 
         async def handle(request: Request) -> Reply:
-            began_s, reply = time.perf_counter(), None
+            began_s = time.perf_counter()
+            reply = None
             self._requests.began()
             try:
                 reply = await handler(request)
@@ -85,7 +86,12 @@ class NodeMetrics:
 
     def _ended(self, request: Request, reply: Reply | None, began_s: float) -> None:
         """Count a request with its reply, which is None if the handler raised."""
-        outcome = "failed" if reply is None else str(reply.code) if isinstance(reply, Failure) else "ok"
+        if reply is None:
+            outcome = "failed"
+        elif isinstance(reply, Failure):
+            outcome = str(reply.code)
+        else:
+            outcome = "ok"
         self._requests.ended((_TYPE_NAMES[type(request)], outcome), time.perf_counter() - began_s)
 
     def watch(

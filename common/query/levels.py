@@ -127,11 +127,14 @@ def texts_that_may_name_level(texts: list[str]) -> list[int]:
     data = "\n".join(lines).encode(errors="replace")
     indexes: list[int] = []
     index = position = 0
-    while position <= len(data) and (match := _may_name_level_in_lines().search(data, position)):
+    while match := _may_name_level_in_lines().search(data, position):
         index += data.count(b"\n", position, match.start())
         indexes.append(index)
+        line_end = data.find(b"\n", match.start())
+        if line_end < 0:
+            break
         index += 1
-        position = data.find(b"\n", match.start()) + 1 or len(data) + 1
+        position = line_end + 1
     return indexes
 
 

@@ -30,7 +30,7 @@ def configure(service: str, stream: TextIO | None = None) -> None:
     global _writer, _service  # noqa: PLW0603 (structlog's configuration is global, too)
     _writer = writer = _LineWriter(stream)
     _service = service
-    shared: list[Processor] = [_add_origin]
+    shared: list[Processor] = [_add_common_fields]
     if stream.isatty():
         # `repr` of texts, so that escape codes in a client's message do not reach the terminal.
         rendering: list[Processor] = [structlog.dev.ConsoleRenderer(timestamp_key="time", repr_native_str=True)]
@@ -186,7 +186,7 @@ _LEVELS = {"warn": "warning", "exception": "error"}  # of the methods that are n
 _encoder = msgspec.json.Encoder(enc_hook=str)
 
 
-def _add_origin(_logger: WrappedLogger, method: str, line: EventDict) -> EventDict:
+def _add_common_fields(_logger: WrappedLogger, method: str, line: EventDict) -> EventDict:
     """Add the level, the service, the time, and the current request context unless the line names its requests itself.
 
     Each post writes two lines, so this is one processor instead of three of structlog's.

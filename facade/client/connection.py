@@ -61,7 +61,7 @@ class SharedDiscovery(Discovery):
 
     def look_up_early(self) -> None:
         """Begin the lookup of a post that has just arrived, so that the registry answers while the post is parsed."""
-        if tracing.is_recording():  # the span of a lookup belongs below that of its request, which has not begun
+        if tracing.is_recording():  # a lookup's span is a child of its request's span, which has not begun
             return
         if self._early is None or self._early.done():
             self._early = self._scheduler.started(partial(self._look_up, LOGGING))

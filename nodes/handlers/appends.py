@@ -187,8 +187,10 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 
 def appended(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
     """The reply to a request whose messages were appended with these results."""
-    if len(results) == 1 and not (finish := results[0][1]).stored_as and not finish.conflicts:  # as without keys
-        return Appended(node=node, vector=vector_of([finish]))
+    if len(results) == 1:
+        _, finish = results[0]
+        if not (finish.stored_as or finish.conflicts):  # the usual case, and always so without keys
+            return Appended(node=node, vector=vector_of([finish]))
     stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in results) else []
     for places, finish in results:
         for place, message_id in zip(places, finish.stored_as, strict=bool(finish.stored_as)):

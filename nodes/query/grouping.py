@@ -24,7 +24,7 @@ STATE_BYTES = 600_000_000  # limit on the merged partials of one query, in memor
 WAITING_ROWS, WAITING_PARTIALS = 1_000_000, 2_000  # fewer are not merged before the end
 SAMPLE_ROWS = 1_024  # tell whether grouping a batch is worth it
 PARTITIONS = 16  # of many groups: their hash tables are smaller, and are built in parallel; a power of two
-SAMPLED_ROWS = 20_000  # a shorter table is merged without looking for its unique keys first
+UNIQUE_CHECK_ROWS = 20_000  # a shorter table is merged without looking for its unique keys first
 PARTITIONED_ROWS = 100_000  # the size of a slice for one thread; a shorter table is not partitioned
 
 
@@ -95,7 +95,7 @@ class Grouping:
             return table
         merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
         texts = [key for key in self.keys if table[key].type == pa.string()]
-        if not texts or len(table) < SAMPLED_ROWS:
+        if not texts or len(table) < UNIQUE_CHECK_ROWS:
             return merge(table)
         sample = repeats.sample_of(table.select(self.keys))
         if len(merge(sample)) < repeats.DISTINCT_SHARE * len(sample):  # so few groups fit into the processor's cache

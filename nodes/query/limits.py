@@ -22,7 +22,7 @@ ORDINARY_COST = 128  # up to this cost, a search is expected to take about as lo
 QUEUED_COST = 1_000  # from this cost on, one long message may take half a second
 PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
 SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
-GRACE = 4  # times its usual time is given to a late scan, to add the windows that it has read
+GRACE = 4  # a late scan gets so many times its usual time to add the windows that it has already read
 NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
 
 T = TypeVar("T")

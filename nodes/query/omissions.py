@@ -18,7 +18,7 @@ from nodes.storage.index import TEXT_COLUMN, PartIndex
 
 
 class OmissionCheck:
-    """Looks at the batches and the skipped parts of a scan, in any thread, until its first doubt.
+    """Checks the batches and the skipped parts of a scan until one may have an omission. Any thread may call it.
 
     Of a file it reads only the index, so it never makes a scan decode or fetch more.
 
@@ -32,7 +32,7 @@ class OmissionCheck:
         self.omits_nothing = True if self._omissions else None
         self._counter = cache(_counter_of)
 
-        # Usually two facts about a part settle the matter, whatever value is wanted.
+        # Most parts have no text with `name=`. That fact is cached, and rules out the pairs for every value.
         self._prefixes = {folded(f"{term.subject}=") for term, _, pair in self._omissions if pair}
         self._not_pairs = [omission for omission in self._omissions if not omission.pair]
 
@@ -61,10 +61,13 @@ class OmissionCheck:
 
     def _may_miss(self, omission: Omission, part: PartIndex) -> bool:
         term, meant, pair = omission
-        is_source = not pair and isinstance(meant, tree.Term)
+        is_source = not pair and isinstance(meant, tree.Term)  # the same term on `@service` or `@host`
         if is_source and sources.is_named_by(str(term.subject), part):
             return False
-        return pruning.may_match(omission.missed, part) and self._counter(omission).steps(part) != []
+        if not pruning.may_match(omission.missed, part):
+            return False
+        counted = self._counter(omission).steps(part)
+        return counted is None or bool(counted)  # None if no cube can tell
 
 
 def _may_have_prefix(prefix: str, part: PartIndex) -> bool:

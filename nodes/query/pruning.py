@@ -219,7 +219,8 @@ def may_pass_field(term: tree.Term, name: str, part: PartIndex) -> bool:
         return True
     if name not in part.entry.fields:
         return not part.lacks(name) and may_pass_column(term, OVERFLOW_COLUMN, part)
-    if isinstance(term, tree.HasElement) and not parsing_terms.may_pass(term, FIELD + name, part):  # beside each `=`
+    # Each `name=value` also has this term, so it is ruled out before the values are loaded.
+    if isinstance(term, tree.HasElement) and not parsing_terms.may_pass(term, FIELD + name, part):
         return False
     if (known := part.values(name)).is_complete and len(known.values) <= PYTHON_VALUES and is_cheap(term):
         plain = map(without_colours, known.values) if part.may_have_colours(FIELD + name) else ()

@@ -180,7 +180,8 @@ class Scan:
 
     def _is_worth_a_thread(self, batch: Batch) -> bool:
         reads_texts = self.reducer.reads_texts or searching.reads_texts(self.reducer.request.search)
-        if not batch.allows_threads or len(batch) < THREAD_ROWS * (1 if reads_texts else FIELD_ROWS_FACTOR):
+        least_rows = THREAD_ROWS if reads_texts else FIELD_ROWS_FACTOR * THREAD_ROWS
+        if not batch.allows_threads or len(batch) < least_rows:
             return False
         if not (batch.index and batch.is_whole_part) or stages_of(self.reducer.request.search):
             return True
@@ -188,7 +189,7 @@ class Scan:
 
 
 def _has_room(started: Sequence[_Window], ahead: int) -> bool:
-    """True if another window may be started. One of a large segment is enough to keep all threads busy for a while."""
+    """True if another window may be started. In a large segment, one window keeps all threads busy for a while."""
     rows_ahead = sum(window.threaded_rows for window in itertools.islice(started, 1, None))
     return len(started) <= ahead and rows_ahead < AHEAD_ROWS
 

@@ -134,7 +134,7 @@ class Batch(ABC):
     def narrowed(self, mask: pa.Array, _column: str, _finds: Callable[[memoryview], object], /) -> pa.Array:
         """The mask, maybe without some messages whose values lie in stored bytes in which a search finds nothing.
 
-        The column is that of the texts or of a field, named as in an index.
+        The column has the texts or one field, and is named as in an index.
         """
         return mask
 

@@ -66,7 +66,9 @@ START_BYTES = 2_000_000  # size up to which the opening also checks the structur
 START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
 # The event loop's thread commits, which saves a hand-over, while one of the last RECENT_COMMITS took at most SHORT_S,
 # and the very last one at most LATE_FACTOR times that. On a busy machine, many commits wait for a core, not the disk.
-SHORT_S, RECENT_COMMITS, LATE_FACTOR = 0.002, 8, 10
+SHORT_S = 0.002
+RECENT_COMMITS = 8
+LATE_FACTOR = 10
 ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
 REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them

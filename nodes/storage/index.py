@@ -53,7 +53,9 @@ __all__ = [
 
 CACHED_WORDS = 800  # whose keys are kept: those of four of the longest searches that use indexes
 OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
-SMALL_CUBE_BYTES, SMALL_VALUES_BYTES = 2_000, 300  # limits on the sections that are loaded before a search needs them
+# Limits on the sections that are loaded before a search needs them.
+SMALL_CUBE_BYTES = 2_000
+SMALL_VALUES_BYTES = 300
 ENTRY_BYTES = 300  # memory for an entry of the cache, besides its content
 ARRAY_BYTES = 1_000  # the same if it is an Arrow array
 
@@ -78,7 +80,7 @@ class PartIndex:
         entry: what is known without reading a section.
         rows: those of the part in its file.
         topic: of its messages.
-        verdicts: for a scan to keep its results about this part, because planning and filtering ask the same.
+        verdicts: a scan caches its results about this part here, because planning and filtering ask the same.
     """
 
     def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
@@ -319,7 +321,7 @@ class PartIndex:
             return not keys or id_filter.may_have(self._section(layout.HEX_IDS, bytes), keys)
         if (longest := self.entry.longest_values.get(column)) is None:
             return self._may_have_ids(column, _word_keys(word))
-        room = longest - len(word.encode())
+        room = longest - len(word.encode())  # at most so many bytes precede the word in a value
         return room >= 0 and self._may_have_ids(column, _word_keys(word, min(room, id_filter.GRAM - 1)))
 
     def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
@@ -437,7 +439,7 @@ class IndexSource(NamedTuple):
 def _folded_and_joined(values: list[str]) -> bytes:
     """See `PartIndex.folded_values`."""
     text = "".join(values)
-    if text.isascii() and ESCAPE not in text:  # then all are folded at once, which a first search would wait for
+    if text.isascii() and ESCAPE not in text:  # one call folds them all, and the first search waits for this
         return shapes.SEPARATOR.decode("latin-1").join(["", *values, ""]).encode("latin-1").lower()
     plain = (without_colours(value) for value in values if ESCAPE in value)
     return shapes.SEPARATOR.join([b"", *(folded(value).encode() for value in (*values, *plain)), b""])

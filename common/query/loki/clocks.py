@@ -106,9 +106,8 @@ def find_alike(values: Sequence[str], times_ns: Sequence[int]) -> tuple[list[Clo
         length = _length(style, digits)
         clock = Clock(style, digits, length < end, zone)
         if len(rows) == len(values) and all(map(str.startswith, values, starts)):
-            return [clock] * len(values), [value[length:end] for value in values] if clock.has_rest else [""] * len(
-                rows
-            )
+            rests = [value[length:end] for value in values] if clock.has_rest else [""] * len(values)
+            return [clock] * len(values), rests
         others = []
         for row in rows:
             if values[row].startswith(starts[row][:length]):
@@ -136,22 +135,24 @@ def _style_and_zone(value: str) -> tuple[str, str]:
 def _start(style: str, zone: str, time_ns: int) -> str:
     """A time as its id has it, with six digits of its fraction."""
     seconds, ns = divmod(time_ns, 1_000_000_000)
-    ms, us = _fractions()
-    return f"{_whole_seconds(style, zone, seconds)}{ms[ns // 1_000_000]}{us[ns % 1_000_000 * TICKS // 1_000_000]}"
+    ms_digits, us_digits = _fractions()
+    tick = ns % 1_000_000 * TICKS // 1_000_000
+    return f"{_whole_seconds(style, zone, seconds)}{ms_digits[ns // 1_000_000]}{us_digits[tick]}"
 
 
 def _starts(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list[str]:
     """The same for many times, with 0, 3 or 6 digits."""
     seconds = [time_ns // 1_000_000_000 for time_ns in times_ns]
-    whole = map({second: _whole_seconds(style, zone, second) for second in set(seconds)}.__getitem__, seconds)
+    by_second = {second: _whole_seconds(style, zone, second) for second in set(seconds)}
+    whole = map(by_second.__getitem__, seconds)
     if not digits:
         return [text.removesuffix(".") for text in whole]
-    ms, us = _fractions()
+    ms_digits, us_digits = _fractions()
     if digits < MOST_DIGITS:
-        return list(map(add, whole, [ms[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
+        return list(map(add, whole, [ms_digits[time_ns // 1_000_000 % 1_000] for time_ns in times_ns]))
     fractions = [time_ns % 1_000_000_000 for time_ns in times_ns]
     return [
-        f"{text}{ms[ns // 1_000_000]}{us[ns % 1_000_000 * TICKS // 1_000_000]}"
+        f"{text}{ms_digits[ns // 1_000_000]}{us_digits[ns % 1_000_000 * TICKS // 1_000_000]}"
         for text, ns in zip(whole, fractions, strict=True)
     ]
 
@@ -160,7 +161,7 @@ def _starts(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list
 def _fractions() -> tuple[list[str], list[str]]:
     """The digits of each millisecond, and of the microsecond of each tick. Rounding up restores whole microseconds."""
     digits = [f"{number:03}" for number in range(1_000)]
-    ticks_ns = (-(-tick * 1_000_000 // TICKS) for tick in range(TICKS))
+    ticks_ns = (-(-tick * 1_000_000 // TICKS) for tick in range(TICKS))  # rounded up
     return digits, [digits[min((tick_ns + TICK_NS) // 1_000, 999)] for tick_ns in ticks_ns]
 
 

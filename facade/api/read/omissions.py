@@ -64,7 +64,7 @@ def _missed_by_a_term(omissions: Sequence[Omission]) -> Condition:
 
 
 def _with_whole_pair(omission: Omission) -> Omission:
-    """The same omission without the texts in which its pair is only a part of a longer one."""
+    """Narrow an omission to the texts that have its whole pair: `user=eve` does not mean `user=evelyn`."""
     if not omission.pair:
         return omission
     whole = Regex(Builtin.TEXT, rf"(?:^|[^\w.-]){re2.escape(omission.pair)}(?:$|[^\w.-]|\.(?:$|\s))")

@@ -30,7 +30,7 @@ class Reducer(ABC, Generic[RequestT]):
         cost: its work for a message, in the unit of `common.query.cost`; windows shrink by it.
         condition_cost: that of conditions which it tests besides the search; it counts towards the `limits`.
         reads_texts: it reads most columns, so archived segments are fetched whole.
-        reads_all: its reply mostly has room for the whole range.
+        reads_all: its reply usually has room for the whole range, so the scan will probably reach the end.
         stops_at_ids: its `stops` may lie within a millisecond.
         likely_end: an id at which the reply will probably be full; "" if that is unknown.
         is_overdue: the scan is in overtime, so the reply should end as soon as it is exact.

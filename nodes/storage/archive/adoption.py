@@ -86,7 +86,7 @@ class Adoption:
             if not (other.is_block or other.is_archived)
         }
         others = [other for other in near if other.is_archived and other.name not in self._dropped]
-        # One merge writes each id once, so its runs need not be compared with each other.
+        # One manifest has each id once, so its objects, such as the runs of a set, are not compared with each other.
         earlier = [other for added, other, _ in self._added if added.number // SLOTS != slot.number // SLOTS]
         others += [*foreign, *earlier]
         matches, hidden, has_erased, has_unmatched = list[_Match](), set[int](), False, False

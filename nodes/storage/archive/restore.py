@@ -112,15 +112,17 @@ def _overlapping(objects: Iterable[Segment]) -> list[Segment]:
     for segment in objects:
         by_segment[segment.topic, segment.run_set or segment.name].append(segment)
 
-    starts = sorted((topic, min(run.first_id for run in runs), name) for (topic, name), runs in by_segment.items())
-    chains, reach = list[list[list[Segment]]](), ("", "")
+    # In a chain, each segment begins before an earlier one has ended.
+    chains: list[list[list[Segment]]] = []
+    chain_end = ("", "")  # a topic and an id
+    starts = sorted((topic, min(file.first_id for file in files), name) for (topic, name), files in by_segment.items())
     for topic, first_id, name in starts:
-        runs = by_segment[topic, name]
-        if (topic, first_id) > reach:
+        files = by_segment[topic, name]
+        if (topic, first_id) > chain_end:
             chains.append([])
-        chains[-1].append(runs)
-        reach = max(reach, (topic, max(run.last_id for run in runs)))
-    return [run for chain in chains if len(chain) > 1 for runs in chain for run in runs]
+        chains[-1].append(files)
+        chain_end = max(chain_end, (topic, max(file.last_id for file in files)))
+    return [file for chain in chains if len(chain) > 1 for files in chain for file in files]
 
 
 def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[str, list[int], list[Sums]]]:

@@ -32,10 +32,11 @@ def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch
         rest = list(itertools.dropwhile(lambda part: miss.group not in part, parts))
         if not rest:
             return []
-        if rest != parts:
-            own = [_part_fetch(log, first, names, part) for part in rest[:MOST_SEGMENTS]]
-            return own + _of_other_runs(log, course, first, names)
-        if not first.run_set:  # a page may fill up in the first part; of a set it needs that of each run
+        if rest != parts:  # the scan is beyond the first part, so it will probably need the others too
+            fetches = [_part_fetch(log, first, names, part) for part in rest[:MOST_SEGMENTS]]
+            return fetches + _fetches_of_other_runs(log, course, first, names)
+        # A page may fill up in the first part. In a set it needs the first part of each run, which is planned below.
+        if not first.run_set:
             return [_part_fetch(log, first, names, parts[0])]
     remote = list(filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)))
     if first.run_set:  # a page merges all runs of a set
@@ -59,13 +60,13 @@ def _following(log: Log, course: Course, first: Segment) -> Iterator[Segment]:
     return itertools.chain([first], (segment for segment in from_set if segment.name != first.name))
 
 
-def _of_other_runs(log: Log, course: Course, run: Segment, names: tuple[str, ...] | None) -> list[Fetch]:
+def _fetches_of_other_runs(log: Log, course: Course, run: Segment, names: tuple[str, ...] | None) -> list[Fetch]:
     """The fetches for the parts that a scan needs of the other runs of a set, after the first one of each."""
     fetches = list[Fetch]()
-    for other in log.overlapping(run.first_id, run.last_id) if run.run_set else ():
-        if other.run_set == run.run_set and other.name != run.name and log.segments.is_remote(other):
-            with contextlib.suppress(NotFetchedError, StoreError):  # the scan will meet that itself
-                fetches += [_part_fetch(log, other, names, part) for part in _parts(course, log.file_reader(other))[1:]]
+    for other in log.other_remote_runs(run):
+        with contextlib.suppress(NotFetchedError, StoreError):  # the scan gets the same error when it reaches that run
+            later_parts = _parts(course, log.file_reader(other))[1:]
+            fetches += [_part_fetch(log, other, names, part) for part in later_parts]
     return fetches[:MOST_SEGMENTS]
 
 

@@ -142,8 +142,10 @@ class Log:
         """
         if not (candidates := self.containing(message_ids, self.tiers)):
             return {}
-        probe, wanted_count = Probe(message_ids), len(set(message_ids))
-        places, damaged = dict[str, Place](), list[tuple[Segment, DamagedError]]()
+        probe = Probe(message_ids)
+        wanted_count = len(set(message_ids))
+        places: dict[str, Place] = {}
+        damaged: list[tuple[Segment, DamagedError]] = []
 
         def find_in(segment: Segment) -> None:
             if len(places) == wanted_count:
@@ -235,8 +237,10 @@ class Log:
         # The merge opens these before its first record, so fetch their numbers in parallel.
         begun = (segment for _, segment in itertools.takewhile(lambda pair: pair[0] <= after + 1, early))
         if remote := list(filter(self.segments.is_remote, begun)):
-            together(lambda segment: next(self._fetching_set(segment, origin, after, upto), None), [first[1], *remote])
-        sources = ((bound, self._fetching_set(segment, origin, after, upto)) for bound, segment in segments)
+            together(
+                lambda segment: next(self._by_number_with_set(segment, origin, after, upto), None), [first[1], *remote]
+            )
+        sources = ((bound, self._by_number_with_set(segment, origin, after, upto)) for bound, segment in segments)
         entries = merge(((row.record.sequence, row) for row in rows), sources, int)
         return decoded((message for _, message in entries), read_ahead)
 
@@ -286,6 +290,11 @@ class Log:
         """The segments that may have messages between two exclusive ids, in the order in which a read reaches them."""
         segments = catalog.overlapping_within(self.sql, self.topic_filter, after, before, newest_first=newest_first)
         return itertools.filterfalse(self.pending.has_expired, segments)
+
+    def other_remote_runs(self, run: Segment) -> list[Segment]:
+        """The other runs of a set that overlap one of them, and that a read would have to fetch from the bucket."""
+        others = catalog.other_runs(self.sql, run, Tier.OBJECT)
+        return [other for other in others if self.segments.is_remote(other) and not self.pending.has_expired(other)]
 
     def reader(self, segment: Segment, *, with_duplicates: bool = False) -> Reader:
         """A reader that hides what pending removals cover.
@@ -369,27 +378,20 @@ class Log:
         )
         return merge(rows, sources, descending_id if newest_first else str)
 
-    def _fetching_set(self, segment: Segment, origin: int, after: int, upto: int) -> Iterator[tuple[int, Place]]:
-        """Like `_by_number`. If a run needs the bucket, so will the others of its set, and they share the wait."""
+    def _by_number_with_set(self, segment: Segment, origin: int, after: int, upto: int) -> Iterator[tuple[int, Place]]:
+        """Like `_by_number`. If a run needs the bucket, its error also asks for the other runs, to save waits."""
         try:
             yield from self._by_number(segment, origin, after, upto)
         except NotFetchedError as miss:
-            for run in self._other_runs(segment):
+            for run in self.other_remote_runs(segment):
                 try:
-                    list(itertools.islice(self._by_number(run, origin, after, upto), 2))  # the second needs its part
+                    # Read two records, because only the second one makes the reader ask for the whole part.
+                    list(itertools.islice(self._by_number(run, origin, after, upto), 2))
                 except NotFetchedError as other:
                     miss.needed += other.needed
                 except StoreError:
                     continue  # the read fails only if it reaches that run
             raise
-
-    def _other_runs(self, run: Segment) -> list[Segment]:
-        """The other runs of a set that overlap this one and are only in the bucket."""
-        if not run.run_set:
-            return []
-        near = catalog.overlapping(self.sql, run.first_id, run.last_id, tiers=[Tier.OBJECT], topic=run.topic)
-        others = (other for other in near if other.run_set == run.run_set and other.name != run.name)
-        return list(filter(self.segments.is_remote, others))
 
     def _by_number(self, segment: Segment, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, Place]]:
         if self.pending.has_expired(segment):

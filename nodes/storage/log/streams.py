@@ -11,7 +11,7 @@ from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
 READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
 OBJECTS_AHEAD = 8  # limit on the archived segments among them
-RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # that limit if they include runs, whose rows alternate
+RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # the same if one is a run, because the rows of a set alternate
 
 
 class Place(NamedTuple):

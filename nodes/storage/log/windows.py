@@ -36,8 +36,8 @@ from nodes.storage.values import IdRange
 FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
 ROW_BYTES = 3_000_000  # limit on their texts and fields
 BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
-MOST_GROUPS = 16  # row groups that end in a window, for each of the segments that overlap there,
-MOST_OVERLAP = 128  # and for all of them together
+MOST_GROUPS = 16  # limit on the row groups that end in a window, for each of the segments that overlap there
+MOST_OVERLAP = 128  # the same for all of those segments together
 MOST_INDEXES, MOST_FETCHED = 512, 64  # parts in a window of which only the index is read: on the disk, in the bucket
 GROWTH = 4
 
@@ -234,18 +234,19 @@ def _end_of_groups(
 def _is_good_end(end: str, at: _End, pending: Mapping[str, IdRange], done: float, size: _WindowSize) -> bool:
     """True if a window should end here, after `done` work; `pending` has the part of each segment that it may cut.
 
-    An end that cuts no part is preferred: from half of the limit on, and always if the limit is about one part. An end
-    that cuts other parts is worth it only after the limit for each of them.
+    An end that cuts no part is taken from half of the limit on, and always if the limit is about one part. The next
+    window must open each cut part again, so an end that cuts some is taken only after the limit for each of them.
     """
     limit = size.groups
     if not at.reads_rows and done < limit:
         return False
     others = (part for name, part in pending.items() if name != at.segment)
     if cut_parts := sum(part.first <= end <= part.last for part in others):
-        for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / size.cost)
-        return done >= max(limit, for_all, size.uncut_groups)
+        limit_for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / size.cost)
+        return done >= max(limit, limit_for_all, size.uncut_groups)
     if at.ends_part and at.reads_rows:
-        return 2 * done > limit or limit == MOST_GROUPS / 2
+        is_one_part = limit == MOST_GROUPS / 2  # a full part of a sealed segment has so many row groups
+        return is_one_part or 2 * done > limit
     return done >= limit
 
 

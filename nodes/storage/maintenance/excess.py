@@ -220,7 +220,8 @@ def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
 
     if not isinstance(reader, FileReader):
         return _encoded_bytes(reader.records(), limits)
-    segment, whole_bytes = reader.segment, 0
+    segment = reader.segment
+    whole_bytes = 0
     if segment.run_set:  # the limit passes through all runs of a set at once, and encoding them would take seconds
         whole_bytes, segment = _without_whole_groups(reader)
     if not segment.messages:
@@ -231,8 +232,12 @@ def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
 
 
 def _without_whole_groups(reader: "FileReader") -> tuple[int, Segment]:
-    """The share of a file's size that its row groups without hidden rows have, and its entry with those hidden."""
-    visible, whole_bytes, all_bytes = bytearray(reader.visible), 0, 0
+    """Set aside the row groups of a file that hide no row.
+
+    Returns: their share of the file's size in bytes, and the file's entry with only the other row groups visible.
+    """
+    visible = bytearray(reader.visible)
+    whole_bytes = all_bytes = 0
     for group, (start, stop) in enumerate(itertools.pairwise(reader.footer.starts)):
         group_bytes = reader.stored_bytes(group)
         all_bytes += group_bytes

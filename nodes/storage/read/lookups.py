@@ -25,7 +25,8 @@ def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
     if not last:
         return messages, upto
 
-    # A repaired segment has new numbers, which one that overlaps it may have too. The next page would skip those.
+    # After a repair, two messages in overlapping segments may have one number. The next page would skip the second,
+    # so this page then ends before that number.
     if (following := next(arrived, None)) and following.arrival == last.arrival:
         earlier, _ = _fill(log, log.arrivals(after, last.arrival - 1), PAGE_MESSAGES)
         if earlier:

@@ -188,7 +188,7 @@ def name_of(first_arrival: int, data: bytes, topic: str = "", run_set: str = "")
 
 
 def ending_of(data: bytes, topic: str, run_set: str) -> str:
-    """What the names of files and of objects have in common: the set of a run, a hash of the content, and the topic."""
+    """The end of the name of a file or an object: the set of a run, a hash of the content, and the topic."""
     in_set = IN_SET + run_set if run_set else ""
     return f"{in_set}-{hash_of(data)}{suffix_of(topic)}"
 
@@ -294,6 +294,14 @@ def overlapping_within(
         return (segment for segment in find() if segment.topic in topics)
     key = attrgetter("last_id", "first_id") if newest_first else attrgetter("first_id", "last_id")
     return iter(heapq.merge(*(find(topic=topic) for topic in topics), key=key, reverse=newest_first))
+
+
+def other_runs(connection: sqlite3.Connection, run: Segment, tier: Tier) -> list[Segment]:
+    """The other runs of a set that overlap one of them; empty for a segment that is no run."""
+    if not run.run_set:
+        return []
+    near = overlapping(connection, run.first_id, run.last_id, tiers=[tier], topic=run.topic)
+    return [other for other in near if other.run_set == run.run_set and other.name != run.name]
 
 
 def containing(

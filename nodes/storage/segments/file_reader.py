@@ -48,7 +48,8 @@ STEP = 128  # values that an iterator converts to Python objects at once
 CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
 OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
 FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
-STRETCH_ROWS, CLOSE_ROWS = 1_024, 16  # so many rows are decoded together, if so many of them are wanted
+STRETCH_ROWS = 1_024  # consecutive rows that are decoded and cached together
+CLOSE_ROWS = 16  # that is done if on average so many rows of each stretch are wanted
 FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
 CACHED_TEXT_GROUPS = 4  # a read of more texts is part of a long scan, which would only flush the cache
 LACKING_SHARE = 0.5  # of row groups must be ruled out undecoded, because the others are decompressed twice
@@ -413,7 +414,8 @@ class FileReader(Reader):
         for group, wanted in by_group.items():
             if len(wanted) == 1 and self._lacks_time_of(wanted[0], group):
                 continue
-            stored, sought = self._ids(group), pa.array(sorted(set(wanted)), pa.string())
+            stored = self._ids(group)
+            sought = pa.array(sorted(set(wanted)), pa.string())
             rows = pc.search_sorted(stored, sought)  # each is within the bounds of the group
             rows = rows.filter(pc.equal(stored.take(rows), sought))
             first_row = self.footer.starts[group]

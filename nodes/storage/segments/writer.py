@@ -133,7 +133,7 @@ class FileWriter:
         outline: of all rows that will be added.
         limits: the sizes of row groups.
         rest: is called between steps.
-        run_set: the id of its set, if the file is a run. Runs stay for long, so they are compressed better.
+        run_set: the id of its set, if the file is a run. Runs are kept for long, so they are compressed harder.
     """
 
     def __init__(self, outline: Outline, limits: SegmentLimits, rest: Callable[[], None], run_set: str = "") -> None:
@@ -172,7 +172,8 @@ class FileWriter:
         if not self._parquet:
             self._open(groups)
 
-        index_inputs, numbered, group_count = [], [], len(groups)
+        group_count = len(groups)
+        index_inputs, numbered = [], []
         while groups:  # each is freed when it is written
             self._rest()
             group = groups.pop(0)
@@ -306,13 +307,15 @@ def encode_rows(
 def rows_of(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[pa.RecordBatch]:
     """The RECORDS of one part as rows, in a batch for each row group."""
     sized = records.append_column(SIZE, content_sizes(records["msg"], records["fields"]))
-    groups, counts = list[_ParsedRecords](), Counter[str]()
+    groups: list[_ParsedRecords] = []
+    counts = Counter[str]()
     for some in ordering.in_groups([sized], limits.group_rows, GROUP_BYTES):
         rest()
         groups.append(_ParsedRecords(some))
         counts += field_columns.frequent_names(groups[-1].overflow().names)
 
-    names, batches = frequent_fields(counts, len(records)), []
+    names = frequent_fields(counts, len(records))
+    batches = []
     while groups:  # each is freed when it is converted
         rest()
         batches.append(groups.pop(0).as_rows(names))

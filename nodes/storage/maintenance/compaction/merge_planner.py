@@ -18,7 +18,7 @@ from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 
 WINDOW = 512  # limit on the segments of a changed range that are compared at once
-MOST_NEAR = 2_000  # limit on the segments among which the other runs of their sets are looked for
+MOST_NEAR = 2_000  # limit on the catalog entries that are read to complete the sets in a window
 UNSEEN_S = 30.0  # pause between two windows of the pass after a start
 MARGIN = LONGEST_SERIES + 1  # neighbours on each side of them; a series and the segment that ends it
 

@@ -25,7 +25,9 @@ SIMILAR = 4  # two segments are similar if their durations and their sizes diffe
 SHORTEST_SERIES, LONGEST_SERIES = 4, 64  # the fewest and the most small segments in one merge
 SMALL_SHARE = 3 / 4  # of a full segment
 SET_DIGITS = 12  # of the id of a set
-GAP_MS, GAP_RATIO = 24 * HOUR_MS, 8  # no merge bridges a pause that is this long, and so many times its other time
+# No merge bridges a pause that is longer than GAP_MS, and GAP_RATIO times as long as the rest of its time.
+GAP_MS = 24 * HOUR_MS
+GAP_RATIO = 8
 NO_IDS = IdRange(ABOVE_ALL, "")
 WIDENING = 1.25  # limit on the factor by which late messages may lengthen the time of a set
 
@@ -34,9 +36,9 @@ class Merge(NamedTuple):
     """Segments that are replaced by new ones.
 
     Attributes:
-        inputs: the segments.
+        inputs: the files or objects that are replaced.
         is_large: the new files may be larger than a normal segment. Without a `run_set`, they are a new set of runs.
-        run_set: the set of the one run that is rewritten, and so of the new files.
+        run_set: if one run is rewritten, the id of its set, which the new files keep. Otherwise empty.
     """
 
     inputs: Sequence[Segment]
@@ -71,7 +73,8 @@ def choose(
         fitting = list(_fitting(overlapping, limits, 2 * FAN_IN))
         file_counts = list(itertools.accumulate(len(files_of[segment]) for segment in fitting))
         chosen = overlapping[: max(2, bisect.bisect(file_counts, limits.fan_in))]
-        return Merge(files(chosen), is_large=history != NO_IDS and _fit_into_their_set(chosen, limits))
+        allows_large = history != NO_IDS
+        return Merge(files(chosen), is_large=allows_large and _fit_into_their_set(chosen, limits))
     if small := _small(ordered, limits, eager=eager):
         return Merge(files(small))
     if large := _large(ordered, limits, history, eager=eager) or _undivided(ordered, limits, history):
@@ -109,6 +112,7 @@ def _by_set(segments: Iterable[Segment]) -> dict[Segment, list[Segment]]:
 
 
 def _sum_of(files: Sequence[Segment]) -> Segment:
+    """One entry that stands for all files of a segment. It is only for planning: no such file exists."""
     if len(files) == 1:
         return files[0]
     messages = sum(file.messages for file in files)
@@ -188,7 +192,8 @@ def _small(ordered: Sequence[Segment], limits: SegmentLimits, *, eager: bool) ->
             series = list(_fitting(neighbours[start : start + LONGEST_SERIES], limits, 1))
             series = series[: _before_gap(series)]
             sizes = [segment.messages for segment in series]
-            if len(series) > 1 if eager else len(series) >= SHORTEST_SERIES and 2 * max(sizes) <= sum(sizes):
+            is_due = len(series) >= SHORTEST_SERIES and 2 * max(sizes) <= sum(sizes)
+            if is_due or (eager and len(series) > 1):
                 return series
     return ()
 

@@ -119,7 +119,10 @@ def _encode_large(
     rest: Rest,
     change: Callable[[pa.RecordBatch], pa.RecordBatch],
 ) -> Iterator[NewSegment | None]:
-    """The files come last, because a sweep during a pause would delete one that is written but not yet listed."""
+    """The two passes of a large merge.
+
+    It yields the files only after its last pause, because a sweep would delete one that is written but not yet listed.
+    """
     plan = RunPlan.single() if merge.run_set else RunPlan.for_files(readers, limits, rest)
     runs = [_PendingRun() for _ in range(plan.run_count)]
     yield None

@@ -42,8 +42,10 @@ class RunPlan:
         least_rows = SMALL_SHARE * limits.segment_rows
         runs = [(rows, [source]) for source, rows in counts.items() if rows >= least_rows]
         heapq.heapify(runs)
-        while len(runs) >= max(limits.runs, 2):  # join the two smallest, because questions about them lose least
-            (rows, sources), (more_rows, more_sources) = heapq.heappop(runs), heapq.heappop(runs)
+        # Leave room for the run of the small sources. Joining the two smallest slows the fewest messages down.
+        while len(runs) >= max(limits.runs, 2):
+            rows, sources = heapq.heappop(runs)
+            more_rows, more_sources = heapq.heappop(runs)
             heapq.heappush(runs, (rows + more_rows, sources + more_sources))
         self.run_count = len(runs) + 1
         self._sources = pa.array([source for _, sources in runs for source in sources], pa.string())
@@ -92,8 +94,9 @@ def _largest_sources(batch: Batch) -> Counter[str]:
 
 def _sources_of(batch: Batch) -> pa.Array:
     """The source of each message; null if it has none."""
-    present, sources = set(batch.names()), pa.nulls(len(batch), pa.string())
-    for name in filter(present.__contains__, SOURCE_FIELDS):
+    present = set(batch.names())
+    sources = pa.nulls(len(batch), pa.string())
+    for name in (name for name in SOURCE_FIELDS if name in present):
         if not sources.null_count:
             break
         if (column := batch.field(name)) is None:

@@ -97,8 +97,9 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
 
     merged = _all_lost(log, old, ranges)
     written: list[NewSegment] = []
-    # A short run can become long here, because it also gets the records of other damaged runs of its set.
-    if old.run_set or is_large(old, limits):  # sorted in normal segments, which are never listed, and merged from those
+    # Even a short run may not fit into memory here, because it also gets the records of other damaged runs of its set.
+    # So the records are sorted in normal segments, which are never listed, and those are merged.
+    if old.run_set or is_large(old, limits):
         pieces = batched(
             merged, lambda pair: content_bytes(pair[0]), max_bytes=limits.segment_bytes, max_items=limits.segment_rows
         )
@@ -119,9 +120,7 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
 
 def _has_damaged_sibling(log: Log, run: Segment) -> bool:
     """True if another run of the same set is damaged, too."""
-    overlapping = catalog.overlapping(log.sql, run.first_id, run.last_id, tiers=[Tier.FILE], topic=run.topic)
-    siblings = (other for other in overlapping if other.run_set == run.run_set and other.name != run.name)
-    return any(other.name in log.segments.damaged for other in siblings)
+    return any(other.name in log.segments.damaged for other in catalog.other_runs(log.sql, run, Tier.FILE))
 
 
 def _swap(log: LogWriter, old: Segment, written: "Sequence[NewSegment]") -> None:

@@ -24,7 +24,9 @@ from nodes.storage.segments.parquet.columns import CHECKSUM, FIELD, FIELD_COLUMN
 from nodes.storage.segments.sums import Sums
 from nodes.storage.values import HOUR_MS, SegmentLimits
 
-BATCH_SHARE, MOST_BATCHES = 0.3, 8  # limits on what is processed at once: of the bytes of a segment, and row groups
+# Limits on what is processed at once: a share of the bytes of a full segment, and a number of row groups.
+BATCH_SHARE = 0.3
+MOST_BATCHES = 8
 
 _SPACE = pa.scalar(" ", pa.string())
 
@@ -79,7 +81,7 @@ def merged_rows(readers: Sequence[FileReader], limits: SegmentLimits) -> Iterato
             yield pa.record_batch({name: _typed(column, name in dictionaries) for name, column in merged.items()})
 
     ascending = ordering.ascending(OrderedSource(reader.segment.first_id, rows_of(reader)) for reader in readers)
-    # Each batch has a fixed cost for each column, in each later step.
+    # Small batches are joined, because each later step has a fixed cost for each column of a batch.
     most_bytes = int(BATCH_SHARE * limits.segment_bytes)
     for some in batched(ascending, _memory_of, max_bytes=most_bytes, max_items=MOST_BATCHES):
         yield _with_sizes_and_checksums(pa.concat_batches(some))
@@ -96,7 +98,7 @@ def sums_of_rows(rows: pa.RecordBatch) -> list[Sums]:
 
 
 def _common_fields(readers: Sequence[FileReader]) -> tuple[list[str], set[str]]:
-    """The fields that have a column in most rows of some files, and the columns that mostly have a dictionary there."""
+    """The fields that get a column in the merged rows, and the columns that get a dictionary. Each row has a vote."""
     with_column, with_dictionary = Counter[str](), Counter[str]()
     for reader in readers:
         for name in reader.footer.fields:
@@ -113,7 +115,7 @@ def _memory_of(rows: pa.RecordBatch) -> int:
 
 
 def _with_sizes_and_checksums(rows: pa.RecordBatch) -> pa.RecordBatch:
-    """Both are defined on the JSON of the fields. A file stores only their sums, which a merge must divide anew."""
+    """Add SIZE and CHECKSUM, which need the fields as JSON. Files store only their sums, so a merge recomputes them."""
     fields = field_columns.as_json(rows, field_columns.names_of(rows))
     sizes = writer.content_sizes(rows["msg"], fields)
     has_no_fields = pc.equal(fields, "")

@@ -48,9 +48,10 @@ def straggler_cuts(records: pa.RecordBatch) -> list[int]:
 def in_parts(
     batches: Iterable[pa.RecordBatch], length: int, content_bytes: int, limits: SegmentLimits
 ) -> Iterator[list[pa.RecordBatch]]:
-    """Cut rows into about equal parts that fit a segment each, given about how many they are, and their SIZE."""
+    """Cut rows into about equal parts that fit a segment each. `length` and `content_bytes` estimate their totals."""
     part_count = math.ceil(max(length / limits.segment_rows, content_bytes / limits.segment_bytes, 1))
-    most_rows, most_bytes = math.ceil(length / part_count), int(1.25 * limits.segment_bytes)
+    most_rows = math.ceil(length / part_count)
+    most_bytes = int(1.25 * limits.segment_bytes)  # rows differ in size, and a strict limit would add a tiny part
     return cut(batches, most_rows, most_bytes)
 
 
@@ -99,7 +100,8 @@ def ascending(sources: Iterable[OrderedSource]) -> Iterator[pa.RecordBatch]:
         if unopened and (not opened or unopened[-1].first_id <= bound):
             advance(unopened.pop().batches)
             continue
-        taken, previous = [], opened.copy()
+        taken = []
+        previous = opened.copy()
         opened.clear()
         for batch, later in previous:
             length = pc.search_sorted(batch["id"], bound, side="right").as_py()

@@ -20,8 +20,9 @@ from nodes.storage.segments.arrow import fields as field_arrays
 from nodes.storage.segments.arrow.fields import FieldArrays
 from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, OVERFLOW, OVERFLOW_TYPE, RECORDS
 
-FEW_LAYOUTS = 8  # so many layouts are always joined one by one,
-LAYOUT_ROWS = 100  # and more if they have this many rows on average
+# JSON is joined layout by layout if there are at most FEW_LAYOUTS, or if they have LAYOUT_ROWS rows on average.
+FEW_LAYOUTS = 8
+LAYOUT_ROWS = 100
 
 
 def names_of(rows: pa.RecordBatch) -> list[str]:
@@ -36,7 +37,7 @@ def counts_of(rows: pa.RecordBatch) -> Counter[str]:
 
 
 def frequent_names(names: pa.Array) -> Counter[str]:
-    """Count the names of a long form, as far as they could get a column."""
+    """Count the most frequent names of a long form. The others have no chance of a column."""
     counted = names.value_counts()
     order = pc.array_sort_indices(counted.field("counts"), order="descending")
     top = counted.take(order[: 2 * FIELD_COLUMNS])
@@ -169,9 +170,12 @@ def _joined(values: pa.RecordBatch, names: Sequence[str], layout: bytes) -> pa.A
     """The JSON of rows that have one layout, given their escaped values."""
     if not layout:
         return pa.repeat(_text(""), len(values))
-    pieces, before_name = list[pa.Array | pa.Scalar](), "{"
+    pieces: list[pa.Array | pa.Scalar] = []
+    before_name = "{"
     for code in layout:
-        name, quote = names[code // 2], '"' if code % 2 else ""
+        number, is_text = divmod(code, 2)
+        name = names[number]
+        quote = '"' if is_text else ""
         pieces += _text(f"{before_name}{canonical(name)}:{quote}"), values[FIELD + name]
         before_name = f"{quote},"
     return pc.binary_join_element_wise(*pieces, _text(f"{quote}}}"), _text(""))

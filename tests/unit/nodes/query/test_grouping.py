@@ -31,7 +31,7 @@ def aggregation_of(query, values, memory=DEFAULT_MEMORY):
 @pytest.mark.parametrize("texts", [[None], [""], [None, "", "\0", "é", "a" * 200, *map(str, range(300))]])
 @pytest.mark.parametrize("way", ["partitions", "shards", "shards on disk"])
 def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
-    monkeypatch.setattr(grouping, "SAMPLED_ROWS", 300)
+    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 300)
     monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
     workspace = Workspace(DEFAULT_MEMORY if way == "partitions" else DEFAULT_MEMORY._replace(merged_bytes=700))
     workspace.is_spilling = way == "shards on disk"
@@ -48,7 +48,7 @@ def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
 @pytest.mark.parametrize("form", ["{}", "é{}é", "{}@example.com", "request-{:012}"])
 def test_rare_repeats_among_ids_are_merged(monkeypatch, form, rounds):
     """Texts that differ only in the middle or by blanks have the same fingerprint, and stay apart."""
-    monkeypatch.setattr(grouping, "SAMPLED_ROWS", 300)
+    monkeypatch.setattr(grouping, "UNIQUE_CHECK_ROWS", 300)
     monkeypatch.setattr(grouping, "PARTITIONED_ROWS", 700)
     monkeypatch.setattr(repeats, "DISTINCT_SHARE", 0)
     monkeypatch.setattr(repeats, "ROUNDS", rounds)
