@@ -60,6 +60,7 @@ def lines_within(data: bytes) -> list[str]:
     if not any(byte in data for byte in _ODD_BYTES) and not (codecs.BOM_UTF8[0] in data and codecs.BOM_UTF8 in data):
         lines = data.decode("utf-8", AS_WINDOWS_1252).split("\n")
         return lines if lines[-1] else lines[:-1]
+    # A first line of our own keeps `text_lines` from looking for a signature.
     return [*itertools.chain.from_iterable(text_lines([b"-\n", data.removeprefix(codecs.BOM_UTF8)]))][1:]
 
 

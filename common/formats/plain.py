@@ -171,7 +171,9 @@ def _split_pairs(line: str) -> tuple[str, str]:
         if not pairs or not may_follow_pairs:
             break
     rest = " ".join(reversed(groups)).lstrip() if groups[0] else ""
-    return before, " ".join(_LAST_PAIRS.findall(rest)) if "," in rest or ";" in rest else rest
+    if "," in rest or ";" in rest:
+        rest = " ".join(_LAST_PAIRS.findall(rest))
+    return before, rest
 
 
 def _last_group(line: str) -> tuple[str, str, bool]:

@@ -31,12 +31,14 @@ class MemberColumn(NamedTuple):
     irregular: list[int]
 
     def remove_from(self, objects: list[Members]) -> None:
+        """Remove this member from each object that has a name here."""
         if all(self.names):
             list(map(dict.pop, objects, self.names))
         else:
             list(map(dict.pop, compress(objects, self.names), filter(None, self.names)))
 
     def clear(self, rows: Iterable[int]) -> None:
+        """Treat some objects as if they lacked the member, so that `remove_from` leaves them as they are."""
         for row in rows:
             self.names[row], self.values[row] = "", None
 
@@ -82,7 +84,7 @@ def samples_of(times: list[str]) -> Iterable[str]:
 
 
 def rows_by_form(times: list[str]) -> Iterable[Sequence[int]]:
-    """The rows of the texts that differ only in their digits, but not in those of an offset from UTC."""
+    """Group the rows of times that differ only in their digits, and have the same offset from UTC."""
     forms: Sequence[object] = _with_zeros(times)
     if any("+" in time[-6:] or "-" in time[-6:] for time in samples_of(times)):
         forms = list(zip(forms or repeat(""), map(itemgetter(slice(-5, None)), times), strict=False))
@@ -112,12 +114,12 @@ def picked(column: list[T], rows: Sequence[int]) -> list[T]:
 
 
 def _with_zeros(texts: list[str]) -> Sequence[object]:
-    """Each text with zeros for its digits; none if these are all the same."""
+    """Each text with zeros for its digits; an empty list if the results are all the same."""
     joined = "\n".join([*texts, ""]).encode(errors="replace").translate(_AS_ZEROS)
     if joined == joined[: joined.index(b"\n") + 1] * len(texts):
         return []
     forms = joined.split(b"\n")[:-1]
-    return forms if len(forms) == len(texts) else texts
+    return forms if len(forms) == len(texts) else texts  # the lengths differ if a text has a line break
 
 
 def _first_members(objects: list[Members], names: Sequence[str]) -> MemberColumn:
@@ -144,5 +146,5 @@ def _are_usual_times(times: list[Any], timestamps: Timestamps) -> bool:
         return False
     if type(lowest) is str:
         return all(map(timestamps.is_usual, (lowest, highest, *samples_of(times))))
-    # Between the plausible numbers of two units lies a factor of nine.
+    # Plausible times in different units differ by a factor of at least nine, so these all have one unit.
     return bool(as_time(lowest, timestamps) and as_time(highest, timestamps)) and highest < 2 * lowest

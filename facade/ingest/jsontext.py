@@ -162,7 +162,7 @@ class JsonDialect:
 
 
 class DecodedLines:
-    """Some lines that start with `{"`, decoded together. `are_json` is false for any others among them.
+    """Some lines, decoded together. Each starts with `{"`, unless its entry in `are_json` is false.
 
     Attributes:
         texts: the lines.
@@ -328,7 +328,8 @@ def _decoder_of(names: tuple[str, ...]) -> "msgspec.json.Decoder[Any]":
 def _chunks_of_items(undecoded: Iterator[Raw], least_bytes: int) -> Iterator[list[Raw]]:
     """The items in lists of at most SLICE_ITEMS. Each ends with the item that reaches `least_bytes`."""
     while some := list(islice(undecoded, SLICE_ITEMS)):
-        ends, start = [0, *accumulate(map(len, some))], 0
+        ends = [0, *accumulate(map(len, some))]
+        start = 0
         while start < len(some):
             stop = bisect_left(ends, ends[start] + least_bytes, start + 1)
             yield some[start:stop]
@@ -447,7 +448,7 @@ def _integer_or_text(digits: str) -> float | str:
 
 
 def _is_complete_and_short(data: bytes, encoded: bytes) -> bool:
-    """Also false for an integer of DIGITS digits. Only data with a run of digits in a sample is searched entirely."""
+    """Also false for an integer of DIGITS digits. All data is searched only if a sample has consecutive digits."""
     may_be_long = len(data) >= DIGITS - 1 and b"0" * (DIGITS // 16) in data[::16].translate(_ZEROS)
     return not (may_be_long and b"0" * (DIGITS - 1) in data.translate(_ZEROS)) and _is_complete(data, encoded)
 

@@ -88,7 +88,7 @@ class _Stream:
     """The labels of a stream, as the first half of a layout.
 
     Attributes:
-        usual_part: that of a record without metadata, whose fields have the labels as they are.
+        usual_part: that half for a record without metadata, whose fields have the labels as they are.
     """
 
     def __init__(self, labels: Mapping[str, Any]) -> None:
@@ -221,8 +221,10 @@ def _noted_by_form(run: RecordRun, stream: _Stream) -> list[str]:
     else:
         labels_parts = [stream.usual_part] * len(all_fields)
     samples: dict[object, int] = {}
+    # For each row, the first row that has the same form, clock and labels.
     sample_of_each = list(map(samples.setdefault, zip(run.forms, found, labels_parts, strict=True), count()))
-    ends, with_remainder = {}, set()
+    ends: dict[int, str] = {}  # by sample, the notes that replace the closing brace of the fields
+    with_remainder: set[int] = set()
     for row in samples.values():
         checkpoint()
         if line_part := _known_line_part(run, row, found[row], labels_parts[row]):
@@ -239,7 +241,7 @@ def _noted_by_form(run: RecordRun, stream: _Stream) -> list[str]:
 
 
 def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
-    """For the time in each line its clock and its rest, or else the remainder and its whole value."""
+    """The clock and the rest of the time in each line. A time without a clock gets Hole.REMAINDER, and is all rest."""
     times = run.line_times
     if set(map(type, times)) != {str}:
         times = [time if type(time) is str else getattr(time, "text", None) or repr(time) for time in times]
@@ -250,13 +252,13 @@ def _clocks_of(run: RecordRun) -> tuple[list[Hole | Clock], Sequence[str]]:
         holes = [clock or Hole.REMAINDER for clock in alike]
         if len(rows) == len(times):
             return holes, of_alike
-        list(map(found.__setitem__, rows, holes))
+        list(map(found.__setitem__, rows, holes))  # assigns each row without a loop in Python
         list(map(rests.__setitem__, rows, of_alike))
     return found, rests
 
 
 def _known_line_part(run: RecordRun, row: int, time_hole: Hole | Clock, labels_part: str) -> str:
-    """`_line_part_of_form`, or its result for an earlier line."""
+    """`_line_part_of_form` with a cache, which later runs share."""
     if not (columns := run.forms[row]):
         return ""
     form = LineForm._make(columns[: len(LineForm._fields)])

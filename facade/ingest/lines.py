@@ -273,7 +273,10 @@ class LineReader:
 
 def _rounds_pushed_time(record: LogRecord, time: object) -> bool:
     """True if a time equals the pushed time but has fewer digits, such as whole seconds."""
-    return bool(record.push) and are_roundings([time_ns := ns_of(time)], [ns_of(record.time) - time_ns])[0]
+    if not record.push:
+        return False
+    time_ns = ns_of(time)
+    return are_roundings([time_ns], [ns_of(record.time) - time_ns])[0]
 
 
 def may_have_layers(text: str) -> bool:
@@ -282,7 +285,7 @@ def may_have_layers(text: str) -> bool:
 
 
 def are_roundings(times_ns: list[int], delays_ns: list[int]) -> list[bool]:
-    """Whether each time is the one that is so much later, rounded or truncated to its own digits."""
+    """Whether each time results from rounding or truncating a more precise time, which is its delay later."""
     units_ns = map(_UNITS_NS.__getitem__, map(math.gcd, times_ns, repeat(10**9)))
     return [-unit_ns // 2 <= delay_ns < unit_ns for unit_ns, delay_ns in zip(units_ns, delays_ns, strict=True)]
 

@@ -35,7 +35,7 @@ def pairs_in(prose: str) -> dict[str, Any]:
     return pairs_at_end(from_logged_line(prose) if "\n" in prose else prose)
 
 
-def says_something(name: str) -> bool:
+def has_special_meaning(name: str) -> bool:
     """True if a pair with this name is more than a field: it may pass for a level, a service, a host or a note."""
     return is_read(name) or name in _SOURCE_FIELDS or _OWN_PREFIX in name
 

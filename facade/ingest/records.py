@@ -102,13 +102,15 @@ class LogRecord(Struct, gc=False):
 
 
 class LineForm(NamedTuple):
-    """How a pushed line of JSON is written. Two lines differ only in their values if their fields have one form, too.
+    """How a pushed line of JSON is written.
+
+    Two lines with the same LineForm, and whose fields have the same `form_of`, differ only in their values.
 
     Attributes:
         text_name, time_name: of the members that have not become fields; each may be "".
         separator: of the members.
         end: what follows the object.
-        time_type: that of the value of the time.
+        time_type: the Python type of the time's value.
         names: of all members.
     """
 
@@ -281,7 +283,7 @@ def gathered(items: Iterable[LogRecord | RecordRun]) -> Iterator[RecordRun]: ...
 @overload
 def gathered(items: Iterable[Item]) -> Iterator[Item]: ...
 def gathered(items: Iterable[Item]) -> Iterator[Item]:
-    """The same items, but single records and short runs are joined with their neighbours to runs."""
+    """The same items, but neighbouring single records and short runs are joined into longer runs."""
     for is_short, neighbours in groupby(items, _is_short):
         if not is_short:
             yield from neighbours

@@ -14,27 +14,13 @@ from operator import and_, is_, not_, or_, sub
 from typing import Any, cast
 
 from common.config import Limits
-from common.formats.colours import ESCAPE
-from common.formats.plain import STARTS_WITH_PAIR, logfmt_line
-from common.formats.prefixes import WITHOUT_COLON
 from common.formats.timestamps import Timestamps, is_exact
-from common.formats.wrappers import (
-    BUSINESS_TIME_NAMES,
-    DATA_NAMES,
-    HOISTED_NAMES,
-    LOGFMT_TIME_NAMES,
-    PLAIN,
-    TEXT_NAMES,
-    TIME_NAMES,
-    hoisted,
-    layers,
-)
+from common.formats.wrappers import BUSINESS_TIME_NAMES, DATA_NAMES, HOISTED_NAMES, TEXT_NAMES, TIME_NAMES, hoisted
 from common.query import levels
 from common.query.level_fields import may_state
 from common.query.loki.notes import EXTRACTED
 from common.query.sources import JOB
 from common.query.text import HIDDEN
-from common.regex import lazy_regex
 from facade.ingest.columns import (
     MemberColumn,
     Members,
@@ -55,96 +41,24 @@ from facade.ingest.lines import (
     SERILOG_TIME,
     LineReader,
     are_roundings,
-    may_have_layers,
     may_have_level,
 )
 from facade.ingest.members import leaves_of
-from facade.ingest.pairs import pairs_in, says_something
+from facade.ingest.odd_rows import OddRows
+from facade.ingest.pairs import has_special_meaning
 from facade.ingest.record_times import ns_of_each
-from facade.ingest.records import (
-    NO_FIELDS,
-    SHORTEST_RUN,
-    Dated,
-    Item,
-    LogRecord,
-    Reading,
-    RecordRun,
-    line_of,
-    lines_of,
-)
+from facade.ingest.records import NO_FIELDS, SHORTEST_RUN, Dated, Item, LogRecord, Reading, RecordRun, line_of, lines_of
 from facade.ingest.turns import checkpoint
 
 COPIED_CHARACTERS = 1_048_576  # limit on the copies of shared fields; `maker` encodes a larger run in steps
 
-# How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
-_MAY_START_LAYER = lazy_regex(r"[^ =]*+(?:=| +\|)|[<{@\s]|\d{4}[-/]|[A-Z][a-z]{2} [ \d]")
-_MARKS_OF_LAYERS = (ESCAPE, '] "', '"" [')  # anywhere in a text: of colours, and of access lines
 _NAMES_TO_COMPLETE = (*LEVEL_HINTS, *HIDDEN, JOB, "threefold")  # the members of an object `threefold` may be hidden
-_READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
 
 ReplacedTime = tuple[str, object]  # the time that a shipper has given a record, with the name of its field
 
 
-class _OddRows:
-    """The records of a run that need more than the work on whole columns.
-
-    Args:
-        texts: the innermost text of each record, or "" if that is not to be read.
-
-    Attributes:
-        doubtful: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
-        layered: those of them that `LineReader` would search for layers.
-        pairs: for some other rows the pairs of the text, at its end or as plain logfmt.
-        logfmt: the rows of the latter.
-        originals: by row, the records that may have to be read by themselves, as they were.
-        unusual: the rows whose fields are encoded apart from the others.
-    """
-
-    def __init__(self, texts: list[str]) -> None:
-        self.doubtful, self.logfmt, self.unusual = set[int](), set[int](), set[int]()
-        self.pairs: dict[int, Members] = {}
-        self.originals: dict[int, LogRecord] = {}
-        joined = "".join(texts)
-        for mark in _MARKS_OF_LAYERS:
-            if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
-                self.doubtful.update(rows_with(texts, mark))
-        for row in rows_where(map(_MAY_START_LAYER.match, texts)):
-            self._add_start(row, texts[row])
-        self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
-        self.doubtful -= {row for row in self.doubtful - self.layered if _is_only_text(texts[row])}
-        if "=" in joined:
-            self._add_pairs(texts)
-
-    def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
-        """Call this before the run is changed, with the rows that are certainly read by themselves."""
-        self.unusual |= singles
-        self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
-
-    def _add_pairs(self, texts: list[str]) -> None:
-        """Programs repeat their texts, so each distinct one is read once."""
-        rows = list(filterfalse((self.logfmt | self.layered).__contains__, rows_with(texts, "=")))
-        candidates = picked(texts, rows)
-        pairs_by_text = {}
-        for text in set(candidates):
-            checkpoint()
-            pairs_by_text[text] = pairs_in(text)
-        pairs_of_each = list(map(pairs_by_text.__getitem__, candidates))
-        self.pairs.update(compress(zip(rows, pairs_of_each, strict=True), pairs_of_each))
-
-    def _add_start(self, row: int, text: str) -> None:
-        if row in self.doubtful or not STARTS_WITH_PAIR.match(text):
-            self.doubtful.add(row)
-        elif members := logfmt_line(text.partition("\n")[0]):
-            checkpoint()
-            if members.keys().isdisjoint(_READ_IN_LOGFMT):
-                self.logfmt.add(row)
-                self.pairs[row] = members
-            else:
-                self.doubtful.add(row)
-
-
 class RunReader(LineReader):
-    """Reads runs as well as single records. The limits and the defaults must be those of their messages."""
+    """Reads runs as well as single records. `maker` must get the same limits and defaults."""
 
     def __init__(
         self,
@@ -154,9 +68,10 @@ class RunReader(LineReader):
         defaults: Mapping[str, Any] = NO_FIELDS,
     ) -> None:
         super().__init__(timestamps, storable_ns, limits.fields, defaults)
-        self._limits, self._defaults = limits, defaults
-        self._shared = NO_FIELDS  # of the previous run
-        self._encoder: FieldEncoder | None = None  # for them
+        self._limits = limits
+        self._defaults = defaults
+        self._shared = NO_FIELDS  # the shared fields of the previous run
+        self._encoder: FieldEncoder | None = None  # for those fields
 
     def read_all(self, items: Iterable[Item]) -> Iterator[Item]:
         """The same items, with each record read."""
@@ -189,7 +104,7 @@ class RunReader(LineReader):
 
     def _read_texts(self, run: RecordRun, proses: list[str]) -> None:
         """Read a run without lines of JSON."""
-        odd = _OddRows(proses)
+        odd = OddRows(proses)
         odd.keep_originals(run, odd.layered)
         names = set[str]().union(*run.fields)
         unfinished = _unfinished_rows(run, run.texts, names, odd)
@@ -209,18 +124,20 @@ class RunReader(LineReader):
         """
         lines = DecodedLines(proses, are_json)
         checkpoint()
-        objects, irregular = lines.objects, {*lines.invalid, *_rows_without_own_time(run)}
+        objects = lines.objects
+        irregular = {*lines.invalid, *_rows_without_own_time(run)}
         shapes = list(map(tuple, objects)) if run.pushes else []
         names = set[str]().union(*objects)
         if not names.isdisjoint(HOISTED_NAMES):
-            names, shapes = set[str]().union(*map(hoisted, objects)), []
+            names = set[str]().union(*map(hoisted, objects))
+            shapes = []  # the objects have changed, so their lines cannot share a layout
         texts = texts_in(objects, [name for name in TEXT_NAMES if name in names])
         times = times_in(objects, [name for name in TIME_NAMES if name in names], self._timestamps)
         irregular.update(texts.irregular, times.irregular)
         if not names.isdisjoint(BUSINESS_TIME_NAMES):
             irregular.update(rows_where(map(BUSINESS_TIME_NAMES.__contains__, times.names)))
         messages, proses = _inner_texts(run, texts, proses, are_json)
-        odd = _OddRows(proses)
+        odd = OddRows(proses)
         irregular.update(odd.layered, filter(are_json.__getitem__, odd.doubtful))
         odd.keep_originals(run, irregular)
         times.clear(irregular)
@@ -234,7 +151,8 @@ class RunReader(LineReader):
         odd.unusual |= unfinished | (odd.logfmt & replaced.keys())  # a replaced time follows the fields of logfmt
         flat = self._flattened(run, odd.unusual)
         if not flat or _may_depend_on_flattening(run, flat.names):
-            flat, unfinished = None, set(range(len(objects)))
+            flat = None
+            unfinished = set(range(len(objects)))
         for row in unfinished - odd.originals.keys():
             checkpoint()
             record = run.record(row)
@@ -258,7 +176,8 @@ class RunReader(LineReader):
         if not (rows := rows_where(times.names)):
             return {}
         written = picked(times.values, rows)
-        inner_ns, outer_ns = ns_of_each(written), run.ns()
+        inner_ns = ns_of_each(written)
+        outer_ns = run.ns()
         delays_ns = list(map(sub, picked(outer_ns, rows), inner_ns))
         differing: Iterable[int] = range(len(rows))
         if run.pushes:  # a pushed time is more precise than one that only rounds it
@@ -284,7 +203,8 @@ class RunReader(LineReader):
         are_shipped = list(map(is_, dated, repeat(Dated.SHIPPED)))
         if not any(are_shipped):
             return are_shipped
-        kinds, storable_ns = set(map(type, written)), self._storable_ns
+        kinds = set(map(type, written))
+        storable_ns = self._storable_ns
         are_exact = str not in kinds or all(map(is_exact, samples_of(written) if kinds == {str} else written))
         if are_exact and min(times_ns) in storable_ns and max(times_ns) in storable_ns:
             return are_shipped
@@ -295,8 +215,10 @@ class RunReader(LineReader):
         self, run: RecordRun, objects: list[Members], replaced: dict[int, ReplacedTime]
     ) -> tuple[set[str], set[int]]:
         """Add the members of the objects to the fields. Returns all names, and the rows that need `_add` instead."""
-        outer, labels = cast("list[Members]", run.fields), run.shared
-        outer_names, inner_names = set[str]().union(*outer), set[str]().union(*objects)
+        outer = cast("list[Members]", run.fields)
+        labels = run.shared
+        outer_names = set[str]().union(*outer)
+        inner_names = set[str]().union(*objects)
         names = outer_names | inner_names
         fields = list(map(or_, outer, objects) if outer_names else map(dict.copy, objects))
         unmerged = set[int]()
@@ -331,10 +253,10 @@ class RunReader(LineReader):
             return self._encoder_of(run).flattened(_usual_fields(run, unusual))
         return None
 
-    def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], odd: _OddRows) -> None:
+    def _finish(self, run: RecordRun, flat: FlatRecords | None, names: set[str], odd: OddRows) -> None:
         """Add the pairs, read the records that are left, and encode all fields.
 
-        `flat` is the result of `_flattened`, and `names` are those of all fields before that.
+        `flat` is the result of `_flattened`, and `names` has the names of all fields before they were flattened.
         """
         plain = self._plain_pairs(run, flat, names, odd.pairs) if flat and odd.pairs else {}
         plain = {row: added for row, added in plain.items() if row not in odd.unusual}
@@ -342,13 +264,15 @@ class RunReader(LineReader):
             run.fields[row] = {**run.fields[row], **added}
         singles = {row: record for row, record in odd.originals.items() if row not in plain}
         self._read_singly(run, singles)
-        encoder, others = self._encoder_of(run), sorted(odd.unusual.union(singles))
+        encoder = self._encoder_of(run)
+        others = sorted(odd.unusual.union(singles))
         if not flat or len(encoder.shared_json) * len(run.texts) > COPIED_CHARACTERS:
             return
         with suppress(ValueError):  # `maker` repairs them
             encoded = encoder.encode_flat(run.texts, flat, plain)
             if others:
-                of_others = encoder.encode_flat([""], encoder.flattened(picked(run.fields, others), are_alike=False))
+                flat_others = encoder.flattened(picked(run.fields, others), are_alike=False)
+                of_others = encoder.encode_flat([""], flat_others)  # the size of all texts was checked above
                 list(map(encoded.__setitem__, others, of_others))
             run.encoded = encoded
         for row in others if run.forms else ():
@@ -357,25 +281,15 @@ class RunReader(LineReader):
     def _plain_pairs(
         self, run: RecordRun, flat: FlatRecords, names: set[str], pairs: dict[int, Members]
     ) -> dict[int, Members]:
-        """The pairs that only add fields: each has a name that is free and says nothing about its record."""
+        """The pairs that only add fields: each has a name that is free and cannot pass for a level or a source."""
         if _may_depend_on_flattening(run, flat.names) or not self._encoder_of(run).is_apart_from(flat):
             return {}
         common = [*leaves_of(run.shared), *leaves_of(self._defaults)]
         taken = {*names, *flat.names, *run.shared, *(name for name, _ in common)}
-        room = self._most_fields - max(flat.width, *map(len, run.fields)) - len(common) - len(run.shared) - len(HIDDEN)
+        widest = max(flat.width, *map(len, run.fields))
+        room = self._most_fields - widest - len(common) - len(run.shared) - len(HIDDEN)
         taken.update(filterfalse(_is_plain_name, set[str]().union(*pairs.values())))
         return {row: added for row, added in pairs.items() if len(added) <= room and taken.isdisjoint(added)}
-
-
-def _is_only_text(text: str) -> bool:
-    """True if a text only looks as if it had layers, even as the message of JSON, which is always searched for them."""
-    checkpoint()
-    if '] "' in text or WITHOUT_COLON.match(text):  # the second depends on the hosts that are known by then
-        return False
-    layer = layers(text, json_in)[0]
-    if layer.syntax is not PLAIN or layer.prefix:
-        return False
-    return layer.source == text or pairs_in(layer.source) == pairs_in(text)  # the source lacks leading blanks
 
 
 def _usual_fields(run: RecordRun, unusual: set[int]) -> list[Mapping[str, Any]]:
@@ -394,12 +308,14 @@ def _set_beside_label(fields: list[Members], name: str, label: object, renamed: 
         kind = type(value)
         if kind is str and value == label:
             del fields[row][name]
-        elif (
-            renamed and type(label) is str and kind in (str, int) and str(value).rstrip("\r\n") != label.rstrip("\r\n")
-        ):
+        elif renamed and kind in (str, int) and _contradicts(str(value), label):
             fields[row] = {renamed if other == name else other: member for other, member in fields[row].items()}
         else:
             yield row
+
+
+def _contradicts(value: str, label: object) -> bool:
+    return type(label) is str and value.rstrip("\r\n") != label.rstrip("\r\n")
 
 
 def _rows_without_own_time(run: RecordRun) -> list[int]:
@@ -411,7 +327,7 @@ def _rows_without_own_time(run: RecordRun) -> list[int]:
 def _inner_texts(
     run: RecordRun, texts: MemberColumn, proses: list[str], are_json: list[bool]
 ) -> tuple[list[str], list[str]]:
-    """The innermost text of each record; and the same where it may have further layers or pairs, or else ""."""
+    """The innermost text of each record, in two lists. The second has "" for a text that is not to be read further."""
     if all(texts.names):
         messages = inner = lines_of(texts.values)
     else:
@@ -436,10 +352,10 @@ def _stored_texts(run: RecordRun, texts: MemberColumn, messages: list[str], are_
 
 @lru_cache(maxsize=1_024)
 def _is_plain_name(name: str) -> bool:
-    return not says_something(name) and name not in _NAMES_TO_COMPLETE
+    return not has_special_meaning(name) and name not in _NAMES_TO_COMPLETE
 
 
-def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], odd: _OddRows) -> set[int]:
+def _unfinished_rows(run: RecordRun, texts: list[str], names: set[str], odd: OddRows) -> set[int]:
     """The rows that need `LineReader.complete`, given the innermost texts and the names of all fields.
 
     It is not needed for the usual lines of Serilog, which get their level here.
@@ -486,7 +402,8 @@ def _note_forms(
     run.line_times = times.values
     for row in () if all(styles) else rows_where(map(not_, styles)):
         run.forms[row] = None
-    if (given := list(filter(None, texts.values))) is not lines_of(given):  # some have lost their line ends
+    given = list(filter(None, texts.values))
+    if lines_of(given) is not given:  # some have a line break, and may have lost it at their end
         for row in compress(range(len(sent)), texts.values):
             if texts.values[row] != run.texts[row]:
                 run.forms[row] = None

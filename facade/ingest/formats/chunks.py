@@ -152,6 +152,7 @@ class ChunkReader:
         self._inference = Inference(timestamps, has_batches=False, may_be_shipped=False)
         # The hash keeps a reader of stored keys from using their series.
         series = (request.key[:KEY_TIME] + hashlib.sha256(request.key.encode()).hexdigest())[:32]
+        # A key ends with its number in 8 digits. Appending the last two from a table is faster than formatting each.
         starts = map(f"{series}{{:06x}}".format, itertools.count())
         self._keys = chain.from_iterable(map(start.__add__, _LAST_DIGITS) for start in starts)
         self.results: list[ChunkResult] = []

@@ -42,7 +42,7 @@ def cri_line(text: str) -> Line | None:
 def cri_lines(texts: list[str]) -> list[Line | None]:
     """`cri_line` of each text."""
     parts = list(map(str.split, texts, repeat(" "), repeat(3)))
-    if set(map(len, parts)) == {len(("time", "stream", "tag", "log"))}:
+    if set(map(len, parts)) == {4}:  # a time, a stream, a tag and a text
         stamps, streams, tags, _ = zip(*parts, strict=True)
         are_whole = set(tags) == {"F"} and set(streams) <= {"stdout", "stderr"}
         if are_whole and all(_CRI.fullmatch(f"{stamp} stdout F") for stamp in samples_of(list(stamps))):

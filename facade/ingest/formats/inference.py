@@ -124,7 +124,8 @@ class Inference:
         count = len(objects)
         lines = lines_of([text or "" for text in texts.values] if irregular else texts.values)
         run = RecordRun(lines, [*objects], times.values, times.names, [""] * count)
-        run.readings = list(map({name: self._reading(name) for name in set(texts.names)}.__getitem__, texts.names))
+        reading_by_name = {name: self._reading(name) for name in set(texts.names)}
+        run.readings = list(map(reading_by_name.__getitem__, texts.names))
         run.dated = self._dated(times.names, objects, names)
         for row in rows_with(objects, JOB) if JOB in names else ():
             run.have_job_of_line[row] = self._is_job_of_line(objects[row][JOB])
@@ -143,7 +144,7 @@ class Inference:
         by_name = {name: Dated.by(name, {}) if name else Dated.SHIPPED for name in set(time_names)}
         dated = list(map(by_name.__getitem__, time_names))
         if Dated.SHIPPED in by_name.values():
-            logged = Dated.LOGGED
+            logged = Dated.LOGGED  # for an object with a level, as in `Dated.by`
             for name in names.intersection(LEVEL_NAMES):
                 for row in rows_with(objects, name):
                     dated[row] = logged if time_names[row] else dated[row]

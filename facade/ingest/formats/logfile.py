@@ -122,7 +122,7 @@ class LogFile:
             yield from self._by_format(some)
 
     def _by_format(self, lines: list[str]) -> Iterator[Item]:
-        """The records of some lines. Those of a sequence with one format are taken together."""
+        """The records of some lines. Consecutive lines with one format are taken together."""
         start = end = 0
         for line_format, alike in groupby(self._formats_of(lines) if self._gathers else ()):
             count = len(list(alike))
@@ -154,7 +154,8 @@ class LogFile:
             lines = lines[1:]
         yield from self._inference.of_entries(self._joiner.add(lines[0])[:-1])
         self._joiner.add(lines[-1])
-        decoded, start = DecodedLines(lines), 0
+        decoded = DecodedLines(lines)
+        start = 0
         for row in decoded.invalid:
             yield from self._inference.of_values(decoded.objects[start:row])
             yield from self._inference.of_entries([LogEntry(lines[row])])

@@ -34,7 +34,7 @@ from facade.ingest.turns import SLICE_ITEMS, checkpoint, has_long_turns
 
 EXAMPLE = '{"streams":[{"stream":{"app":"web"},"values":[["1795507200000000000","disk full"]]}]}'
 LABELS_CHARACTERS = 1_048_576  # limit on the labels of one stream
-LONG_STEP_BYTES = 131_072  # of entries are one run, unless other requests wait
+LONG_STEP_BYTES = 131_072  # limit on the entries of one run while no other request waits
 WHOLE_BYTES = 1_500_000  # the entries of a shorter stream are decoded in one call, which takes up to 50 MB for a moment
 
 T = TypeVar("T")
@@ -143,7 +143,8 @@ def with_senders_times(items: Iterator[Item]) -> Iterator[Item]:
 
 def _slices(entries: Sequence[T], raw: jsontext.Raw) -> Iterator[Sequence[T]]:
     """The entries of some bytes in equal parts, of which each is converted in one step."""
-    parts = max(len(entries) / SLICE_ITEMS, len(raw) / (LONG_STEP_BYTES if has_long_turns() else jsontext.CHUNK_BYTES))
+    most_bytes = LONG_STEP_BYTES if has_long_turns() else jsontext.CHUNK_BYTES
+    parts = max(len(entries) / SLICE_ITEMS, len(raw) / most_bytes)
     step = math.ceil(len(entries) / math.ceil(parts)) if entries else 1
     for start in range(0, len(entries), step):
         yield entries[start : start + step]

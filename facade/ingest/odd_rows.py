@@ -1,0 +1,93 @@
+"""Finds the records of a run whose texts have layers or pairs, so that `runs` can read all others by column."""
+
+from itertools import compress, filterfalse
+
+from common.formats.colours import ESCAPE
+from common.formats.plain import STARTS_WITH_PAIR, logfmt_line
+from common.formats.prefixes import WITHOUT_COLON
+from common.formats.wrappers import LOGFMT_TIME_NAMES, PLAIN, layers
+from common.regex import lazy_regex
+from facade.ingest.columns import Members, picked, rows_where, rows_with
+from facade.ingest.jsontext import json_in
+from facade.ingest.lines import may_have_layers
+from facade.ingest.pairs import pairs_in
+from facade.ingest.records import LogRecord, RecordRun
+from facade.ingest.turns import checkpoint
+
+# How a text starts if it has a prefix, or is JSON or logfmt: with a pair, a container's name, a priority or a time.
+_MAY_START_LAYER = lazy_regex(r"[^ =]*+(?:=| +\|)|[<{@\s]|\d{4}[-/]|[A-Z][a-z]{2} [ \d]")
+_MARKS_OF_LAYERS = (ESCAPE, '] "', '"" [')  # anywhere in a text: of colours, and of access lines
+_READ_IN_LOGFMT = frozenset(("msg", "message", "status", *LOGFMT_TIME_NAMES))
+
+
+class OddRows:
+    """The records of a run that need more than the work on whole columns.
+
+    Args:
+        texts: the innermost text of each record, or "" if that is not to be read.
+
+    Attributes:
+        doubtful: the rows whose texts may have a prefix or another layer, apart from plain logfmt.
+        layered: the doubtful rows that `LineReader` would search for layers.
+        pairs: by row, the pairs of a text that is not layered. They end the text, or all of it is plain logfmt.
+        logfmt: the rows whose texts are plain logfmt.
+        originals: by row, the unchanged records that may have to be read singly.
+        unusual: the rows whose fields are encoded apart from the others.
+    """
+
+    def __init__(self, texts: list[str]) -> None:
+        self.doubtful: set[int] = set()
+        self.logfmt: set[int] = set()
+        self.unusual: set[int] = set()
+        self.pairs: dict[int, Members] = {}
+        self.originals: dict[int, LogRecord] = {}
+        joined = "".join(texts)
+        for mark in _MARKS_OF_LAYERS:
+            if mark[0] in joined and mark[-1] in joined and mark in joined:  # one character is found much faster
+                self.doubtful.update(rows_with(texts, mark))
+        for row in rows_where(map(_MAY_START_LAYER.match, texts)):
+            self._add_start(row, texts[row])
+        self.layered = {row for row in self.doubtful if may_have_layers(texts[row])}
+        self.doubtful -= {row for row in self.doubtful - self.layered if _is_only_text(texts[row])}
+        if "=" in joined:
+            self._add_pairs(texts)
+
+    def keep_originals(self, run: RecordRun, singles: set[int]) -> None:
+        """Call this before the run is changed. `singles` are the rows that will certainly be read singly."""
+        self.unusual |= singles
+        self.originals = {row: run.record(row) for row in (*singles, *self.pairs)}
+
+    def _add_pairs(self, texts: list[str]) -> None:
+        """Programs repeat their texts, so each distinct one is read once."""
+        settled = self.logfmt | self.layered
+        rows = list(filterfalse(settled.__contains__, rows_with(texts, "=")))
+        candidates = picked(texts, rows)
+        pairs_by_text = {}
+        for text in set(candidates):
+            checkpoint()
+            pairs_by_text[text] = pairs_in(text)
+        pairs_of_each = list(map(pairs_by_text.__getitem__, candidates))
+        self.pairs.update(compress(zip(rows, pairs_of_each, strict=True), pairs_of_each))
+
+    def _add_start(self, row: int, text: str) -> None:
+        """Classify a text that starts like a layer: as plain logfmt, as doubtful, or as an ordinary text."""
+        if row in self.doubtful or not STARTS_WITH_PAIR.match(text):
+            self.doubtful.add(row)
+        elif members := logfmt_line(text.partition("\n")[0]):
+            checkpoint()
+            if members.keys().isdisjoint(_READ_IN_LOGFMT):
+                self.logfmt.add(row)
+                self.pairs[row] = members
+            else:
+                self.doubtful.add(row)
+
+
+def _is_only_text(text: str) -> bool:
+    """True if a doubtful text has no layers. That also holds inside JSON, whose message is always searched."""
+    checkpoint()
+    if '] "' in text or WITHOUT_COLON.match(text):  # a prefix without a colon depends on the known hosts
+        return False
+    layer = layers(text, json_in)[0]
+    if layer.syntax is not PLAIN or layer.prefix:
+        return False
+    return layer.source == text or pairs_in(layer.source) == pairs_in(text)  # the source lacks leading blanks
