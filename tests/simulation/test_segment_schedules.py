@@ -94,7 +94,7 @@ def sealed():
 def test_each_node_rebuilds_a_segment_from_peers_with_other_boundaries(sealed):
     """Keys and digests are as before, and a message that was erased meanwhile does not return."""
     simulation, message_ids = sealed
-    for address, choose in zip(ALL, (min, max, max), strict=True):
+    for address, choose in zip(ALL, (min, min, max), strict=True):  # so that each message is left somewhere
         files = simulation.nodes[address].disk.tables.folder.files
         del files[choose(files)]
     restart(simulation, A)

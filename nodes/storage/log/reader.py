@@ -156,7 +156,7 @@ class Log:
                 damaged.append((segment, error))
 
         # Among the runs of a large segment, the largest most likely has an id.
-        together(find_in, sorted(candidates, key=attrgetter("messages"), reverse=True))
+        together(find_in, sorted(candidates, key=attrgetter("length"), reverse=True))
         for segment, error in damaged:
             if within(segment, sorted(set(message_ids) - places.keys())):
                 raise error

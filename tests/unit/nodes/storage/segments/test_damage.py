@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from common.errors import StoreError
 from common.protocol.alerts import Match, Watch
 from common.protocol.content import canonical
-from common.protocol.messages import Classify, Count, Read, ReadSince, Survey
+from common.protocol.messages import BaseScanReply, Classify, Count, Read, ReadSince, Survey
 from common.protocol.position import BEGINNING
 from common.protocol.search import Search
 from common.query.parser import parse
@@ -101,10 +101,13 @@ async def answers(journal, caches, sent=ALL):
     ):
         journal.engine.segments.damaged = {}
         try:
-            results.append(await read)
+            answer = await read
         except StoreError:
             assert journal.engine.segments.damaged
-            results.append(None)
+            answer = None
+        if isinstance(answer, BaseScanReply):  # without its index, a node leaves the search for a hint to the facade
+            answer = replace(answer, omits_nothing=None)
+        results.append(answer)
     return results
 
 
