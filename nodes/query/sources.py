@@ -75,7 +75,7 @@ def fields_in(part: PartIndex, subject: Subject) -> list[str]:
 
 @functools.lru_cache(maxsize=256)
 def _among(subject: Subject, names: tuple[str, ...]) -> tuple[str, ...]:
-    """Those of some names that may name a subject. Cached, because most parts have the same fields."""
+    """The fields among these names that may name the subject. Cached, because most parts have the same fields."""
     return tuple(field for field in FIELDS[subject] if field in names)
 
 

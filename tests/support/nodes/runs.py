@@ -47,7 +47,7 @@ async def merge_to_the_end(journal, *, eager=False):
 
 
 def with_wrong_sums(log):
-    """The names of the files and objects whose hourly sums are not those of their visible rows."""
+    """The names of the files and objects whose hourly sums do not match their visible rows."""
     wrong = []
     for segment in [segment for tier in SEALED for segment in catalog.in_tier(log.sql, tier)]:
         rows = [row for row, is_visible in enumerate(segment.visible()) if is_visible]

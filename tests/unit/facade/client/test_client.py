@@ -126,7 +126,7 @@ def test_callers_of_one_turn_share_one_lookup():
 
 
 def test_an_early_lookup_serves_one_request_that_follows_at_once(system):
-    """Each post still has a lookup of its own. That of a post which was refused is not used later."""
+    """Each post still has a lookup of its own. The lookup of a refused post is not used later."""
 
     def lookups():
         return sum(isinstance(request, Lookup) for _, request in system.transport.called)
