@@ -224,7 +224,7 @@ class FileWriter:
         stored |= field_columns.rearranged(rows, self._footer.fields)
         stored |= {"verbatim": rows["verbatim"], SIZE: rows[SIZE]}
         # Parquet would write a whole dictionary, also the values of erased rows and of other runs.
-        return pa.record_batch({name: _without_dictionary(column) for name, column in stored.items()})
+        return pa.record_batch({name: field_columns.without_dictionary(column) for name, column in stored.items()})
 
     def _add_group(self, rows: pa.RecordBatch) -> None:
         footer, length = self._footer, len(rows)
@@ -334,10 +334,6 @@ def frequent_fields(counts: Mapping[str, int], part_rows: int) -> list[str]:
 def content_sizes(texts: pa.Array, json_fields: pa.Array) -> pa.Array:
     """The column SIZE."""
     return pc.add(pc.binary_length(texts), pc.binary_length(json_fields)).cast(pa.int64())
-
-
-def _without_dictionary(column: pa.Array) -> pa.Array:
-    return column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column
 
 
 def _is_repetitive(chunks_of_field: Iterable[pa.Array]) -> bool:

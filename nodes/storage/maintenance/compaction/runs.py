@@ -19,6 +19,7 @@ from nodes.storage.batch import Batch
 from nodes.storage.segments.arrow.file_batch import FileBatch
 from nodes.storage.segments.arrow.merging import RowBatch
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.parquet.field_columns import most_frequent
 from nodes.storage.values import SegmentLimits, Stored
 
 SMALL_SHARE = 1 / 16  # of a full segment. A source with fewer rows is small.
@@ -64,7 +65,7 @@ class RunPlan:
             for groups in reader.parts:
                 rest()
                 if batch := FileBatch(reader, reader.rows_of(groups), _content_of):
-                    counts += _largest_sources(batch)
+                    counts += most_frequent(_sources_of(batch).drop_null(), COUNTED_SOURCES)
         return cls(counts, limits)
 
     def divide(self, rows: pa.RecordBatch) -> Iterator[tuple[int, pa.RecordBatch]]:
@@ -84,12 +85,6 @@ class RunPlan:
 
 def _content_of(stored: Stored) -> Message:
     return Message(stored.record.id, stored.record.msg, stored.record.fields)
-
-
-def _largest_sources(batch: Batch) -> Counter[str]:
-    counted = _sources_of(batch).drop_null().value_counts()
-    order = pc.array_sort_indices(counted.field("counts"), order="descending")
-    return Counter({entry["values"]: entry["counts"] for entry in counted.take(order[:COUNTED_SOURCES]).to_pylist()})
 
 
 def _sources_of(batch: Batch) -> pa.Array:

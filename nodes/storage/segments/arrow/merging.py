@@ -98,7 +98,7 @@ def sums_of_rows(rows: pa.RecordBatch) -> list[Sums]:
 
 
 def _common_fields(readers: Sequence[FileReader]) -> tuple[list[str], set[str]]:
-    """The fields that get a column in the merged rows, and the columns that get a dictionary. Each row has a vote."""
+    """The fields that get a column, and the columns that get a dictionary. Files are weighted by their rows."""
     with_column, with_dictionary = Counter[str](), Counter[str]()
     for reader in readers:
         for name in reader.footer.fields:
@@ -131,4 +131,4 @@ def _typed(column: pa.Array, has_dictionary: bool) -> pa.Array:
     """A column with or without a dictionary, so that batches of different files can be joined."""
     if has_dictionary:
         return column.dictionary_encode()
-    return column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column
+    return field_columns.without_dictionary(column)

@@ -38,10 +38,19 @@ def counts_of(rows: pa.RecordBatch) -> Counter[str]:
 
 def frequent_names(names: pa.Array) -> Counter[str]:
     """Count the most frequent names of a long form. The others have no chance of a column."""
-    counted = names.value_counts()
+    return most_frequent(names, 2 * FIELD_COLUMNS)
+
+
+def most_frequent(values: pa.Array, limit: int) -> Counter[str]:
+    """Count the most frequent of some strings without nulls."""
+    counted = values.value_counts()
     order = pc.array_sort_indices(counted.field("counts"), order="descending")
-    top = counted.take(order[: 2 * FIELD_COLUMNS])
-    return Counter({entry["values"]: entry["counts"] for entry in top.to_pylist()})
+    return Counter({entry["values"]: entry["counts"] for entry in counted.take(order[:limit]).to_pylist()})
+
+
+def without_dictionary(column: pa.Array) -> pa.Array:
+    """A column with plain values."""
+    return column.dictionary_decode() if isinstance(column, pa.DictionaryArray) else column
 
 
 def encode(texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequence[str]) -> dict[str, pa.Array]:
