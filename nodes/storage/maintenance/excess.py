@@ -1,7 +1,8 @@
 """Finds the messages that do not fit into a size limit: those that exceed it together with all newer ones.
 
 A segment counts with the size of its file. Where only some of its rows count, they are encoded in memory, because one
-message may take a thousand times the space of another. Whatever cannot be measured counts as nothing, which keeps more.
+message may take a thousand times the space of another; `run_sizes` has a cheaper way for the many runs of a set.
+Whatever cannot be measured counts as nothing, which keeps more.
 """
 
 import bisect
@@ -25,8 +26,6 @@ from nodes.storage.write.retention import EXPIRE_SEGMENTS
 
 if TYPE_CHECKING:
     import pyarrow as pa
-
-    from nodes.storage.segments.file_reader import FileReader
 
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
@@ -126,8 +125,8 @@ class ExcessSearch:
             if not kept.messages:
                 return 0
             key = "encoded bytes", kept.name, kept.mask
-            rewritten = partial(_rewritten_bytes, reader.showing(kept), journal.sizes)
-            return min(journal.segments.footers.get(key, lambda: (rewritten(), 1_000)), kept.size_bytes)
+            kept_bytes = partial(_visible_bytes, reader.showing(kept), journal)
+            return min(journal.segments.footers.get(key, lambda: (kept_bytes(), 1_000)), kept.size_bytes)
 
         divided = [segment for segment in self._reaching(start) if not self._is_whole(segment, start)]
         return size + sum(await self._read_each(divided, measure))
@@ -191,7 +190,8 @@ def _as_rows(log: Log, topic: str) -> _UnsealedSizes:
 def _tiny_files(log: Log, topic: str, limits: SegmentLimits) -> list[Segment]:
     newest = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=SEALED, topic=topic)
     files = (segment for segment in itertools.islice(newest, NEWEST_FILES) if not log.segments.is_remote(segment))
-    return [file for file in files if fullness(file, limits) <= TINY_SHARE]
+    # A small run stays as it is, so it counts with its own size.
+    return [file for file in files if fullness(file, limits) <= TINY_SHARE and not file.run_set]
 
 
 def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits) -> _UnsealedSizes:
@@ -213,38 +213,18 @@ def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits
     )
 
 
-def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
-    """The size of a segment's visible rows in new files."""
-    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415 (imports pyarrow)
+def _visible_bytes(reader: Reader, journal: JobHost) -> int:
+    """The size that a segment's visible rows would have without its other rows."""
+    from nodes.storage.maintenance import run_sizes  # noqa: PLC0415 (imports pyarrow)
+    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
     from nodes.storage.segments.file_reader import FileReader  # noqa: PLC0415
 
     if not isinstance(reader, FileReader):
-        return _encoded_bytes(reader.records(), limits)
-    segment = reader.segment
-    whole_bytes = 0
-    if segment.run_set:  # the limit passes through all runs of a set at once, and encoding them would take seconds
-        whole_bytes, segment = _without_whole_groups(reader)
-    if not segment.messages:
-        return whole_bytes
-    merge = Merge([segment], run_set=segment.run_set)
-    files = rewriting.encode_merge(merge, [reader.showing(segment)], limits, lambda: None)
-    return whole_bytes + sum(len(new.data) for new in files if new)
-
-
-def _without_whole_groups(reader: "FileReader") -> tuple[int, Segment]:
-    """Set aside the row groups of a file that hide no row.
-
-    Returns: their share of the file's size in bytes, and the file's entry with only the other row groups visible.
-    """
-    visible = bytearray(reader.visible)
-    whole_bytes = all_bytes = 0
-    for group, (start, stop) in enumerate(itertools.pairwise(reader.footer.starts)):
-        group_bytes = reader.stored_bytes(group)
-        all_bytes += group_bytes
-        if reader.shows_all(range(start, stop)):
-            whole_bytes += group_bytes
-            visible[start:stop] = bytes(stop - start)
-    return reader.segment.size_bytes * whole_bytes // all_bytes, reader.segment.showing(visible)
+        return _encoded_bytes(reader.records(), journal.sizes)
+    if reader.segment.run_set:
+        return run_sizes.visible_bytes(reader, journal.segments.decoded)
+    files = rewriting.encode_merge(Merge([reader.segment]), [reader], journal.sizes, lambda: None)
+    return sum(len(new.data) for new in files if new)
 
 
 def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:

@@ -221,6 +221,10 @@ class FileReader(Reader):
         """Yields one row group at a time."""
         return (field_columns.decode(rows, self.footer.fields) for rows in self.visible_rows())
 
+    def all_records(self, group: int) -> pa.RecordBatch:
+        """The RECORDS of a row group, with hidden rows. Nothing is cached."""
+        return field_columns.decode(self._read_group(group, {}), self.footer.fields)
+
     def visible_rows(self) -> Iterator[pa.RecordBatch]:
         """The visible rows of each row group that has some, in the columns of the file. Nothing is cached."""
         for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
@@ -345,6 +349,12 @@ class FileReader(Reader):
     def stored_bytes(self, group: int) -> int:
         """The compressed size of a row group."""
         return sum(end - start for start, end in self._chunks([group], list(self._metadata.leaves)))
+
+    def stored_content_bytes(self, group: int) -> int:
+        """The part of `stored_bytes` that texts and fields take."""
+        fields = [FIELD + name for name in self.footer.fields]
+        names = ["msg", *fields, "layout", "verbatim", "overflow"]
+        return sum(end - start for start, end in self._chunks([group], names))
 
     def group_ends(self, *, newest_first: bool) -> Sequence[str]:
         """The footer has the bounds of each row group."""

@@ -126,3 +126,29 @@ async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared
 
     assert is_spared == (until < message_ids[0])
     assert until < message_ids[-1]
+
+
+@pytest.mark.parametrize(
+    "sizes",
+    [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600],
+    ids=["large ones first", "large ones last", "all alike"],
+)
+async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(sizes):
+    """The limit cuts through one row group of each of two runs. They are rewritten to check the result."""
+    journal, chance = new_journal(), random.Random(1)
+    journal.maintenance.sealing = True
+    journal.engine.sizes = SegmentLimits(segment_rows=300, large_parts=2, indexed_rows=0)
+    entries = [
+        Message(ids.first_id(START_MS + n), chance.randbytes(size).hex(), f'{{"service":"s{n % 2}"}}', topic="app")
+        for n, size in enumerate(sizes)
+    ]
+    await commit_own(journal, range_of(entries).records)
+    await journal.engine.compactor.compact()
+    assert ["_set" in name for name in journal.tables.folder.files] == [True, True]
+
+    until = await journal.find_excess("app", 100_000, seals=True)
+    await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
+    await journal.engine.compactor.settle()
+    await journal.engine.compactor.rewrite()
+
+    assert 98_000 < (await journal.topic_sizes())["app"].bytes < 106_000
