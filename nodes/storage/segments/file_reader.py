@@ -469,10 +469,18 @@ class FileReader(Reader):
     def _decode(self, group: int, within: Sequence[int]) -> Iterator[pa.RecordBatch]:
         """Some ascending rows of a row group as RECORDS.
 
-        Decoding has a high fixed cost, and each page of a reader takes only a few rows of each run. So where the rows
-        lie close together, whole stretches are decoded, and cached for the next pages.
+        Most row groups are read once, for one id or one page, so the first read caches nothing: to fill new memory
+        would take as long as to decode. A second read suggests that somebody is paging. Decoding has a high fixed cost,
+        and each page takes only a few rows of each run. So where the rows lie close together, whole stretches are then
+        decoded, and cached for the next pages.
         """
         names = self.footer.fields
+        if not self._is_cached(("was read", group)):
+            rows = self._read_group(group, {"id": self._ids(group)})
+            self._segments.decoded.put((self.segment.name, ("was read", group)), value=True, size=OBJECT_BYTES)
+            yield field_columns.decode(rows.take(pa.array(within, pa.int64())), names)
+            return
+
         by_stretch = {start: [*some] for start, some in itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)}
         are_close = len(within) > 1 and (len(by_stretch) == 1 or len(within) >= CLOSE_ROWS * len(by_stretch))
         if not are_close:
