@@ -69,6 +69,10 @@ START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see
 SHORT_S = 0.002
 RECENT_COMMITS = 8
 LATE_FACTOR = 10
+# A commit in the loop that takes STALL_FACTOR times SHORT_S makes the node look dead. A disk that has stalled tends to
+# stall again, so only the writer's thread commits for STALL_MEMORY_S.
+STALL_FACTOR = 100
+STALL_MEMORY_S = 300.0
 ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
 REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
 MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
@@ -127,6 +131,7 @@ class StorageEngine:
         self._checks_structure = False
         self._commit_s = math.inf  # duration of the last transaction; infinite if it failed
         self._slow_commits = RECENT_COMMITS  # transactions since the last one that took at most `short_s`
+        self._stalled_s = -math.inf  # when a commit last stalled the event loop, by `time.perf_counter`
         self._checkpoint: asyncio.Future[None] | None = None
         self.broken = asyncio.Event()
         self.why = ""
@@ -339,8 +344,7 @@ class StorageEngine:
 
     def commit_now(self, new: Sequence[Range], in_sync: InSyncSet | None) -> bool:
         """Store short ranges in the calling thread while the disk is fast; False if nothing was done."""
-        is_fast = self._slow_commits < RECENT_COMMITS and self._commit_s <= LATE_FACTOR * self._short_s
-        if not is_fast or self._wal.error or not commit.is_short(new, self.segments.last_id):
+        if not self._is_disk_fast() or self._wal.error or not commit.is_short(new, self.segments.last_id):
             return False
         self._require_usable()
         try:
@@ -350,9 +354,16 @@ class StorageEngine:
         except (UnusableError, OSError, sqlite3.Error) as error:
             raise self._failure(error) from error
         if done:
+            if self._commit_s > STALL_FACTOR * self._short_s:
+                self._stalled_s = time.perf_counter()
             self._checkpoint_if_due()
             self.changes.note()
         return done
+
+    def _is_disk_fast(self) -> bool:
+        if time.perf_counter() - self._stalled_s < STALL_MEMORY_S:
+            return False
+        return self._slow_commits < RECENT_COMMITS and self._commit_s <= LATE_FACTOR * self._short_s
 
     def _store(
         self,

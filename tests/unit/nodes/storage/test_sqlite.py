@@ -261,6 +261,30 @@ async def test_a_few_late_commits_do_not_make_the_disk_slow(tmp_path, monkeypatc
             assert [True] * tolerated + [False] == [commits_now(slow_s) for _ in range(tolerated + 1)]
 
 
+async def test_after_a_stall_commits_stay_out_of_the_event_loop_for_a_while(tmp_path, monkeypatch):
+    """Fast commits in between do not end that: the next stall would make the node look dead again."""
+    now_s = 0.0
+    monkeypatch.setattr(engine, "time", SimpleNamespace(perf_counter=lambda: now_s))
+    new = [range_of(numbered_entries(1))]
+
+    def stalling(connection, work):
+        nonlocal now_s
+        now_s += 1.0
+        return work(connection)
+
+    with opened(tmp_path / "x.sqlite") as journal:
+        await journal.commit(new, None)
+        with monkeypatch.context() as patch:
+            patch.setattr(engine, "in_transaction", stalling)
+            assert journal.commit_now(new, None)
+
+        await journal.commit(new, None)
+        assert not journal.commit_now(new, None)
+
+        now_s += engine.STALL_MEMORY_S
+        assert journal.commit_now(new, None)
+
+
 def test_a_half_read_query_does_not_keep_its_snapshot(tmp_path):
     """A traceback may still refer to its cursor. The next read of the connection sees later commits."""
     with (
