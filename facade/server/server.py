@@ -47,7 +47,7 @@ class HttpServer:
         listening: the socket; other processes may share it.
         requests: limit on the requests that run at once.
         tls: returns the context for a new connection; None: plain HTTP.
-        on_lone_post: called just before a request to POST_PATHS starts while no other write runs. It must not wait.
+        on_lone_post: called just before a plain post starts while no other write runs. It must not wait.
 
     Attributes:
         connections: those that are open.
@@ -195,7 +195,7 @@ class HttpServer:
 
     def _spawn(self, connection: Connection) -> None:
         is_write = not _is_read(connection)
-        if is_write and not self._writes and connection.requests and connection.requests[0].path in POST_PATHS:
+        if is_write and not self._writes and _is_plain_post(connection):
             self._on_lone_post()
         self._writes += is_write
         self.scheduler.spawn(self._serve, connection, is_write)
@@ -243,6 +243,18 @@ def _is_read(connection: Connection) -> bool:
         return False
     request = connection.requests[0]
     return request.command in ("GET", "HEAD") or request.path in QUERY_PATHS
+
+
+def _is_plain_post(connection: Connection) -> bool:
+    """True if the first request of a connection goes to POST_PATHS, and has no request id or trace from its client.
+
+    Such a client searches the logs for its id, and work that is done before the request starts would log without it.
+    """
+    if not connection.requests:
+        return False
+    request = connection.requests[0]
+    has_id = "X_REQUEST_ID" in request.headers or "TRACEPARENT" in request.headers
+    return request.path in POST_PATHS and not has_id
 
 
 def refuse_untested(installed: str) -> None:

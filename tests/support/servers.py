@@ -183,12 +183,13 @@ def serving_http(
     on_stop=lambda: None,
     tls=None,
     requests=2,
+    **options,
 ):
     """An HTTP server that runs `requests` at once; it stops and drains at the end, and calls `on_stop` first."""
     (address,) = free_addresses(1)
     scheduler = scheduler or Scheduler()
     made = HttpServer(
-        scheduler, application, workers.listen(*split(address)), requests=requests, limits=limits, tls=tls
+        scheduler, application, workers.listen(*split(address)), requests=requests, limits=limits, tls=tls, **options
     )
     stop = scheduler.event()
     thread = threading.Thread(target=made.run, args=(stop,), kwargs={"drain_s": 10.0, "on_stop": on_stop})

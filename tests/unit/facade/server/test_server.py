@@ -29,6 +29,19 @@ def test_a_request_is_answered():
         assert (200, b"hello", None) == (response.status, response.read(), response.getheader("server"))
 
 
+def test_no_work_begins_early_for_a_post_with_a_request_id():
+    """Its log lines would lack the id that the client searches for."""
+    early = []
+    with (
+        serving_http(hello, on_lone_post=lambda: early.append(True)) as running,
+        contextlib.closing(http.client.HTTPConnection(running.address, timeout=10.0)) as connection,
+    ):
+        for headers, calls in (({"X-Request-ID": "order-7"}, 0), ({"traceparent": "00-1-2-00"}, 0), ({}, 1)):
+            connection.request("POST", "/v1/messages", b"hi", headers)
+            connection.getresponse().read()
+            assert calls == len(early)
+
+
 def test_requests_over_the_limit_are_refused_at_once_and_health_is_always_answered():
     """While two requests run and one waits, the next is 503, and /livez is answered.
 
