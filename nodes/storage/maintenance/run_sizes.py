@@ -14,8 +14,9 @@ import pyarrow.compute as pc
 from common.query.arrow import strings
 from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.file_reader import FileReader
+from nodes.storage.segments.parquet.columns import FIELD
 
-SLICES = 64  # a row group is compressed in so many slices; within one, all bytes are taken to compress alike
+SLICES = 64  # a column is compressed in this many slices; within one, all bytes are taken to compress alike
 
 
 def visible_bytes(reader: FileReader, cache: Cache) -> int:
@@ -36,14 +37,22 @@ def visible_bytes(reader: FileReader, cache: Cache) -> int:
 def _row_sizes(reader: FileReader, group: int) -> tuple[pa.Array, int]:
     """The stored bytes of each row of a group, and the memory that this array takes."""
     records = reader.all_records(group)
-    contents = pc.binary_join_element_wise(records["msg"], records["fields"], "\n")
-    weights = _compressed_sizes(contents)
+    field_columns = [FIELD + name for name in reader.footer.fields]
+    # Each of these may be large in some rows and next to nothing in others, so each is divided on its own.
+    stored_in = {
+        "msg": ["msg"],
+        "fields": [*field_columns, "layout", "verbatim", "overflow"],
+        "key": ["key", "key_hashes", "term", "arrived_ms"],
+        "id": ["id", "time"],
+    }
+    stored_bytes = {name: reader.stored_bytes(group, columns) for name, columns in stored_in.items()}
 
-    # Ids, times and numbers take about the same in each row.
-    content_bytes = reader.stored_content_bytes(group)
-    other_bytes = reader.stored_bytes(group) - content_bytes
-    sizes = pc.multiply(weights, content_bytes / pc.sum(weights).as_py())
-    sizes = pc.add(sizes, other_bytes / len(records))
+    # The other columns have small numbers, which take about the same in each row.
+    other_bytes = reader.stored_bytes(group) - sum(stored_bytes.values())
+    sizes = pa.repeat(other_bytes / len(records), len(records))
+    for name, size_bytes in stored_bytes.items():
+        weights = _compressed_sizes(records[name])
+        sizes = pc.add(sizes, pc.multiply(weights, size_bytes / pc.sum(weights).as_py()))
     return sizes, sizes.nbytes
 
 
@@ -53,6 +62,7 @@ def _compressed_sizes(texts: pa.Array) -> pa.Array:
     The stream begins with the newest texts, because those are the ones that a limit keeps. What older texts have in
     common with them is not freed by removing the older ones.
     """
+    texts = pc.binary_join_element_wise(texts.fill_null(""), "", "\n")  # so that no slice is empty
     lengths = pc.binary_length(texts)
     sink = pa.MockOutputStream()  # only counts
     sizes = []

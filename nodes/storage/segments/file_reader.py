@@ -346,14 +346,9 @@ class FileReader(Reader):
         """The footer has the average of each row group."""
         return max(self.footer.row_bytes) if row is None else self.footer.row_bytes[self.group_of(row)]
 
-    def stored_bytes(self, group: int) -> int:
-        """The compressed size of a row group."""
-        return sum(end - start for start, end in self._chunks([group], list(self._metadata.leaves)))
-
-    def stored_content_bytes(self, group: int) -> int:
-        """The part of `stored_bytes` that texts and fields take."""
-        fields = [FIELD + name for name in self.footer.fields]
-        names = ["msg", *fields, "layout", "verbatim", "overflow"]
+    def stored_bytes(self, group: int, names: Sequence[str] | None = None) -> int:
+        """The compressed size of some columns of a row group, by default of all."""
+        names = list(self._metadata.leaves) if names is None else names
         return sum(end - start for start, end in self._chunks([group], names))
 
     def group_ends(self, *, newest_first: bool) -> Sequence[str]:

@@ -7,6 +7,7 @@ import pytest
 
 from common import ids
 from common.protocol.content import Message
+from common.protocol.replication import Record
 from nodes.storage.values import SegmentLimits
 from tests.support.nodes.journals import check_journal, commit_own, messages_in, range_of
 from tests.support.nodes.replicas import new_journal
@@ -128,27 +129,40 @@ async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared
     assert until < message_ids[-1]
 
 
+async def bytes_left_of_a_set(contents, limit_bytes):
+    """The size of two rewritten runs, after a limit has cut through them. A content is a text and a key."""
+    journal = new_journal()
+    journal.maintenance.sealing = True
+    journal.engine.sizes = SegmentLimits(segment_rows=300, large_parts=2, indexed_rows=0)
+    messages = [
+        Message(ids.first_id(START_MS + n), text, f'{{"service":"s{n % 2}"}}', key, topic="app")
+        for n, (text, key) in enumerate(contents)
+    ]
+    await commit_own(journal, [Record.of(message, 0) for message in messages])
+    await journal.engine.compactor.compact()
+    assert ["_set" in name for name in journal.tables.folder.files] == [True, True]
+
+    until = await journal.find_excess("app", limit_bytes, seals=True)
+    await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
+    await journal.engine.compactor.settle()
+    await journal.engine.compactor.rewrite()
+    return (await journal.topic_sizes())["app"].bytes
+
+
 @pytest.mark.parametrize(
     "sizes",
     [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600],
     ids=["large ones first", "large ones last", "all alike"],
 )
 async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(sizes):
-    """The limit cuts through one row group of each of two runs. They are rewritten to check the result."""
-    journal, chance = new_journal(), random.Random(1)
-    journal.maintenance.sealing = True
-    journal.engine.sizes = SegmentLimits(segment_rows=300, large_parts=2, indexed_rows=0)
-    entries = [
-        Message(ids.first_id(START_MS + n), chance.randbytes(size).hex(), f'{{"service":"s{n % 2}"}}', topic="app")
-        for n, size in enumerate(sizes)
-    ]
-    await commit_own(journal, range_of(entries).records)
-    await journal.engine.compactor.compact()
-    assert ["_set" in name for name in journal.tables.folder.files] == [True, True]
+    chance = random.Random(1)
+    contents = [(chance.randbytes(size).hex(), "") for size in sizes]
 
-    until = await journal.find_excess("app", 100_000, seals=True)
-    await commit_own(journal, await journal.plan_cutoffs(until, topic="app"))
-    await journal.engine.compactor.settle()
-    await journal.engine.compactor.rewrite()
+    assert 98_000 < await bytes_left_of_a_set(contents, 100_000) < 106_000
 
-    assert 98_000 < (await journal.topic_sizes())["app"].bytes < 106_000
+
+async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones():
+    chance = random.Random(1)
+    keyed = [("ok", chance.randbytes(120).hex()) for _ in range(300)]
+
+    assert 30_000 < await bytes_left_of_a_set(keyed + [("ok", "")] * 300, 30_000) < 36_000
