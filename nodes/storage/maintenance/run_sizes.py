@@ -14,9 +14,9 @@ import pyarrow.compute as pc
 from common.query.arrow import strings
 from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.file_reader import FileReader
-from nodes.storage.segments.parquet.columns import FIELD
 
 SLICES = 64  # a column is compressed in this many slices; within one, all bytes are taken to compress alike
+SMALL_SHARE = 1 / 50  # a column with less of its row group's bytes is divided equally among its values, to save time
 
 
 def visible_bytes(reader: FileReader, cache: Cache) -> int:
@@ -35,25 +35,36 @@ def visible_bytes(reader: FileReader, cache: Cache) -> int:
 
 
 def _row_sizes(reader: FileReader, group: int) -> tuple[pa.Array, int]:
-    """The stored bytes of each row of a group, and the memory that this array takes."""
-    records = reader.all_records(group)
-    field_columns = [FIELD + name for name in reader.footer.fields]
-    # Each of these may be large in some rows and next to nothing in others, so each is divided on its own.
-    stored_in = {
-        "msg": ["msg"],
-        "fields": [*field_columns, "layout", "verbatim", "overflow"],
-        "key": ["key", "key_hashes", "term", "arrived_ms"],
-        "id": ["id", "time"],
-    }
-    stored_bytes = {name: reader.stored_bytes(group, columns) for name, columns in stored_in.items()}
+    """The stored bytes of each row of a group, and the memory that this array takes.
 
-    # The other columns have small numbers, which take about the same in each row.
-    other_bytes = reader.stored_bytes(group) - sum(stored_bytes.values())
-    sizes = pa.repeat(other_bytes / len(records), len(records))
-    for name, size_bytes in stored_bytes.items():
-        weights = _compressed_sizes(records[name])
-        sizes = pc.add(sizes, pc.multiply(weights, size_bytes / pc.sum(weights).as_py()))
+    Each column is divided on its own. Keys or a field may be in only some rows, and a field takes far less space in a
+    column than its JSON would suggest.
+    """
+    rows = reader.stored_columns(group)
+    small_bytes = SMALL_SHARE * reader.stored_bytes(group)
+    sizes = pa.repeat(0.0, len(rows))
+    for name, column in zip(rows.column_names, rows.columns, strict=True):
+        column_bytes = reader.stored_bytes(group, name)
+        if column.null_count == len(column):
+            weights = pa.repeat(1.0, len(column))
+        elif column_bytes < small_bytes:
+            weights = column.is_valid().cast(pa.float64())
+        else:
+            weights = _compressed_sizes(_as_lines(column))
+        sizes = pc.add(sizes, pc.multiply(weights, column_bytes / pc.sum(weights).as_py()))
     return sizes, sizes.nbytes
+
+
+def _as_lines(column: pa.Array) -> pa.Array:
+    """Each value of a column as bytes that end with a newline, so that none is empty."""
+    if pa.types.is_list(column.type):  # the fields that have no column
+        pairs = pc.binary_join_element_wise(column.values.field("name"), column.values.field("value"), "=")
+        column = pc.binary_join(pa.ListArray.from_arrays(column.offsets, pairs), " ")
+    if pa.types.is_timestamp(column.type):
+        column = column.view(pa.int64())
+    if pa.types.is_integer(column.type):
+        column = column.cast(pa.string())
+    return pc.binary_join_element_wise(column.cast(pa.binary()).fill_null(b""), b"", b"\n")
 
 
 def _compressed_sizes(texts: pa.Array) -> pa.Array:
@@ -62,7 +73,6 @@ def _compressed_sizes(texts: pa.Array) -> pa.Array:
     The stream begins with the newest texts, because those are the ones that a limit keeps. What older texts have in
     common with them is not freed by removing the older ones.
     """
-    texts = pc.binary_join_element_wise(texts.fill_null(""), "", "\n")  # so that no slice is empty
     lengths = pc.binary_length(texts)
     sink = pa.MockOutputStream()  # only counts
     sizes = []

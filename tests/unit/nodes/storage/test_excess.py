@@ -1,6 +1,7 @@
 """Tests of nodes.storage.maintenance.excess: sizes are measured, however unlike the messages are."""
 
 import base64
+import json
 import random
 
 import pytest
@@ -130,13 +131,19 @@ async def test_default_spares_its_newest_minute_up_to_a_segment(count, is_spared
 
 
 async def bytes_left_of_a_set(contents, limit_bytes):
-    """The size of two rewritten runs, after a limit has cut through them. A content is a text and a key."""
+    """The size of two rewritten runs, after a limit has cut through them. A content is a text, fields and a key."""
     journal = new_journal()
     journal.maintenance.sealing = True
-    journal.engine.sizes = SegmentLimits(segment_rows=300, large_parts=2, indexed_rows=0)
+    journal.engine.sizes = SegmentLimits(segment_rows=len(contents) // 2, large_parts=2, indexed_rows=0)
     messages = [
-        Message(ids.first_id(START_MS + n), text, f'{{"service":"s{n % 2}"}}', key, topic="app")
-        for n, (text, key) in enumerate(contents)
+        Message(
+            ids.first_id(START_MS + n),
+            text,
+            json.dumps({"service": f"s{n % 2}", **fields}, separators=(",", ":")),
+            key,
+            topic="app",
+        )
+        for n, (text, fields, key) in enumerate(contents)
     ]
     await commit_own(journal, [Record.of(message, 0) for message in messages])
     await journal.engine.compactor.compact()
@@ -156,13 +163,22 @@ async def bytes_left_of_a_set(contents, limit_bytes):
 )
 async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(sizes):
     chance = random.Random(1)
-    contents = [(chance.randbytes(size).hex(), "") for size in sizes]
+    contents = [(chance.randbytes(size).hex(), {}, "") for size in sizes]
 
     assert 98_000 < await bytes_left_of_a_set(contents, 100_000) < 106_000
 
 
 async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones():
     chance = random.Random(1)
-    keyed = [("ok", chance.randbytes(120).hex()) for _ in range(300)]
+    keyed = [("ok", {}, chance.randbytes(120).hex()) for _ in range(300)]
 
-    assert 30_000 < await bytes_left_of_a_set(keyed + [("ok", "")] * 300, 30_000) < 36_000
+    assert 30_000 < await bytes_left_of_a_set(keyed + [("ok", {}, "")] * 300, 30_000) < 36_000
+
+
+async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
+    """The flags take much space as JSON, and little in columns. The rare fields have no column."""
+    chance = random.Random(1)
+    rare = [("ok", {f"rare{n}": chance.randbytes(50).hex()}, "") for n in range(1_000)]
+    flags = [("ok", {f"flag{n}": chance.choice(["on", "off"]) for n in range(20)}, "") for _ in range(1_000)]
+
+    assert 49_000 < await bytes_left_of_a_set(rare + flags, 50_000) < 62_000
