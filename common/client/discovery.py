@@ -57,9 +57,9 @@ class Discovery:
         self.registries = roster.registries
         self._removed = {address for host in roster.removed for address in host}
 
-    def has_single_address(self, service: str) -> bool:
-        """True if the last lookup of a service has found exactly one address."""
-        return len(self._last_answers.get(service, ())) == 1
+    def is_only_address(self, service: str, address: str) -> bool:
+        """True if the last lookup of a service has found this address and no other."""
+        return self._last_answers.get(service) == (address,)
 
     async def addresses(self, service: str) -> tuple[str, ...]:
         """The addresses of a service at the first registry that lists any. If none answers, the last answer is used.

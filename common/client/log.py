@@ -310,7 +310,7 @@ class LogClient:
         while True:
             request = self._fresh_unless_late(request, exchange)
             try:
-                return await self._discovery.call(address, request, exchange.expect, self._timeout_s(exchange))
+                return await self._discovery.call(address, request, exchange.expect, self._timeout_s(address, exchange))
             except PeerError as error:
                 failure = error
             _raise_if_final(failure)
@@ -328,9 +328,9 @@ class LogClient:
                 exchange.failures.append(self._interrupted(failure, exchange))
                 raise UnavailableError(exchange.service, failure.reason) from failure  # others would take as long
 
-    def _timeout_s(self, exchange: _Exchange[ReplyType]) -> float:
+    def _timeout_s(self, address: str, exchange: _Exchange[ReplyType]) -> float:
         left_s = exchange.ends_s - self._clock()
-        if self._discovery.has_single_address(exchange.service) and not exchange.policy.is_optional:
+        if self._discovery.is_only_address(exchange.service, address) and not exchange.policy.is_optional:
             return left_s
         return min(exchange.timeout_s, left_s)
 

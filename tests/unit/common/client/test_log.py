@@ -178,6 +178,20 @@ async def test_the_timeout_of_an_attempt_fails_no_request_if_there_is_no_quicker
 
 
 @in_virtual_time
+async def test_a_hung_node_that_is_no_longer_listed_does_not_get_the_whole_deadline():
+    """Two nodes hang, and are fenced while a request goes through the addresses of its earlier lookup."""
+    network = Network()
+    network.faults = {"a": 60.0, "b": 60.0}
+    reading = asyncio.create_task(network.read())
+    await asyncio.sleep(POLICY.attempt_timeout_s / 2)
+    network.listed["R"] = "c"
+    await network.discovery.addresses(LOGGING)
+
+    assert "c" == (await reading).node
+    assert pytest.approx(2 * POLICY.attempt_timeout_s) == loop_time()
+
+
+@in_virtual_time
 async def test_only_progress_renews_the_deadline():
     network = SlowNetwork(script=[PROGRESS] * 50 + [failure(Code.PENDING, "waiting")] * 50)
     with pytest.raises(UnavailableError, match="waiting"):
