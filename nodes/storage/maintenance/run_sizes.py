@@ -16,7 +16,8 @@ from nodes.storage.segments.cache import Cache
 from nodes.storage.segments.file_reader import FileReader
 
 SLICES = 64  # a column is compressed in this many slices; within one, all bytes are taken to compress alike
-SMALL_SHARE = 1 / 50  # a column with less of its row group's bytes is divided equally among its values, to save time
+FLUSH_BYTES = 12  # zstd adds about so much to end a slice, which would outweigh a slice of equal values
+SMALL_SHARE = 1 / 50  # limit on the bytes of a row group in columns that are divided equally, which saves time
 
 
 def visible_bytes(reader: FileReader, cache: Cache) -> int:
@@ -41,7 +42,7 @@ def _row_sizes(reader: FileReader, group: int) -> tuple[pa.Array, int]:
     column than its JSON would suggest.
     """
     rows = reader.stored_columns(group)
-    small_bytes = SMALL_SHARE * reader.stored_bytes(group)
+    small_bytes = SMALL_SHARE * reader.stored_bytes(group) / rows.num_columns
     sizes = pa.repeat(0.0, len(rows))
     for name, column in zip(rows.column_names, rows.columns, strict=True):
         column_bytes = reader.stored_bytes(group, name)
@@ -82,8 +83,8 @@ def _compressed_sizes(texts: pa.Array) -> pa.Array:
             size_before = sink.size()
             stream.write(content)
             stream.flush()
-            ratio = (sink.size() - size_before) / len(content)
-            sizes.append(pc.multiply(lengths[rows], ratio))
+            slice_bytes = max(sink.size() - size_before - FLUSH_BYTES, 0.1)  # the sum is a divisor
+            sizes.append(pc.multiply(lengths[rows], slice_bytes / len(content)))
     return pa.concat_arrays(sizes[::-1])
 
 

@@ -182,3 +182,12 @@ async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
     flags = [("ok", {f"flag{n}": chance.choice(["on", "off"]) for n in range(20)}, "") for _ in range(1_000)]
 
     assert 49_000 < await bytes_left_of_a_set(rare + flags, 50_000) < 62_000
+
+
+async def test_many_small_columns_of_a_run_count_with_the_sizes_of_their_own_values():
+    """No column matters alone, but together they hold most bytes of the older messages."""
+    chance = random.Random(1)
+    varied = [("ok", {f"count{n}": chance.randrange(200) for n in range(60)}, "") for _ in range(1_000)]
+    zeros = [("ok", {f"count{n}": 0 for n in range(60)}, "")] * 600
+
+    assert 65_000 < await bytes_left_of_a_set(varied + zeros, 70_000) < 120_000  # the next rounds remove the rest
