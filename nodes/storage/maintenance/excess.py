@@ -1,8 +1,7 @@
 """Finds the messages that do not fit into a size limit: those that exceed it together with all newer ones.
 
 A segment counts with the size of its file. Where only some of its rows count, they are encoded in memory, because one
-message may take a thousand times the space of another; `run_sizes` has a cheaper way for the many runs of a set.
-Whatever cannot be measured counts as nothing, which keeps more.
+message may take a thousand times the space of another. Whatever cannot be measured counts as nothing, which keeps more.
 """
 
 import bisect
@@ -26,6 +25,8 @@ from nodes.storage.write.retention import EXPIRE_SEGMENTS
 
 if TYPE_CHECKING:
     import pyarrow as pa
+
+    from nodes.storage.segments.file_reader import FileReader
 
 ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
 OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
@@ -85,8 +86,15 @@ class ExcessSearch:
         bound = self._start and ids.previous(self._start)
         if not self._unsealed or (low_bytes := await self._bytes_from(self._start)) <= self._limit + self._tolerance:
             return bound
-        candidates = await self._candidates(self._unsealed.message_ids)
-        low, high, high_bytes = -1, len(candidates), self._min_bytes_from(max(candidates, default=""))
+        oldest = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
+        candidates = await self._candidates(oldest, self._unsealed.message_ids)
+
+        # The bound lies between two indices of `candidates`. Only `low` decides what is removed, and it is always
+        # measured, so an estimate will do for `high_bytes`. A small run reaches far beyond the other candidates, and
+        # the catalog alone would then make each of them seem too large.
+        low, high = -1, len(candidates)
+        candidate_bytes = sum(old.share(old.size_bytes) for old in oldest) + self._unsealed_bytes
+        high_bytes = max(self._min_bytes_from(max(candidates, default="")), low_bytes - candidate_bytes)
         for step in itertools.count(1):
             if high - low == 1 or low_bytes <= self._limit + self._tolerance:
                 break
@@ -125,15 +133,14 @@ class ExcessSearch:
             if not kept.messages:
                 return 0
             key = "encoded bytes", kept.name, kept.mask
-            kept_bytes = partial(_visible_bytes, reader.showing(kept), journal)
-            return min(journal.segments.footers.get(key, lambda: (kept_bytes(), 1_000)), kept.size_bytes)
+            rewritten = partial(_rewritten_bytes, reader.showing(kept), journal.sizes)
+            return min(journal.segments.footers.get(key, lambda: (rewritten(), 1_000)), kept.size_bytes)
 
         divided = [segment for segment in self._reaching(start) if not self._is_whole(segment, start)]
         return size + sum(await self._read_each(divided, measure))
 
-    async def _candidates(self, unsealed_ids: list[str]) -> list[str]:
-        """Ascending ids of messages that may be in excess."""
-        segments = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
+    async def _candidates(self, segments: list[Segment], unsealed_ids: list[str]) -> list[str]:
+        """Ascending ids of messages that may be in excess: an even sample of some segments, and the unsealed ones."""
         step = sum(segment.messages for segment in segments) // CANDIDATES + 1
 
         def sample(reader: Reader) -> list[str]:
@@ -213,18 +220,38 @@ def _as_segment(log: Log, topic: str, tiny: list[Segment], limits: SegmentLimits
     )
 
 
-def _visible_bytes(reader: Reader, journal: JobHost) -> int:
-    """The size that a segment's visible rows would have without its other rows."""
-    from nodes.storage.maintenance import run_sizes  # noqa: PLC0415 (imports pyarrow)
-    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
+def _rewritten_bytes(reader: Reader, limits: SegmentLimits) -> int:
+    """The size of a segment's visible rows in new files."""
+    from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415 (imports pyarrow)
     from nodes.storage.segments.file_reader import FileReader  # noqa: PLC0415
 
     if not isinstance(reader, FileReader):
-        return _encoded_bytes(reader.records(), journal.sizes)
-    if reader.segment.run_set:
-        return run_sizes.visible_bytes(reader, journal.segments.decoded)
-    files = rewriting.encode_merge(Merge([reader.segment]), [reader], journal.sizes, lambda: None)
-    return sum(len(new.data) for new in files if new)
+        return _encoded_bytes(reader.records(), limits)
+    segment = reader.segment
+    whole_bytes = 0
+    if segment.run_set:  # the limit passes through all runs of a set at once, and encoding them would take seconds
+        whole_bytes, segment = _without_whole_groups(reader)
+    if not segment.messages:
+        return whole_bytes
+    merge = Merge([segment], run_set=segment.run_set)
+    files = rewriting.encode_merge(merge, [reader.showing(segment)], limits, lambda: None)
+    return whole_bytes + sum(len(new.data) for new in files if new)
+
+
+def _without_whole_groups(reader: "FileReader") -> tuple[int, Segment]:
+    """Set aside the row groups of a file that hide no row.
+
+    Returns: their share of the file's size in bytes, and the file's entry with only the other row groups visible.
+    """
+    visible = bytearray(reader.visible)
+    whole_bytes = all_bytes = 0
+    for group, (start, stop) in enumerate(itertools.pairwise(reader.footer.starts)):
+        group_bytes = reader.stored_bytes(group)
+        all_bytes += group_bytes
+        if reader.shows_all(range(start, stop)):
+            whole_bytes += group_bytes
+            visible[start:stop] = bytes(stop - start)
+    return reader.segment.size_bytes * whole_bytes // all_bytes, reader.segment.showing(visible)
 
 
 def _encoded_bytes(parts: "Iterable[pa.RecordBatch]", limits: SegmentLimits) -> int:

@@ -221,10 +221,6 @@ class FileReader(Reader):
         """Yields one row group at a time."""
         return (field_columns.decode(rows, self.footer.fields) for rows in self.visible_rows())
 
-    def stored_columns(self, group: int) -> pa.RecordBatch:
-        """All columns of a row group as the file has them, with hidden rows. Nothing is cached."""
-        return self._read([group], list(self._metadata.leaves)).combine_chunks().to_batches()[0]
-
     def visible_rows(self) -> Iterator[pa.RecordBatch]:
         """The visible rows of each row group that has some, in the columns of the file. Nothing is cached."""
         for group, (start, stop) in enumerate(itertools.pairwise(self.footer.starts)):
@@ -346,10 +342,9 @@ class FileReader(Reader):
         """The footer has the average of each row group."""
         return max(self.footer.row_bytes) if row is None else self.footer.row_bytes[self.group_of(row)]
 
-    def stored_bytes(self, group: int, name: str | None = None) -> int:
-        """The compressed size of a row group, or of one of its columns."""
-        names = [name] if name else list(self._metadata.leaves)
-        return sum(end - start for start, end in self._chunks([group], names))
+    def stored_bytes(self, group: int) -> int:
+        """The compressed size of a row group."""
+        return sum(end - start for start, end in self._chunks([group], list(self._metadata.leaves)))
 
     def group_ends(self, *, newest_first: bool) -> Sequence[str]:
         """The footer has the bounds of each row group."""

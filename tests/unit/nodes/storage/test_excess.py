@@ -165,14 +165,14 @@ async def test_the_runs_of_a_set_count_with_the_sizes_of_their_own_messages(size
     chance = random.Random(1)
     contents = [(chance.randbytes(size).hex(), {}, "") for size in sizes]
 
-    assert 98_000 < await bytes_left_of_a_set(contents, 100_000) < 106_000
+    assert 90_000 < await bytes_left_of_a_set(contents, 100_000) <= 100_000
 
 
 async def test_the_keys_of_old_messages_in_a_run_do_not_count_against_newer_ones():
     chance = random.Random(1)
     keyed = [("ok", {}, chance.randbytes(120).hex()) for _ in range(300)]
 
-    assert 30_000 < await bytes_left_of_a_set(keyed + [("ok", {}, "")] * 300, 30_000) < 36_000
+    assert 27_000 < await bytes_left_of_a_set(keyed + [("ok", {}, "")] * 300, 30_000) <= 30_000
 
 
 async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
@@ -181,7 +181,7 @@ async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
     rare = [("ok", {f"rare{n}": chance.randbytes(50).hex()}, "") for n in range(1_000)]
     flags = [("ok", {f"flag{n}": chance.choice(["on", "off"]) for n in range(20)}, "") for _ in range(1_000)]
 
-    assert 49_000 < await bytes_left_of_a_set(rare + flags, 50_000) < 62_000
+    assert 45_000 < await bytes_left_of_a_set(rare + flags, 50_000) <= 50_000
 
 
 async def test_many_small_columns_of_a_run_count_with_the_sizes_of_their_own_values():
@@ -190,4 +190,4 @@ async def test_many_small_columns_of_a_run_count_with_the_sizes_of_their_own_val
     varied = [("ok", {f"count{n}": chance.randrange(200) for n in range(60)}, "") for _ in range(1_000)]
     zeros = [("ok", {f"count{n}": 0 for n in range(60)}, "")] * 600
 
-    assert 65_000 < await bytes_left_of_a_set(varied + zeros, 70_000) < 120_000  # the next rounds remove the rest
+    assert 63_000 < await bytes_left_of_a_set(varied + zeros, 70_000) <= 70_000
