@@ -53,7 +53,8 @@ def main(*, data, count, journal, query):
         preview = client.preview_erasure(query)
         erased = client.erase_matching(query, confirm=preview["confirmation"])
         report(f"{erased:,} messages are hidden")
-        assert (preview["messages"], 0) == (erased, client.preview_erasure(query)["messages"])
+        assert preview["messages"] == erased
+        assert 0 == client.preview_erasure(query)["messages"]
         journals = list(map(cluster.journal, cluster.numbers))
         seen = set()
 

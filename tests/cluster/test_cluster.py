@@ -132,7 +132,8 @@ def test_a_connection_survives_bad_requests(embedded_cluster):
         connection.request(method, path, body, {"Content-Type": kind})
         response = connection.getresponse()
         document = json.loads(response.read())
-        assert (status, "application/problem+json") == (response.status, response.getheader("content-type"))
+        assert status == response.status
+        assert "application/problem+json" == response.getheader("content-type")
         assert ("failure" if path == "/facade" else status) == document["status"]
         assert document["message"]
     connection.request("POST", "/facade", b'{"msg": "fine"}', {"Content-Type": "application/json"})
@@ -158,7 +159,8 @@ def test_a_facade_that_is_stopped_answers_accepted_requests(embedded_cluster):
         for upload in uploads:
             with http.client.HTTPResponse(upload) as response:
                 response.begin()
-                assert (201, "close") == (response.status, response.getheader("Connection"))
+                assert 201 == response.status
+                assert "close" == response.getheader("Connection")
                 assert json.loads(response.read())["id"]
         assert 0 == process.wait(60.0)
     with client(facade(embedded_cluster)) as reader:

@@ -21,7 +21,8 @@ def test_the_launcher_without_a_jar_exits_with_the_reason(tmp_path):
     write_config(tmp_path / "config.toml")
     up = run_program("scripts.cluster", "--config", str(tmp_path / "config.toml"), "up", HAZELCAST_JAR=missing)
 
-    assert (1, f"cluster: HAZELCAST_JAR names {missing}, which is not a file\n") == (up.returncode, up.stderr)
+    assert 1 == up.returncode
+    assert f"cluster: HAZELCAST_JAR names {missing}, which is not a file\n" == up.stderr
 
 
 def test_the_demo_reports_no_loss_and_leaves_no_process(runtime, tmp_path):

@@ -90,8 +90,10 @@ def reuse_address(site, number, survivor):
     theirs = site.says(number, f"of another cluster (id {ours['cluster_id']})")
     site.post(survivor, "later")
 
-    assert (False, True) == (ours["safe"], theirs["cluster_id"] not in ("", ours["cluster_id"]))
-    assert ([*before, "later"], ["staging"]) == (site.read(survivor), site.read(number))
+    assert ours["safe"] is False
+    assert theirs["cluster_id"] not in ("", ours["cluster_id"])
+    assert [*before, "later"] == site.read(survivor)
+    assert ["staging"] == site.read(number)
 
 
 @pytest.mark.needs("git")
@@ -177,7 +179,8 @@ def test_a_hand_configured_cluster_does_not_use_a_stranger(site):
     site.post(2, "later")
     site.says(2, "10.0.0.1:5002 is down: it belongs to another cluster")
 
-    assert (["ours", "later"], ["staging"]) == (site.read(2), site.read(1))
+    assert ["ours", "later"] == site.read(2)
+    assert ["staging"] == site.read(1)
 
 
 def test_the_maps_of_two_clusters_stay_apart(site, runtime):
@@ -219,7 +222,8 @@ def test_settings_that_differ_are_refused_or_not_safe(site, tmp_path):
     site.serve(3)
     site.in_sync(1, 2, 3)
     status = eventually(lambda: (found := status_of(*site.facades(1)))["reason"].startswith("[archive] url") and found)
-    assert (False, True) == (status["safe"], site.translated('but "" at 10.0.0.3:5002') in status["reason"])
+    assert status["safe"] is False
+    assert site.translated('but "" at 10.0.0.3:5002') in status["reason"]
 
 
 def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it(site):
@@ -230,7 +234,8 @@ def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it
     site.post(1, "two-copies")
     for force in ("", "--force"):
         refused = site.attempt(1, f"threefold cluster remove 10.0.0.2 --data data {force}")
-        assert (1, True) == (refused.returncode, "all writes would fail" in refused.stderr)
+        assert 1 == refused.returncode
+        assert "all writes would fail" in refused.stderr
     site.post(1, "still-two")
 
     third = site.serve(3, THREE, **two_copies)
@@ -239,6 +244,7 @@ def test_a_removal_keeps_writes_possible_and_reaches_a_host_that_cannot_store_it
     before = hosts_file.read_text()
     run_command("nsenter", "-t", str(third.process.pid), "-m", "mount", "--bind", str(hosts_file), str(hosts_file))
     site.repeat(1, "threefold cluster remove 10.0.0.3 --data data")
-    assert (0, before) == (third.wait(), hosts_file.read_text())
+    assert 0 == third.wait()
+    assert before == hosts_file.read_text()
     site.post(1, "two-again")
     assert ["two-copies", "still-two", "two-again"] == site.read(1)

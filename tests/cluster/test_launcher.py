@@ -75,14 +75,15 @@ def test_the_commands_report_what_they_did(embedded_cluster):
     assert re.match(r"killed logging node 2 \(processes \d+\)\n", killed.stdout)
     assert 1 == shown.returncode
     assert re.search(r"logging-2 .* down ", shown.stdout)
-    assert (0, True) == (started.returncode, "ready" in started.stdout)
-    assert (1, "cluster: there is no logging node 7: they are numbered 1 to 3\n") == (
-        refused.returncode,
-        refused.stderr,
-    )
+    assert 0 == started.returncode
+    assert "ready" in started.stdout
+    assert 1 == refused.returncode
+    assert "cluster: there is no logging node 7: they are numbered 1 to 3\n" == refused.stderr
     url = local_url(embedded_cluster.settings.facade.address)
-    assert (0, f"the cluster is up already: {url}\n") == (up.returncode, up.stdout)
-    assert (0, "the cluster is down\n") == (down.returncode, down.stdout)
+    assert 0 == up.returncode
+    assert f"the cluster is up already: {url}\n" == up.stdout
+    assert 0 == down.returncode
+    assert "the cluster is down\n" == down.stdout
     assert [None] * 6 == [status.pid for status in embedded_cluster.status()]
 
 

@@ -66,10 +66,8 @@ def test_a_damaged_journal_is_refused_and_refilled_after_a_wipe(embedded_cluster
     assert 0 == verified.returncode, verified.stdout + verified.stderr
     assert 3 == verified.stdout.count("127.0.0.1:")
     wiped = run_as_operator(embedded_cluster, "cluster", "wipe", "-y")
-    assert (1, "threefold: logging-1, logging-2, logging-3 is running: stop it first\n") == (
-        wiped.returncode,
-        wiped.stderr,
-    )
+    assert 1 == wiped.returncode
+    assert "threefold: logging-1, logging-2, logging-3 is running: stop it first\n" == wiped.stderr
 
 
 def test_an_export_restores_a_cluster_that_lost_everything(embedded_cluster):
@@ -81,7 +79,8 @@ def test_an_export_restores_a_cluster_that_lost_everything(embedded_cluster):
     embedded_cluster.up(quiet)
     for _ in range(2):
         imported = run_as_operator(embedded_cluster, "import", stdin=exported)
-        assert (0, f"imported {len(exported.splitlines())} messages\n") == (imported.returncode, imported.stderr)
+        assert 0 == imported.returncode
+        assert f"imported {len(exported.splitlines())} messages\n" == imported.stderr
 
     assert exported == operate(embedded_cluster, "export")
     wait_for_all_nodes(embedded_cluster)

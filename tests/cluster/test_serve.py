@@ -104,7 +104,8 @@ def test_one_host_restarts_its_processes_and_other_commands_find_it(site, tmp_pa
         (("cluster", "remove", address, "--force"), "would lose the only copy"),
     ):
         ended = site.run(*arguments)
-        assert (1, True) == (ended.returncode, reason in ended.stderr), ended.stderr
+        assert 1 == ended.returncode, ended.stderr
+        assert reason in ended.stderr, ended.stderr
 
     running, ports = host.descendants(), ports_of(address)
     messages_node, logging_node = listener(running, ports.messages), listener(running, ports.node)
@@ -154,7 +155,8 @@ def test_a_host_that_served_alone_on_an_empty_disk_returns_with_its_messages_and
     assert 0 == run("send", "before").returncode
     serve(2, "--peers", f"{one},{two}")
     status = wait_until_in_sync(one, two, token=token)
-    assert (False, False) == (status["safe"], status["one_copy"])
+    assert status["safe"] is False
+    assert status["one_copy"] is False
     first.kill()
     shutil.rmtree(site.data(1)[1])
     first = serve(1)

@@ -102,7 +102,8 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     assert "restored 2 messages" in hosts.run(2, "threefold restore backups/threefold --data drill")
     assert "backed up 2 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
     forgotten = hosts.attempt(1, "threefold status")
-    assert (1, True) == (forgotten.returncode, f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr)
+    assert 1 == forgotten.returncode
+    assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
 
     (sealing,) = blocks("docs/upgrade.md", "## Turn on sealing", "toml")
     configure(hosts, sealing.removeprefix("[storage]\n"))
@@ -129,7 +130,8 @@ def test_three_hosts_are_backed_up_sealed_repaired_and_restored(hosts):
     hosts.kill_all()
     save_erased, wipe, restore, erase_again = steps("backup", "## Restore")
     forgotten = hosts.attempt(1, wipe.replace(DATA, ""))
-    assert (1, True) == (forgotten.returncode, f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr)
+    assert 1 == forgotten.returncode
+    assert f"--data {hosts.home(1) / 'disk'}" in forgotten.stderr
     follow(hosts, 1, save_erased, wipe, restore)
     follow(hosts, 2, wipe)
     for number in (1, 2):
@@ -233,7 +235,8 @@ def test_a_host_is_upgraded_on_a_full_disk(hosts, disk, tmp_path):
     assert "backed up 1 messages" in follow(hosts, 1, *steps("backup", "## Back up"))
     (disk / "other").unlink()
     hosts.post(1, "later")
-    assert (["kept", "later"], []) == (hosts.read(1), hosts.running[1].events("a process ended"))
+    assert ["kept", "later"] == hosts.read(1)
+    assert [] == hosts.running[1].events("a process ended")
 
 
 def test_waitress_finds_a_secure_host_that_starts_later_and_follows_the_hosts(hosts):

@@ -101,7 +101,8 @@ def test_the_tutorial_leads_from_one_host_to_three_of_which_two_may_die(hosts, r
     assert "shop-errors: 1 match" == notification(b"payment timed out").headers["Title"]
 
     serve, collect, status, write_line, search = steps("## 6. Add two hosts")
-    assert (0, 0) == (server.stop(), collector.stop())
+    assert 0 == server.stop()
+    assert 0 == collector.stop()
     servers = [reader.start(line, number) for number, line in zip(everyone, serve.splitlines(), strict=True)]
     wait_until_in_sync(*hosts.facades(*everyone))
     reader.start(collect)

@@ -137,7 +137,8 @@ def test_a_correct_answer_is_no_finding():
     with answering(FINE) as address:
         outcome = http_phase.run(address, [REQUEST], count=1, seed=SEED, change=lambda *_: REQUEST)
 
-    assert ([], {"sent": 1, "200": 1}) == (outcome.findings, dict(outcome.counts))
+    assert [] == outcome.findings
+    assert {"sent": 1, "200": 1} == dict(outcome.counts)
 
 
 @contextmanager

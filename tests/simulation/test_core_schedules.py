@@ -129,7 +129,8 @@ def test_records_of_a_fenced_sender_are_not_taken():
     reply = driven.replicates(A, term=5, origin=A, upto=1)
 
     assert isinstance(reply, Replicated)
-    assert (0, newer) == (reply.upto, reply.in_sync)
+    assert 0 == reply.upto
+    assert newer == reply.in_sync
     assert INCARNATION[A] not in driven.core.replica.pending
 
 
@@ -138,6 +139,7 @@ def test_a_renewal_for_another_start_of_the_registry_does_not_count():
     registry = InSyncDirectory(lambda: 0.0, itertools.count(1).__next__)
     renewal = Renew(node=A, incarnation=INCARNATION[A], registry=0, in_sync=set_of(5, A), ready=True)
     reply = registry.renew(renewal)
-    assert (registry.id, Standing.STARTING) == (reply.registry, reply.standing)
+    assert registry.id == reply.registry
+    assert Standing.STARTING == reply.standing
     assert {} == registry.leases
     assert Standing.LISTED is registry.renew(msgspec.structs.replace(renewal, registry=reply.registry)).standing

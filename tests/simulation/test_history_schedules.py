@@ -117,7 +117,8 @@ def test_a_shipper_with_a_slow_clock_is_served_while_the_bucket_is_away():
         messages += ship(simulation, [HOUR_MS + 10 * MINUTE_MS] * 20) + ship(simulation, [0])
         simulation.pass_time(1.0)
 
-    assert (True, in_sync) == (simulation.is_safe(), simulation.nodes[A].core.in_sync)
+    assert simulation.is_safe() is True
+    assert in_sync == simulation.nodes[A].core.in_sync
     simulation.store.heal()
     simulation.pass_time(3.0)
     assert [ids_of(messages)] * 3 == [shown(simulation, address) for address in ALL]

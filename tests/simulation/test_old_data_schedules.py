@@ -66,7 +66,8 @@ def test_an_import_appends_only_unknown_ids():
     before = records(simulation)
     reply = simulation.ask(Append(entries=entries), Appended)
 
-    assert ((stored, erased, owner, entries[3].id), (2,)) == (reply.stored_as, reply.conflicts)
+    assert (stored, erased, owner, entries[3].id) == reply.stored_as
+    assert (2,) == reply.conflicts
     assert before + 1 == records(simulation)
     assert covers(dict(reply.vector), simulation.nodes[A].core.replica.vector)
     assert [["first", "new", "stored"]] * 3 == on_disks(simulation)
@@ -78,7 +79,8 @@ def test_a_packed_import_appends_only_unknown_ids():
     packed = Packed.of([post(simulation, "old"), simulation.new_id()], ["old", "new"], ["", ""])
     for _ in range(2):
         assert () == simulation.ask(Append(entries=(), packed=packed), Appended).stored_as
-        assert (2, [["new", "old"]] * 3) == (records(simulation), on_disks(simulation))
+        assert 2 == records(simulation)
+        assert [["new", "old"]] * 3 == on_disks(simulation)
 
 
 def test_a_known_id_is_not_confirmed_by_too_few_replicas():
@@ -101,7 +103,8 @@ def test_a_failed_lookup_refuses_only_its_request():
 
     simulation.reply_of(A, Append(entries=(Message(simulation.new_id(5_000), "fresh"),), fresh=True))
     simulation.reply_of(A, Append(entries=(Message(simulation.new_id(), "new"),)))
-    assert (1, [["fresh", "new"]] * 3) == (events.count("began"), on_disks(simulation))
+    assert 1 == events.count("began")
+    assert [["fresh", "new"]] * 3 == on_disks(simulation)
 
 
 # Slow reads
@@ -148,7 +151,8 @@ def test_too_many_slow_reads_are_refused_and_quick_ones_are_not(monkeypatch):
     replies = [simulation.reply_of(A, Read(after="", limit=9, ticket=ticket)) for ticket in (7, 8, 9)]
     assert [Code.PENDING, Code.PENDING, Code.OVERLOADED] == [reply.code for reply in replies]
     assert isinstance(simulation.reply_of(A, Erase(id=simulation.new_id(), ticket=10)), Erased)
-    assert (Code.PENDING, 1) == (simulation.reply_of(A, READ).code, events.count("cancelled"))
+    assert Code.PENDING == simulation.reply_of(A, READ).code
+    assert 1 == events.count("cancelled")
 
 
 def test_a_wait_for_peers_is_never_pending():

@@ -438,7 +438,8 @@ def test_a_replica_that_cannot_erase_stays_outside_and_stops_nobody(seed):
     simulation.pass_time(2 * DEFAULT.source_s)  # it has refused the erasure from each source
     term = simulation.nodes[A].core.in_sync.term
     simulation.pass_time(30.0)
-    assert ({A, B}, term) == (simulation.listed(), simulation.nodes[A].core.in_sync.term)
+    assert {A, B} == simulation.listed()
+    assert term == simulation.nodes[A].core.in_sync.term
     simulation.each(Node.kill, A, B)
     simulation.each(Node.start, A, B)
 

@@ -89,7 +89,8 @@ def violations(page, *, only=None):
 def assert_accessible_and_fits(page):
     """Check a view in both colour schemes. It may not be larger than the window."""
     size = "({width: document.documentElement.scrollWidth, height: document.documentElement.scrollHeight})"
-    assert ([], page.viewport_size) == (violations(page), page.evaluate(size))
+    assert [] == violations(page)
+    assert page.viewport_size == page.evaluate(size)
     page.emulate_media(color_scheme="dark")
     assert [] == violations(page, only=["color-contrast", "link-in-text-block"])
     page.emulate_media(color_scheme="light")

@@ -65,7 +65,8 @@ def test_the_addresses_are_those_of_the_containers():
     pod = options_of(CONTAINER["args"])
 
     assert [(host, ",".join(given)) for host in given] == [(one["host"], one["peers"]) for one in compose]
-    assert (f"$(POD_NAME).{domain}", ",".join(pods)) == (pod["host"], pod["peers"])
+    assert f"$(POD_NAME).{domain}" == pod["host"]
+    assert ",".join(pods) == pod["peers"]
 
 
 def test_the_image_has_every_package_and_no_secret():
@@ -134,7 +135,9 @@ def test_curl_repeats_a_batch_only_if_that_can_help(statuses, code, requests):
         environ = os.environ | {"FACADE_URL": f"http://{server.address}", "FACADE_TOKEN": ""}
         ended = subprocess.run(["sh", FOLDER / "curl.sh"], env=environ, check=False, capture_output=True, timeout=60)
 
-    assert (code, requests, 1) == (ended.returncode, len(bodies), len({*bodies})), ended.stderr
+    assert code == ended.returncode, ended.stderr
+    assert requests == len(bodies), ended.stderr
+    assert 1 == len({*bodies}), ended.stderr
 
 
 def test_a_stop_has_the_time_that_it_needs():

@@ -14,7 +14,8 @@ def test_a_missing_configuration_is_one_sentence(tmp_path):
     ended = run_program("nodes", "messages", "--port", "1", "--config", str(tmp_path / "none.toml"))
 
     expected = f"nodes: cannot read the configuration {tmp_path / 'none.toml'}: No such file or directory\n"
-    assert (1, expected) == (ended.returncode, ended.stderr)
+    assert 1 == ended.returncode
+    assert expected == ended.stderr
 
 
 def test_a_wrong_configuration_is_one_sentence(tmp_path):
@@ -34,9 +35,10 @@ def test_every_program_reads_the_environment(program, tmp_path):
     ended = run_program(*program.split(), stdin="", THREEFOLD_CONFIG=file, THREEFOLD_FACADE__THREADS="0")
 
     name = program.split(maxsplit=1)[0].removeprefix("scripts.")
-    assert (1, f"{name}: THREEFOLD_FACADE__THREADS is '0': it must be a whole number, at least 1, at most 1,000\n") == (
-        ended.returncode,
-        ended.stderr,
+    assert 1 == ended.returncode
+    assert (
+        f"{name}: THREEFOLD_FACADE__THREADS is '0': it must be a whole number, at least 1, at most 1,000\n"
+        == ended.stderr
     )
 
 

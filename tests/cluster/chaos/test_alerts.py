@@ -52,7 +52,9 @@ def test_every_match_is_reported_through_kills_an_outage_and_a_restore(site, tmp
     assert [] == site.received("burst")
     site.call("POST", DATED, [late | {"key": "e"}])
     _, burst = eventually(lambda: site.received("burst"))[0]
-    assert (4, {"status": "500"}, 4) == (burst["count"], burst["group"], len(burst["lines"]))
+    assert 4 == burst["count"]
+    assert {"status": "500"} == burst["group"]
+    assert 4 == len(burst["lines"])
 
     assert [] == trial.violations
     assert 0 == trial.repeats["restored"][1]

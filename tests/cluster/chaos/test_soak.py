@@ -16,6 +16,9 @@ def test_a_soak_with_a_fault_breaks_no_promise(tmp_path):
     found = json.loads(report.read_text())
 
     assert set() == {name for name, count in found["verdict"]["broken"].items() if count}
-    assert (0, 0, [], 1) == (found["differing"], found["errors"], found["failures"], len(found["events"]))
+    assert 0 == found["differing"]
+    assert 0 == found["errors"]
+    assert [] == found["failures"]
+    assert 1 == len(found["events"])
     assert min(found["verdict"]["acknowledged"], found["reads"], found["looks"]) > 1
     assert PARTS == {part for sample in found["samples"] for part in sample["parts"]}

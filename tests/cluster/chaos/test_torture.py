@@ -30,7 +30,8 @@ def test_faults_break_no_promise(tmp_path, faults):
     assert 0 == ended.returncode, ended.stdout + ended.stderr
     (result,) = json.loads(report.read_text())["results"]
 
-    assert (0, "") == (result["errors"], result["first_error"])
+    assert 0 == result["errors"]
+    assert "" == result["first_error"]
     assert result["reads"] > 5
     assert result["verdict"]["acknowledged"] >= LEAST
     assert result["verdict"] == asdict(checker.check(*history.load(tmp_path / f"{faults}-3.jsonl")))

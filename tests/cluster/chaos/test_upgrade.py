@@ -175,7 +175,8 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             new = through(cluster, address)
             wait_until(lambda: says(new, cluster.settings.registry.addresses[0]))
             status, problem = new.request("POST", "/v1/messages", {"msg": "refused"})
-            assert (503, True) == (status, UPGRADE_ADVICE in problem["message"]), problem
+            assert 503 == status, problem
+            assert UPGRADE_ADVICE in problem["message"], problem
 
             del cluster.checkouts["registry-1"]
             cluster.end([specs["registry-1"]])
@@ -183,7 +184,8 @@ def test_an_outdated_process_is_named_and_never_serves_beside_new_ones(tmp_path)
             wait_until(lambda: says(new, second) and has_advised("logging-1"))
             wait_until(lambda: UPGRADE_ADVICE in cluster.get("/v1/cluster")["reason"])  # even the old status says it
             shipper.ship_now(10)  # only the old node has these
-            assert (False, False) == (cluster.is_ready(1), new.get("/v1/cluster")["safe"])
+            assert cluster.is_ready(1) is False
+            assert new.get("/v1/cluster")["safe"] is False
 
             cluster.kill([2])
             wait_until(lambda: cluster.is_ready(1))

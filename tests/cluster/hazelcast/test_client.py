@@ -116,7 +116,8 @@ def test_any_hazelcast_client_finds_a_message_by_its_id(member):
         assert map_items(entries) == dict(await other.entry_set(wanted))
         assert await ours.size() >= len(entries)
         (seen,) = ours.members()
-        assert (member.address, True) == (seen.address, seen.partitions > 0)
+        assert member.address == seen.address
+        assert seen.partitions > 0
 
     member.on(steps)
 

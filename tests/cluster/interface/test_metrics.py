@@ -61,7 +61,8 @@ def test_the_metrics_have_every_series_of_the_rules_and_the_dashboard(cluster):
         checked = subprocess.run(
             ["promtool", "check", "metrics"], input=page, capture_output=True, text=True, check=False
         )
-        assert (0, "") == (checked.returncode, checked.stderr)
+        assert 0 == checked.returncode
+        assert "" == checked.stderr
     series_names = {
         sample.name for page in pages for family in text_string_to_metric_families(page) for sample in family.samples
     }

@@ -64,21 +64,26 @@ def test_the_walk_through_loses_nothing(shell):
         """Each read must have exactly these logs; a busy machine may leave out their summary."""
         reads.append(got := shell("send_get_req.sh"))
         texts, _, summary = got.stdout.partition(',"message":')
-        assert (0, f'{{"logs":[{",".join(logs)}]') == (got.returncode, texts)
+        assert 0 == got.returncode
+        assert f'{{"logs":[{",".join(logs)}]' == texts
         return summary.startswith(f'"{len(logs)} messages, the last')
 
     launched = shell("launch.sh")
-    assert (0, "") == (launched.returncode, launched.stderr)
+    assert 0 == launched.returncode
+    assert "" == launched.stderr
     assert re.search(r"^ready in \d+\.\d s: http://", launched.stdout, re.MULTILINE)
-    assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)
+    assert 0 == (posted := shell("send_post_req.sh")).returncode
+    assert SENT == posted.stdout
     eventually(lambda: has_summary(LOGS))
     wait_for_all_nodes(shell.cluster)
     assert 0 == shell("test_shut_down.sh", "1").returncode
     eventually(lambda: has_summary(LOGS))
-    assert (0, SENT) == ((posted := shell("send_post_req.sh")).returncode, posted.stdout)
+    assert 0 == (posted := shell("send_post_req.sh")).returncode
+    assert SENT == posted.stdout
     eventually(lambda: has_summary(LOGS * 2))
     stopped = shell("kill.sh", "-y")
-    assert (0, "the cluster is down\n") == (stopped.returncode, stopped.stdout)
+    assert 0 == stopped.returncode
+    assert "the cluster is down\n" == stopped.stdout
 
     kept = (shell.folder / "replies" / "post_replies.log").read_text()
     replies = r'(Logging time: \d\d-\d\d-\d{4} \d\d:\d\d:\d\d\n{"status":"success","uuid":"[0-9a-f-]{36}"}\n){20}'
@@ -90,19 +95,23 @@ def test_the_scripts_report_failures_without_a_cluster(shell):
     """Posts and reads that fail are printed, and exit with another code than 0."""
     posted, got, killed = shell("send_post_req.sh"), shell("send_get_req.sh"), shell("kill_node.sh", "1")
 
-    assert (1, SENT.replace("SUCCESS", "FAILED")) == (posted.returncode, posted.stdout)
+    assert 1 == posted.returncode
+    assert SENT.replace("SUCCESS", "FAILED") == posted.stdout
     assert got.returncode != 0
     assert "onnect" in got.stderr
-    assert (1, "cluster: logging-1 is not running\n") == (killed.returncode, killed.stderr)
+    assert 1 == killed.returncode
+    assert "cluster: logging-1 is not running\n" == killed.stderr
 
 
 def test_wrong_arguments_are_one_sentence(shell):
     """The number of nodes to kill must be 1 or 2, and no answer but yes stops the cluster."""
     usage = shell("test_shut_down.sh", "3")
 
-    assert (2, "usage: test_shut_down.sh 1|2 (how many logging nodes to kill)\n") == (usage.returncode, usage.stderr)
+    assert 2 == usage.returncode
+    assert "usage: test_shut_down.sh 1|2 (how many logging nodes to kill)\n" == usage.stderr
     assert "Missing argument" in shell("kill_node.sh").stderr
     for answer in ("n\n", "", "maybe\n"):
         asked = shell("kill.sh", answer=answer)
-        assert (1, "Stop the whole cluster? [y/n] nothing was stopped\n") == (asked.returncode, asked.stdout)
+        assert 1 == asked.returncode
+        assert "Stop the whole cluster? [y/n] nothing was stopped\n" == asked.stdout
     assert 0 == shell("kill.sh", answer="y\n").returncode

@@ -52,12 +52,17 @@ def test_a_client_needs_only_zeromq_and_msgpack(embedded_cluster):
         wrong = ask(node, type="append", entries=[["7", "x"]])
 
     assert {"v": 4, "type": "lookupresult", "name": "logging-service", "values": lookup["values"]} == lookup
-    assert (4, "appended", node) == tuple(stored[name] for name in ("v", "type", "node"))
+    assert 4 == stored["v"]
+    assert "appended" == stored["type"]
+    assert node == stored["node"]
     expected = [[ID, "from afar é", "", "", node]]
-    assert (expected, None) == (page["entries"], page["next"])
+    assert expected == page["entries"]
+    assert page["next"] is None
     assert [expected] * len(lookup["values"]) == others
-    assert ("failure", "behind") == (behind["type"], behind["code"])
-    assert ("failure", "invalid") == (wrong["type"], wrong["code"])
+    assert "failure" == behind["type"]
+    assert "behind" == behind["code"]
+    assert "failure" == wrong["type"]
+    assert "invalid" == wrong["code"]
     assert "entries" in wrong["reason"]
 
 

@@ -166,7 +166,8 @@ def test_while_the_bucket_hangs_only_old_reads_fail(archived, api, server):
             with urllib3.PoolManager(timeout=60, retries=False, maxsize=3) as pools, ThreadPoolExecutor() as threads:
                 paths = ("/facade", "/v1/messages", "/v1/counts?step=all&q=abc")
                 for reply in threads.map(lambda path: pools.request("GET", url(archived) + path), paths):
-                    assert (503, True) == (reply.status, "needs archived messages" in reply.data.decode())
+                    assert 503 == reply.status
+                    assert "needs archived messages" in reply.data.decode()
         finally:
             psutil.Process(server.process.pid).send_signal(signal.SIGCONT)
         wait_until_archived(archived)
@@ -218,10 +219,8 @@ def test_the_spool_is_replaced_and_restored(server, tmp_path):
     try:
         asyncio.run(flood_and_restore())
 
-        assert (["", "debug", "debug"], 1) == (
-            sorted(map(topic_of, bucket.names("history"))),
-            len(bucket.names("spool")),
-        )
+        assert ["", "debug", "debug"] == sorted(map(topic_of, bucket.names("history")))
+        assert 1 == len(bucket.names("spool"))
     finally:
         for one in nodes:
             one.close()
@@ -235,7 +234,8 @@ def test_one_of_several_writers_creates_an_object(server):
     with ThreadPoolExecutor(3) as threads:
         for name in map(str, range(10)):
             created = list(threads.map(bucket.create, [name] * 3, [b"0", b"1", b"2"]))
-            assert (1, b"%d" % created.index(True)) == (sum(created), bucket.get(name))
+            assert 1 == sum(created)
+            assert b"%d" % created.index(True) == bucket.get(name)
 
 
 @pytest.mark.parametrize(

@@ -34,4 +34,5 @@ def test_concurrent_small_batches_each_get_their_own_answer(embedded_cluster):
         for stored in pool.map(send, range(20)):
             expected |= stored
 
-        assert (1_999, expected) == (len(expected), {message.id: message.text for message in api.read(contains=prefix)})
+        assert 1_999 == len(expected)
+        assert expected == {message.id: message.text for message in api.read(contains=prefix)}

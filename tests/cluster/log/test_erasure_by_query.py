@@ -52,7 +52,8 @@ def test_a_person_is_forgotten_except_in_a_protected_topic(log, client):
     with pytest.raises(RefusedError, match=r"403.*audit.*erasable = false"):
         client.erase(protected)
     refused = run(log, "erase", "--query", query, "--yes")
-    assert (1, True) == (refused.returncode, "--topic default,web" in refused.stderr)
+    assert 1 == refused.returncode
+    assert "--topic default,web" in refused.stderr
     assert "1 in audit (not erasable)" in refused.stdout
     narrowed = ("erase", "--query", query, "--topic", "default,web")
     assert 1 == run(log, *narrowed).returncode  # there is no terminal
@@ -60,12 +61,15 @@ def test_a_person_is_forgotten_except_in_a_protected_topic(log, client):
 
     done = run(log, *narrowed, "--yes")
 
-    assert (0, "erased 1,101 messages") == (done.returncode, done.stdout.splitlines()[-1])
+    assert 0 == done.returncode
+    assert "erased 1,101 messages" == done.stdout.splitlines()[-1]
     assert "of 1,101" in done.stderr
     assert ["audited", "it stays"] == [message.text for message in client.read(f"{query} OR stays")]
     assert 0 == run(log, *narrowed).returncode
     record = objects(run(log, "erase", "--list", "-o", "ndjson").stdout)[0]
-    assert ("complete", ["default", "web"], 1_101) == (record["state"], record["topics"], record["erased"])
+    assert "complete" == record["state"]
+    assert ["default", "web"] == record["topics"]
+    assert 1_101 == record["erased"]
     assert "default,web\t1101\t1101" in run(log, "erase", "--list").stdout
     with pytest.raises(RefusedError, match="404"):
         client.erase(record["id"])
@@ -90,7 +94,8 @@ def test_a_terminal_is_asked_and_confirms_only_the_preview(log, client, answer, 
     os.close(keyboard)
     os.close(terminal)
 
-    assert (code, left) == (process.returncode, client.count(name).messages)
+    assert code == process.returncode
+    assert left == client.count(name).messages
 
 
 @pytest.mark.parametrize(
@@ -129,5 +134,6 @@ def test_one_command_repeats_the_erasures_in_a_file(log, client, tmp_path):
     assert client.count(word).messages == 1_101
 
     (result,) = objects(run(log, "erase", "--ids", str(file), "-o", "ndjson").stdout)
-    assert (result["erased"], result["unknown"]) == (1_100, [unknown])
+    assert result["erased"] == 1_100
+    assert result["unknown"] == [unknown]
     assert [message.id for message in client.read(word)] == [kept]

@@ -50,7 +50,8 @@ def test_a_malformed_variable_is_named_and_stops_only_the_archive(tmp_path, s3):
         assert variable in warnings
         assert "restore" not in warnings
         compacted = cluster.command("cluster", "compact")
-        assert (1, True) == (compacted.returncode, variable in compacted.stderr)
+        assert 1 == compacted.returncode
+        assert variable in compacted.stderr
         assert "hunter2" not in warnings + compacted.stderr + (cluster.folder / "logs/logging-1.log").read_text()
 
         cluster.environ.update(s3.environ)
@@ -75,9 +76,12 @@ def test_an_erasure_by_query_works_on_a_full_disk(tmp_path, small_disk):
         with repeating(lambda: cluster.request("POST", "/v1/messages", {"msg": "x"}), pause_s=0.1):
             status, record = cluster.request("POST", "/v1/erasures", {"query": "user=ada", "confirm": True})
 
-        assert (200, "complete", 12_000) == (status, record.get("state"), record.get("erased")), record
+        assert 200 == status, record
+        assert "complete" == record.get("state"), record
+        assert 12_000 == record.get("erased"), record
         assert [record] == cluster.get("/v1/erasures")["erasures"]
-        assert (0, 1_000) == (cluster.count(q="user=ada"), cluster.count(q="user=bob"))
+        assert 0 == cluster.count(q="user=ada")
+        assert 1_000 == cluster.count(q="user=bob")
 
         def are_packed():
             sizes = [node["erasure_bytes"] or 0 for node in cluster.get("/v1/cluster")["logging_nodes"]]

@@ -49,7 +49,8 @@ def test_fields_and_nodes_are_at_every_node(embedded_cluster):
         embedded_cluster.kill([number])
         for _ in range(6):
             found = http_client.call("GET", f"/v1/messages/{posted.document['id']}").document
-            assert (fields, node) == (found["fields"], found["node"])
+            assert fields == found["fields"]
+            assert node == found["node"]
         embedded_cluster.start([number], quiet)
 
 

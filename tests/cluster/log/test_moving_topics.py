@@ -77,7 +77,8 @@ def test_the_bucket_alone_restores_quiet_topics_that_have_no_object(flooded, buc
     operate(flooded, "restore", f"file://{bucket}")
     flooded.start(NODES, quiet)
 
-    assert (1_004, before) == (len(before), exported(flooded))
+    assert 1_004 == len(before)
+    assert before == exported(flooded)
     wait_for_all_nodes(flooded)
     operate(flooded, "cluster", "verify")
 

@@ -48,7 +48,8 @@ def test_a_position_has_what_came_since_whatever_its_time(embedded_cluster, clie
         lines = objects(response.read())
 
     assert {*texts(lines)} == {message.text for message in client.read(position=begin)}
-    assert (2, True) == (len(page["messages"]), page["more"])
+    assert 2 == len(page["messages"])
+    assert page["more"] is True
     assert {"first", "dated back", *many} == {*texts(lines)}
     assert lines[-1]["msg"] in texts(client.page_since(lines[-2]["position"], {"limit": "1000"})["messages"])
     assert {"line 2499"} == {*texts(client.page_since(begin, {"contains": "LINE 2499", "wait": "9"})["messages"])}
@@ -57,7 +58,8 @@ def test_a_position_has_what_came_since_whatever_its_time(embedded_cluster, clie
 def test_a_reader_waits_until_something_comes(client):
     """Or until its time is over; messages that do not match do not end the wait."""
     empty = client.page_since("now", {"wait": "0.3"})
-    assert ([], False) == (empty["messages"], empty["more"])
+    assert [] == empty["messages"]
+    assert empty["more"] is False
 
     with ThreadPoolExecutor(12) as threads:
         pages = [
@@ -121,7 +123,8 @@ def test_a_file_keeps_the_position_between_commands(embedded_cluster, client, tm
             tail.kill()
 
     file.write_text("notes")
-    assert (1, "notes") == (run(embedded_cluster, *read).returncode, file.read_text())
+    assert 1 == run(embedded_cluster, *read).returncode
+    assert "notes" == file.read_text()
     assert "--from 1h" in run(embedded_cluster, "read", "--since", "1h").stderr
     assert "echo now" in run(embedded_cluster, "read", "--since", "now").stderr
     assert 2 == run(embedded_cluster, *read, "--order", "desc").returncode
@@ -148,5 +151,6 @@ def test_followers_get_back_dated_records_after_a_restart_of_the_facade(embedded
             tail.kill()
 
     shown = objects(printed.read_text())
-    assert (expected, shown[0].keys()) == (texts(shown[1:]), shown[1].keys())
+    assert expected == texts(shown[1:])
+    assert shown[0].keys() == shown[1].keys()
     assert [expected] * 2 == [[next(follower).text for _ in expected] for follower in followers]

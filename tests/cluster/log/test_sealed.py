@@ -102,7 +102,8 @@ def test_erased_texts_leave_every_segment_without_an_operator(sealed, api):
         api.erase(message.id)
     texts = sorted(texts_of(sealed))
 
-    assert (0, 20) == (str(texts).count("secret"), str(texts).count("public"))
+    assert 0 == str(texts).count("secret")
+    assert 20 == str(texts).count("public")
     eventually(lambda: all(texts == sorted(sealed_texts(sealed.journal(number)) or ()) for number in NODES))
 
 

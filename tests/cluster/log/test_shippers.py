@@ -45,18 +45,17 @@ def send(cluster, uri, content_type, body):
 def test_vector_ships_events(embedded_cluster):
     """Lines of JSON, each with the line in `message` and the time in `timestamp`."""
     sink = yaml.safe_load((EXAMPLES / "vector.yaml").read_text())["sinks"]["threefold"]
-    assert ("http", "json", "newline_delimited", "gzip") == (
-        sink["type"],
-        sink["encoding"]["codec"],
-        sink["framing"]["method"],
-        sink["compression"],
-    )
+    assert "http" == sink["type"]
+    assert "json" == sink["encoding"]["codec"]
+    assert "newline_delimited" == sink["framing"]["method"]
+    assert "gzip" == sink["compression"]
     event = {"file": "/var/log/app/a", "host": "h", "message": "a vector line", "timestamp": "2026-11-24T08:00:00.123Z"}
     uri = sink["uri"].partition("5000")[2]
     send(embedded_cluster, uri, "application/x-ndjson", json.dumps(event).encode() + b"\n")
 
     (stored,) = found(embedded_cluster, contains="vector line")
-    assert ("2026-11-24T08:00:00.123Z", {"file": "/var/log/app/a", "host": "h"}) == (stored["time"], stored["fields"])
+    assert "2026-11-24T08:00:00.123Z" == stored["time"]
+    assert {"file": "/var/log/app/a", "host": "h"} == stored["fields"]
 
 
 def test_curl_sends_a_batch(embedded_cluster):
@@ -81,7 +80,9 @@ def test_a_pipe_ships_what_a_program_writes(embedded_cluster):
         ["sh", EXAMPLES / "pipe.sh", *program], env=environ, check=False, capture_output=True, timeout=60
     )
 
-    assert (7, b"", b"") == (ended.returncode, ended.stdout, ended.stderr)
+    assert 7 == ended.returncode
+    assert b"" == ended.stdout
+    assert b"" == ended.stderr
 
     stored = found(embedded_cluster, **{"field.program": "sh"})
     assert ["from a pipe", "and its errors"] == [one["msg"] for one in stored]

@@ -30,8 +30,10 @@ def test_sent_messages_are_read_in_every_format(host):
     found = run(host, "-o", "json", "get", sent.stdout.split()[0])
 
     for ended in (sent, lines, printed, everything, newest, found):
-        assert (0, "") == (ended.returncode, ended.stderr)
-    assert (0, True) == (document.returncode, "cut at the limit of 2" in document.stderr)
+        assert 0 == ended.returncode
+        assert "" == ended.stderr
+    assert 0 == document.returncode
+    assert "cut at the limit of 2" in document.stderr
     texts = ["one", "two words", "three", "four", "five"]
     assert texts == [line.partition("  ")[2] for line in printed.stdout.splitlines()]
     assert ["five", "four"] == [message["msg"] for message in json.loads(document.stdout)]

@@ -26,4 +26,5 @@ def test_the_customer_whose_error_rate_rose_is_named(module_host):
     assert [finding["query"] for finding in objects(run(module_host, *arguments, "-o", "ndjson").stdout)] == [term]
     with Client(url(module_host)) as client:
         comparison = client.compare("level>=error", since=str(SINCE_S))
-    assert (comparison.findings[0].value, comparison.before.matches) == (CUSTOMERS[0], 100)
+    assert comparison.findings[0].value == CUSTOMERS[0]
+    assert comparison.before.matches == 100

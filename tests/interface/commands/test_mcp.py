@@ -98,14 +98,16 @@ def test_which_endpoint_became_slow_and_since_when(agent, now):
     [[since]] = onset["data"]["rows"]
     assert slow == "/api/orders/*"
     assert abs(now - cases.SLOW_SINCE - datetime.fromisoformat(since)) < timedelta(minutes=1)
-    assert (chart["left_out"], linked(chart)) == ([], {"q": "rt=* | stats p50(rt) by @shape(path)", "step": "30m"})
+    assert chart["left_out"] == []
+    assert linked(chart) == {"q": "rt=* | stats p50(rt) by @shape(path)", "step": "30m"}
     agent.assert_within_budget()
 
 
 def test_which_kinds_of_errors_are_new(agent, now):
     new = agent.ask("patterns", query="level>=error", new_since="1h")
     frequent, rare = new["data"]["patterns"]
-    assert (frequent["pattern"], frequent["messages"]) == ("column discount_code of order <*> is missing", 34)
+    assert frequent["pattern"] == "column discount_code of order <*> is missing"
+    assert frequent["messages"] == 34
     messages = agent.ask("search", query=rare["query"])["data"]["messages"]
     assert ["cannot parse the price list" in message["msg"] for message in messages] == [True] * 5
     assert linked(new).items() >= {"view": "patterns", "new": "1"}.items()
@@ -152,7 +154,8 @@ def test_a_search_continues_without_a_gap_where_its_limit_or_its_size_ended_it(a
     with Client(url(log)) as client:
         expected = [message.id for message in client.read("service=cart", newest_first=True)]
     assert [message["id"] for page in pages for message in page["data"]["messages"]] == expected
-    assert (bool(pages[0]["left_out"]), pages[-1]["left_out"]) == (True, [])
+    assert bool(pages[0]["left_out"])
+    assert pages[-1]["left_out"] == []
 
 
 @pytest.mark.parametrize(
@@ -171,7 +174,8 @@ def test_a_list_that_was_cut_says_so(agent, tool, arguments):
 def test_a_topic_narrows_the_result_and_its_link(agent, client):
     client.send("cart emptied")
     result = agent.ask("table", query="cart | stats count()", topic="other")
-    assert (result["data"]["rows"], linked(result)) == ([[1]], {"q": "cart | stats count()", "topic": "other"})
+    assert result["data"]["rows"] == [[1]]
+    assert linked(result) == {"q": "cart | stats count()", "topic": "other"}
 
 
 def test_only_firing_rules_are_listed(agent, client):
@@ -181,7 +185,10 @@ def test_only_firing_rules_are_listed(agent, client):
     eventually(lambda: client.alert("hot")["firing"] == 12 and client.alert("quiet")["state"] == "ok")
     result = agent.ask("alerts")
     [rule] = result["data"]["alerts"]
-    assert (rule["name"], rule["above"], rule["firing"], len(rule["groups"])) == ("hot", 1, 12, 10)
+    assert rule["name"] == "hot"
+    assert rule["above"] == 1
+    assert rule["firing"] == 12
+    assert len(rule["groups"]) == 10
     assert result["left_out"]
     assert len(agent.ask("alerts", name="hot")["data"]["groups"]) == 12
 
@@ -210,4 +217,6 @@ def test_without_the_sdk_the_command_names_the_extra(log, monkeypatch):
     monkeypatch.delitem(sys.modules, "scripts.mcp_server.server", raising=False)
     monkeypatch.setitem(sys.modules, "mcp.server.mcpserver", None)
     ended = run(log, "mcp")
-    assert (ended.returncode, ended.stdout, "[mcp]" in ended.stderr) == (1, "", True)
+    assert ended.returncode == 1
+    assert ended.stdout == ""
+    assert "[mcp]" in ended.stderr

@@ -51,7 +51,8 @@ def test_two_new_kinds_of_errors_are_found_after_a_deploy(log):
     kinds = [dict(zip(header, row, strict=True)) for row in rows]
 
     expected = [(kind.format(n="<*>").replace("db-", ""), str(count), "error") for kind, count in NEW_ERRORS.items()]
-    assert (expected, "") == ([(kind["pattern"], kind["messages"], kind["level"]) for kind in kinds], ended.stderr)
+    assert expected == [(kind["pattern"], kind["messages"], kind["level"]) for kind in kinds]
+    assert "" == ended.stderr
     assert 5 == len(run(log, "read", kinds[1]["query"]).stdout.splitlines())
 
 

@@ -45,7 +45,8 @@ def test_a_mistake_is_pointed_at(host):
     ended = run(host, "query", "| stats count() as n\n| sort m")
 
     *_, line, pointer = ended.stderr.splitlines()
-    assert (1, "m") == (ended.returncode, line[pointer.index("^")])
+    assert 1 == ended.returncode
+    assert "m" == line[pointer.index("^")]
 
 
 def test_python_gets_the_same_table(host, q):
@@ -53,4 +54,6 @@ def test_python_gets_the_same_table(host, q):
         result = client.table(q, since="1h")
 
         assert ROWS == result.rows == api.table({"q": q})["rows"]
-    assert ({"user": "-5", "took": 1}, {"took": 1}, 4) == (next(iter(result)), result.skipped, len(result))
+    assert {"user": "-5", "took": 1} == next(iter(result))
+    assert {"took": 1} == result.skipped
+    assert 4 == len(result)

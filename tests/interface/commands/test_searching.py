@@ -46,8 +46,10 @@ def test_read_and_count_give_the_true_answer(log, arguments, expected):
     """Neither has anything to add on stderr."""
     read, counted = run(log, "read", "--all", *arguments.split()), run(log, "count", *arguments.split())
 
-    assert (expected, "") == (len(read.stdout.splitlines()), read.stderr)
-    assert (f"{expected}\n", "") == (counted.stdout, counted.stderr)
+    assert expected == len(read.stdout.splitlines())
+    assert "" == read.stderr
+    assert f"{expected}\n" == counted.stdout
+    assert "" == counted.stderr
 
 
 def test_the_busiest_client_is_first_among_thousands(log):
@@ -66,7 +68,8 @@ def test_a_cut_is_reported_only_if_more_matches(log, client, limit, is_cut):
     """There are 13 matches."""
     results = client.read("service=zookeeper", limit=limit)
 
-    assert (min(limit, 13), is_cut) == (len(list(results)), results.has_more())
+    assert min(limit, 13) == len(list(results))
+    assert is_cut == results.has_more()
     assert is_cut == ("cut at the limit" in run(log, "read", "service=zookeeper", "--limit", str(limit)).stderr)
 
 
@@ -75,8 +78,10 @@ def test_commands_show_hints_and_point_at_syntax_errors(log, name):
     """A hint is no failure. The caret allows for wide characters."""
     hinted, refused = run(log, name, "rhost=10.0.0.7"), run(log, name, "日本 ) full")
 
-    assert (0, True) == (hinted.returncode, "hint: No message has a field rhost" in hinted.stderr)
-    assert (1, ["  日本 ) full", "       ^"]) == (refused.returncode, refused.stderr.splitlines()[-2:])
+    assert 0 == hinted.returncode
+    assert "hint: No message has a field rhost" in hinted.stderr
+    assert 1 == refused.returncode
+    assert ["  日本 ) full", "       ^"] == refused.stderr.splitlines()[-2:]
 
 
 def test_commands_show_extracted_fields_and_what_did_not_fit(log, client):
@@ -109,7 +114,9 @@ def test_counts_have_groups_and_statistics(log, client):
     [step] = client.count("service=web", by="level", of="took_ms", percentiles=[50], since=timedelta(days=10)).steps
     header, *rows = table(run(log, "count", "service=web", "--by", "level", "--of", "took_ms"))
 
-    assert (None, {"info": 300, "warn": 151}, 900) == (step.time, step.by, step.stats["max"])
+    assert step.time is None
+    assert {"info": 300, "warn": 151} == step.by
+    assert 900 == step.stats["max"]
     assert pytest.approx(200, rel=0.02) == step.stats_by["warn"]["p50"]
     assert [("info", "750"), ("warn", "65900")] == [(row[0], row[header.index("sum")]) for row in rows]
     assert {"info", "warning", "40"} == client.count("service=web", by='"level"').steps[0].by.keys()
@@ -151,7 +158,8 @@ def test_context_is_what_grep_would_show(log, client, lines):
     backwards = client.read(word, context_lines=lines, newest_first=True)
     assert [row[:2] for row in expected[::-1]] == [(int(one.text.split()[0]), one.context) for one in backwards]
     marks = [line[:2] for line in run(log, "read", word, "-C", str(lines)).stdout.splitlines()]
-    assert (len(hits), sum(gap for *_, gap in expected)) == (marks.count("> "), marks.count("--"))
+    assert len(hits) == marks.count("> ")
+    assert sum(gap for *_, gap in expected) == marks.count("--")
 
 
 def test_following_applies_the_query(log, client):

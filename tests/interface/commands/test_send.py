@@ -34,7 +34,8 @@ def test_a_file_is_parsed(host, marked, tmp_path, encoding):
     file.write_text(f'{TRACE}\n{{"message":"b","time":"{TIME}","user":{{"id":7}}}}', encoding, newline="\r\n")
     sent = run(host, "send", "--parse", "--tz=Europe/Berlin", "--retry=60", marked, str(file), f"{TIME} c")
 
-    assert (0, 3) == (sent.returncode, len(sent.stdout.split()))
+    assert 0 == sent.returncode
+    assert 3 == len(sent.stdout.split())
     assert {(TRACE, TIME, None), ("b", TIME, 7), (f"{TIME} c", TIME, None)} == {
         (message["msg"], message["time"], message["fields"].get("user.id")) for message in read(host, marked)
     }
@@ -68,7 +69,8 @@ def test_the_last_entry_of_an_open_pipe_is_stored(host, marked):
         sender.stdin.write(f"{TRACE}\n".encode())
         (message,) = eventually(lambda: read(host, marked))
 
-    assert (TRACE, TIME) == (message["msg"], message["time"])
+    assert TRACE == message["msg"]
+    assert TIME == message["time"]
 
 
 def test_a_crash_after_a_pause_stays_next_to_the_line_before_it(host, marked):

@@ -46,7 +46,8 @@ def test_one_count_names_the_endpoint_that_became_slow_and_the_moment(log):
     header, *rows = (line.split("\t") for line in ended.stdout.splitlines())
     notes = ended.stderr.splitlines()
 
-    assert (["time", "@shape(path)", "messages"], 30_000) == (header[:3], sum(int(row[2]) for row in rows))
+    assert ["time", "@shape(path)", "messages"] == header[:3]
+    assert 30_000 == sum(int(row[2]) for row in rows)
     assert {"/api/orders/*", "/api/users/*", "/search", "/api/report"} == {row[1] for row in rows}
     assert re.search(r"/api/orders/\* is 2[4-6] times higher .* 2025-03-04T13:42:00", notes[0]), notes
     assert 1 == len(notes)
@@ -77,7 +78,10 @@ def test_a_terminal_has_one_line_for_each_row_and_bars_for_the_median(log):
     shown = on_terminal(log, "count", "--by", "@shape(path)", "--of", "rt", "--step", "1h", *RANGE)
     bars = [line.count("█") for line in shown.splitlines() if re.search(r":00 .*/api/orders/\*", line)]
 
-    assert (3, 0, True, True) == (len(bars), bars[0], bars[-1] > 0, "wider terminal" in shown)
+    assert 3 == len(bars)
+    assert 0 == bars[0]
+    assert bars[-1] > 0
+    assert "wider terminal" in shown
 
 
 def test_groups_are_sorted_by_a_statistic_in_every_form(log):

@@ -56,9 +56,11 @@ def test_a_client_in_a_topic_writes_and_reads_only_there(client):
     inside.send("call", topic="kafka")
     inside.send_many(["call"] * 300)
 
-    assert ("python", {"topic": "kafka"}) == ((first := next(followed)).topic, first.fields)
+    assert "python" == (first := next(followed)).topic
+    assert {"topic": "kafka"} == first.fields
     assert ["default"] == [message.topic for message in client.read("call", topic="python")]
-    assert (301, 301) == (len(list(inside.read())), inside.count().messages)
+    assert 301 == len(list(inside.read()))
+    assert 301 == inside.count().messages
     assert 302 == client.in_topic(["python", "default"]).count("call").messages
     assert {"python": 301, "default": 1} == client.count("call", by="@topic").steps[0].by
     assert ["default", *TOPICS] == client.topics()

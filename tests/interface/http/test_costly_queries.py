@@ -64,7 +64,8 @@ def test_a_costly_search_is_refused(address):
             assert facade.post("meanwhile").status < 300
             assert 1 == len(get(address, "messages", q="disk").document["messages"])
 
-    assert (400, COSTLY) == (costly.result().status, costly.result().document["type"])
+    assert 400 == costly.result().status
+    assert COSTLY == costly.result().document["type"]
 
 
 def test_a_stream_says_why_it_ends_at_a_long_message(address):

@@ -75,7 +75,8 @@ def test_a_heavy_body_is_stored_or_refused_with_its_limit(call, path, media_type
     """The facade does not run out of memory."""
     response = call(path, media_type, body())
 
-    assert (status, True) == (response.status, limit in response.data)
+    assert status == response.status
+    assert limit in response.data
 
 
 @pytest.mark.parametrize("name", SHIPPED)
@@ -83,7 +84,8 @@ def test_a_heavy_body_of_a_shipper_is_stored_or_refused_with_its_limit(call, nam
     path, status, body = SHIPPED[name]
     response = call(path, PROTOBUF if name.startswith("protobuf") else JSON, body())
 
-    assert (status, status == 413) == (response.status, b"over the limit of" in response.data)
+    assert status == response.status
+    assert (status == 413) == (b"over the limit of" in response.data)
 
 
 def test_many_bodies_that_expand_share_the_memory(call):

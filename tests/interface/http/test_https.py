@@ -119,7 +119,8 @@ def test_certificates_are_replaced_under_load_without_a_failed_request(host):
         assert "renewal ends" == next(events)["msg"]
         events.close()
 
-    assert ([], True) == (writers.failures, len(writers.acknowledged) > 10)
+    assert [] == writers.failures
+    assert len(writers.acknowledged) > 10
 
 
 def test_a_cluster_with_the_certificate_of_the_manual(tmp_path):

@@ -34,10 +34,9 @@ def test_a_request_is_found_in_the_logs_of_facade_and_node(host):
             if line.get("request_id") == "order-7" and line.get("node") == facade["node"]
         ]
     )
-    assert ("stored", TRACE) == (node["event"], node["traceparent"][3:35])
-    assert ([node["id"]], node["node"], [node["traceparent"]]) == (
-        facade["ids"],
-        facade["node"],
-        facade["traceparents"],
-    )
+    assert "stored" == node["event"]
+    assert TRACE == node["traceparent"][3:35]
+    assert [node["id"]] == facade["ids"]
+    assert node["node"] == facade["node"]
+    assert [node["traceparent"]] == facade["traceparents"]
     assert {"time", "level", "service", "event"} <= node.keys()

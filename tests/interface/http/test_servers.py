@@ -42,7 +42,8 @@ class Served:
         with contextlib.closing(http.client.HTTPConnection(self.address, timeout=60.0)) as connection:
             connection.request("GET", f"/v1/messages{query}", headers=headers)
             with connection.getresponse() as stream:
-                assert (200, b"retry: 1000\n") == (stream.status, stream.readline())
+                assert 200 == stream.status
+                assert b"retry: 1000\n" == stream.readline()
                 yield stream
 
     def wait_for_streams(self, count):
@@ -80,7 +81,9 @@ def test_every_route_answers_get_head_and_options(call):
         path += "?query=vector(1)" if "/query" in route else ""
         path += '?query={job="a"}' if "/volume" in route or "/detected_field" in route else ""
         get, head = call("GET", path), call("HEAD", path)
-        assert (200, 200, True) == (get.status, head.status, bool(get.data)), path
+        assert 200 == get.status, path
+        assert 200 == head.status, path
+        assert bool(get.data), path
         assert get.headers["Content-Type"] == head.headers["Content-Type"]
         assert "GET" in call("OPTIONS", path).headers["Allow"]
 
@@ -123,7 +126,8 @@ def test_errors_and_limits_are_problem_documents(call):
         (431, "GET", "/livez", {"X-Long": "x" * 17_000}, None),
     ):
         response = call(method, path, headers, body=body)
-        assert (status, "application/problem+json") == (response.status, response.headers["Content-Type"])
+        assert status == response.status
+        assert "application/problem+json" == response.headers["Content-Type"]
         assert response.headers["X-Request-ID"] == response.json()["request_id"]
 
 

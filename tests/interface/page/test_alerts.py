@@ -76,7 +76,9 @@ def test_a_search_becomes_an_alert_that_is_watched_muted_tested_and_removed(page
     expect(entry).to_contain_text(re.compile(r"ops\s+delivered"))
     expect(entry).to_contain_text(re.compile(r"broken\s+pending.*500"))
     expect(rule).to_contain_text("1 being retried")
-    assert ([], 2 * 390, 0) == (violations(page), page.evaluate(WIDTH), page.locator("img").count())
+    assert [] == violations(page)
+    assert 2 * 390 == page.evaluate(WIDTH)
+    assert 0 == page.locator("img").count()
     entry.get_by_role("link").click()
     expect(texts(page)).to_have_text(["refund failed"])
     page.goto(url(cluster, "/cluster"))
@@ -94,7 +96,8 @@ def test_a_search_becomes_an_alert_that_is_watched_muted_tested_and_removed(page
     page.once("dialog", lambda question: question.accept())
     rule.get_by_role("button", name="Remove").click()
     expect(rule).to_have_count(0)
-    assert ([], False) == (errors, any(alert["name"] == "payments" for alert in client.alerts()))
+    assert [] == errors
+    assert not any(alert["name"] == "payments" for alert in client.alerts())
 
 
 def test_the_form_explains_what_prevents_an_alert(page, alerting):

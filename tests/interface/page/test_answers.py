@@ -257,4 +257,5 @@ def test_charts_patterns_and_columns_are_accessible_and_fit(browser, log, scheme
         ):
             page.goto(url(log, **place))
             expect(page.locator(shown).first).to_be_visible()
-            assert ([], width) == (violations(page), page.evaluate("document.documentElement.scrollWidth"))
+            assert [] == violations(page)
+            assert width == page.evaluate("document.documentElement.scrollWidth")

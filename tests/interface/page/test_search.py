@@ -238,7 +238,8 @@ def test_csv_has_a_distinct_column_for_each_field(strict_page, log):
     header, full, empty, *wide = csv.reader(io.StringIO(downloaded(strict_page, "CSV"), newline=""))
 
     assert len(header) == len({name.lower() for name in header}) < 1_024
-    assert (["1.0"] * 7, [""] * 7) == (full[2:9], empty[2:9])
+    assert ["1.0"] * 7 == full[2:9]
+    assert [""] * 7 == empty[2:9]
     assert '"f34-29":"x"' in wide[-1][header.index("other fields")]
 
 
@@ -254,7 +255,8 @@ def test_csv_has_no_formula_wherever_a_spreadsheet_splits_it(strict_page, log):
     text = downloaded(strict_page, "CSV")
 
     header, *rows = csv.reader(io.StringIO(text, newline=""))
-    assert (len(header), len(plain) + len(values) + 1) == (len(set(header)), len(rows))
+    assert len(header) == len(set(header))
+    assert len(plain) + len(values) + 1 == len(rows)
     assert plain == [row[1] for row in rows[: len(plain)]]
     cells = {cell for line in text.splitlines() for cell in re.split("[,;\t]", line)}
     for separator in ",;\t":

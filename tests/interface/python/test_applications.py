@@ -178,7 +178,8 @@ def test_every_record_is_stored_once(host, start, run_id, name):
     """Nothing else is stored or printed, and the program ends as it would without the handler."""
     process = start(PROGRAMS[name], url(host))
 
-    assert ([], -signal.SIGTERM if name == "SIGTERM" else 0) == (complaints(process), process.returncode)
+    assert [] == complaints(process)
+    assert (-signal.SIGTERM if name == "SIGTERM" else 0) == process.returncode
     assert RECORDS == stored(host, run_id)
 
 
@@ -223,7 +224,8 @@ def test_a_program_ends_although_its_facade_stays_down(start, code):
         facade.status = lambda _records: 503
         process = start(code, facade.url)
 
-        assert (True, 0) == (any("not stored" in line for line in complaints(process)), process.returncode)
+        assert any("not stored" in line for line in complaints(process))
+        assert 0 == process.returncode
 
 
 REMOVE = "logging.config.dictConfig({'version': 1, 'root': {'level': 'INFO'}})"

@@ -50,7 +50,8 @@ def test_messages_are_sent_and_read(client):
     assert {"level": "error", "host": mark} == client.get(message_id).fields
     with pytest.raises(RefusedError, match="No message provided") as caught:
         client.send("")
-    assert (400, False) == (caught.value.status, caught.value.may_be_stored)
+    assert 400 == caught.value.status
+    assert caught.value.may_be_stored is False
 
 
 def test_any_number_of_messages_is_sent_and_read(client):
@@ -169,7 +170,8 @@ def test_a_program_and_its_processes_log_through_a_restart_of_the_facade(host, c
         host.up(quiet)
         _, errors = process.communicate(timeout=60.0)
 
-    assert (0, []) == (process.returncode, [line for line in errors.splitlines() if "cannot store" not in line])
+    assert 0 == process.returncode
+    assert [] == [line for line in errors.splitlines() if "cannot store" not in line]
     stored = list(client.read(service=service))
     assert sorted(message.fields["order"] for message in stored if "order" in message.fields) == list(range(1_000))
     others = sorted(message.text.partition("\n")[0] for message in stored if "order" not in message.fields)

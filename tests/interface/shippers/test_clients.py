@@ -72,7 +72,8 @@ def test_loggers_of_node(url, text, client):
     command = ["node", Path(__file__).with_name("clients.js"), client, url, text]
     ended = subprocess.run(command, env=environ, capture_output=True, text=True, check=False, timeout=120)
 
-    assert (0, "") == (ended.returncode, ended.stdout + ended.stderr)
+    assert 0 == ended.returncode
+    assert "" == ended.stdout + ended.stderr
     assert_arrives(url, text, {"user.id": 7})
 
 

@@ -137,7 +137,9 @@ def test_the_journal_is_stored_once_and_its_losses_are_reported(run, tmp_path):
         run.wait_for("@service=threefold-collect cut")
 
     *whole, huge, last = run.texts("@service=billing")
-    assert (texts, "huge huge", "last") == (whole, huge[:9], last)
+    assert texts == whole
+    assert "huge huge" == huge[:9]
+    assert "last" == last
     assert 1 == len(run.texts("@service=threefold-collect level=warning vacuumed"))
 
 

@@ -65,7 +65,8 @@ async def compare(journal, vector, watches):
         assert counts.keys() == expected.keys(), watch
         for step, found in expected.items():
             assert len(set(found)) <= counts[step] <= len(found), watch  # ReadSince may repeat a message
-            assert (ids.time_ms(min(found)), ids.time_ms(max(found))) == (min(bounds[step]), max(bounds[step]))
+            assert ids.time_ms(min(found)) == min(bounds[step])
+            assert ids.time_ms(max(found)) == max(bounds[step])
         assert truncated == any(result.truncated for result in results)
         assert ([], False) == await read_since(journal, vector, watch, results[-1].next)
     return followed

@@ -63,7 +63,8 @@ def test_lost_messages_are_counted_at_any_place(places):
     ]
 
     verdict = check(writes, gone)
-    assert ({"lost"}, len(places)) == (broken(verdict), verdict.broken.lost)
+    assert {"lost"} == broken(verdict)
+    assert len(places) == verdict.broken.lost
 
 
 def damaged(kind):  # noqa: C901, PLR0911, PLR0912 (a table of cases)
@@ -136,5 +137,8 @@ def test_a_verdict_has_the_longest_staleness_and_outage():
     writes = [Write("w-0", 0.0, 1.0, WriteOutcome.OK), Write("w-1", 1.0, 6.0, WriteOutcome.OK)]
     verdict = check(writes, [FullRead([], 3.5, 3.6), FullRead(["w-0", "w-1"], 7.0, 7.1)])
 
-    assert (1, 2.5, 5.0) == (verdict.broken.stale, verdict.longest_stale_s, verdict.write_outage_s)
-    assert (1_000.0, 5_000.0) == (verdict.latency.p50 / 5, verdict.latency.most)
+    assert 1 == verdict.broken.stale
+    assert 2.5 == verdict.longest_stale_s
+    assert 5.0 == verdict.write_outage_s
+    assert 1_000.0 == verdict.latency.p50 / 5
+    assert 5_000.0 == verdict.latency.most

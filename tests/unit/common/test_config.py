@@ -122,7 +122,8 @@ def test_what_a_file_lacks_has_its_default(load):
     """Also a whole table; and a quoted number, or one text instead of a list, says what is meant."""
     loaded = load("[storage]\nretention_days = '7.5'\n[service_ips]\nmessages-service = 'a:1'\n")
 
-    assert (7.5, ("a:1",)) == (loaded.storage.retention_days, loaded.service_ips.messages_service)
+    assert 7.5 == loaded.storage.retention_days
+    assert ("a:1",) == loaded.service_ips.messages_service
     assert config.Hazelcast() == loaded.hazelcast
     assert config.Config() == load("# all as it is")
     with pytest.raises(ConfigError, match="is empty, as after a failed write"):
@@ -134,7 +135,8 @@ def test_a_path_may_begin_with_the_home_folder(load, monkeypatch):
     monkeypatch.setenv("HOME", "/home/ann")
     loaded = load("[storage]\ndirectory = '~/data'\n", THREEFOLD_SECURITY__KEYS="~")
 
-    assert ("/home/ann/data", "/home/ann") == (loaded.storage.directory, loaded.security.keys)
+    assert "/home/ann/data" == loaded.storage.directory
+    assert "/home/ann" == loaded.security.keys
 
 
 def test_a_running_cluster_needs_no_member_for_each_node(load):
@@ -177,7 +179,8 @@ def test_a_variable_has_a_value_of_the_type_of_its_key(variable, text, expected)
     """Text is taken as it is; numbers, booleans and arrays are those of TOML; an array may be separated by commas."""
     (found,) = config.overrides({variable: text})
 
-    assert (type(expected), expected) == (type(found.value), found.value)
+    assert type(expected) is type(found.value)
+    assert expected == found.value
 
 
 @pytest.mark.parametrize(
@@ -245,7 +248,9 @@ def test_the_environment_overrides_the_file(load, tmp_path):
     with pytest.raises(ConfigError) as caught:
         load(text, THREEFOLD_FACADE__ADDRESS="127.0.0.1:5001")
 
-    assert (7, 2, "embedded") == (loaded.facade.threads, loaded.facade.workers, loaded.storage.engine)
+    assert 7 == loaded.facade.threads
+    assert 2 == loaded.facade.workers
+    assert "embedded" == loaded.storage.engine
     assert (
         f"{tmp_path}/config.toml, THREEFOLD_FACADE__ADDRESS: [service_ips] messages-service and [facade] address both "
         "have 127.0.0.1:5001; each listener needs its own address"

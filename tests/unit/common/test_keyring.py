@@ -31,8 +31,10 @@ def test_each_key_belongs_to_an_address(ring):
 
     assert PEER == ring.name_of(key)
     assert OWN == ring.name_of(ring.public)
-    assert (None, None) == (ring.key_of("127.0.0.1:5004"), ring.name_of("nobody's"))
-    assert (True, False) == (ring.has_key_of(PEER), ring.has_key_of("127.0.0.1:5004"))
+    assert ring.key_of("127.0.0.1:5004") is None
+    assert ring.name_of("nobody's") is None
+    assert ring.has_key_of(PEER) is True
+    assert ring.has_key_of("127.0.0.1:5004") is False
 
 
 def test_changed_files_are_noticed_within_a_second(tmp_path, ring, clock, logged):
@@ -46,7 +48,8 @@ def test_changed_files_are_noticed_within_a_second(tmp_path, ring, clock, logged
 
     keys.write_pair(tmp_path, PEER, replace=True)
     clock.now_s += RELOAD_S
-    assert (None, PEER) == (ring.name_of(key), ring.name_of(ring.key_of(PEER)))
+    assert ring.name_of(key) is None
+    assert PEER == ring.name_of(ring.key_of(PEER))
 
     (tmp_path / f"{PEER}.pub").unlink()
     clock.now_s += RELOAD_S
@@ -84,7 +87,9 @@ def test_a_file_that_cannot_be_read_does_not_keep_removed_keys_valid(tmp_path, r
     other = tmp_path.joinpath("127.0.0.1:9.pub")
     other.symlink_to(tmp_path / "nowhere")  # also root cannot read it
     clock.now_s += RELOAD_S
-    assert (False, False, True) == (ring.has_key_of(PEER), ring.has_key_of("127.0.0.1:9"), ring.has_key_of(OWN))
+    assert ring.has_key_of(PEER) is False
+    assert ring.has_key_of("127.0.0.1:9") is False
+    assert ring.has_key_of(OWN) is True
 
     tmp_path.joinpath("nowhere").write_text(key)
     clock.now_s += RELOAD_S
@@ -96,7 +101,8 @@ def test_a_process_keeps_its_own_public_key(tmp_path, ring, clock):
     before = ring.public
     tmp_path.joinpath(f"{OWN}.pub").unlink()
     clock.now_s += RELOAD_S
-    assert (False, before) == (ring.has_key_of(OWN), ring.public)
+    assert ring.has_key_of(OWN) is False
+    assert before == ring.public
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,8 @@ def test_a_program_that_needs_pyarrow_refuses_an_old_processor(program, tmp_path
     write_config(tmp_path / "config.toml")
     ended = run_on("qemu64", "-m", *program.split(), THREEFOLD_CONFIG=str(tmp_path / "config.toml"))
 
-    assert (1, 1) == (ended.returncode, len(ended.stderr.splitlines()))
+    assert 1 == ended.returncode
+    assert 1 == len(ended.stderr.splitlines())
     assert "SSE4.2" in ended.stderr
     assert [] == list(tmp_path.rglob("*.sqlite"))
 

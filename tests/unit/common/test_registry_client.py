@@ -94,7 +94,8 @@ async def test_the_first_registry_that_answers_decides():
     answers = ScriptedTransport(first=renewed(), second=renewed(start=8))
 
     reply, others = await registries_of(answers).ask(FENCE)
-    assert (7, []) == (reply and reply.registry, others)
+    assert 7 == (reply and reply.registry)
+    assert [] == others
     assert [(FIRST, Fence), (SECOND, Renew), (SECOND, Renew)] == [(who, type(what)) for who, what in answers.asked]
 
 

@@ -23,7 +23,8 @@ def test_founders_are_ordered_by_address_and_later_hosts_follow():
     joined = Roster(A).merged(founded.entries).joined()
 
     assert (B, C, A) == joined.active
-    assert (False, True) == (founded.has_joined, joined.has_joined)
+    assert founded.has_joined is False
+    assert joined.has_joined is True
     assert joined == joined.joined()
 
 
@@ -32,7 +33,9 @@ def test_a_removed_host_returns_only_by_joining_again():
     before = Roster(A).merged([HostEntry(A), HostEntry(B)])
     removed = before.without(A)
     assert removed == removed.merged(before.entries)
-    assert (True, (B,), (ports_of(B).node, ports_of(A).node)) == (removed.is_removed, removed.active, removed.nodes)
+    assert removed.is_removed is True
+    assert (B,) == removed.active
+    assert (ports_of(B).node, ports_of(A).node) == removed.nodes
 
     assert (B, A) == removed.joined().merged(removed.entries).active
 
@@ -73,6 +76,7 @@ def test_a_process_follows_the_file_and_survives_its_damage(tmp_path):
     (tmp_path / FILE).write_text("{")
     file.refresh(seen.append)
 
-    assert ([second], second) == (seen, file.roster)
+    assert [second] == seen
+    assert second == file.roster
     with pytest.raises(FatalError, match=r"is damaged.*--peers"):
         read_roster(tmp_path)

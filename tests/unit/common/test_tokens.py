@@ -18,7 +18,8 @@ def test_tokens_change_while_the_facade_runs(tmp_path, logged):
     tokens.write(file, [Token("new", (Scope.READ,), digest_of("new"))])
     assert loaded.find("new") is None
     clock.now_s += RELOAD_S
-    assert ("new", None) == (getattr(loaded.find("new"), "name", None), loaded.find("old"))
+    assert "new" == getattr(loaded.find("new"), "name", None)
+    assert loaded.find("old") is None
 
     file.write_text("nonsense")
     clock.now_s += RELOAD_S

@@ -24,7 +24,8 @@ def test_an_invalid_request_is_refused_with_one_sentence(http, method, path, con
     headers = {"Content-Type": content_type} if content_type else {}
     response = http.simulate_request(method, path, body=sent, headers=headers)
 
-    assert (status, "application/problem+json") == (response.status_code, response.headers["content-type"])
+    assert status == response.status_code
+    assert "application/problem+json" == response.headers["content-type"]
     assert message in response.json["message"]
     assert ("failure" if path == "/facade" else status) == response.json["status"]
     assert status != 405 or {"GET", "HEAD", "POST"} <= set(response.headers["allow"].split(", "))
@@ -35,7 +36,5 @@ def test_every_response_has_the_security_headers(http, path):
     """Browsers neither guess a media type nor run anything, also for an error."""
     response = http.simulate_get(path)
 
-    assert ("nosniff", "default-src 'none'; frame-ancestors 'none'") == (
-        response.headers["x-content-type-options"],
-        response.headers["content-security-policy"],
-    )
+    assert "nosniff" == response.headers["x-content-type-options"]
+    assert "default-src 'none'; frame-ancestors 'none'" == response.headers["content-security-policy"]

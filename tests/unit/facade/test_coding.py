@@ -173,7 +173,8 @@ def test_compressed_lines_are_stored_and_read(http):
 
     assert 200 == posted.status_code
     assert 50 == len(posted.json["results"])
-    assert ("gzip", "Accept, Accept-Encoding") == (read.headers["content-encoding"], read.headers["vary"])
+    assert "gzip" == read.headers["content-encoding"]
+    assert "Accept, Accept-Encoding" == read.headers["vary"]
     assert plain.content == gzip.decompress(read.content)
     assert [f"line {number}" for number in range(50)] == [
         json.loads(line)["msg"] for line in plain.content.splitlines()
@@ -186,7 +187,8 @@ def test_an_unknown_coding_is_415_with_those_that_are_taken(http):
     headers = {"Content-Type": "text/plain", "Content-Encoding": "compress"}
     refused = http.simulate_post("/v1/messages", body=b"x", headers=headers)
 
-    assert (415, "gzip, deflate, zstd, snappy, lz4") == (refused.status_code, refused.headers["accept-encoding"])
+    assert 415 == refused.status_code
+    assert "gzip, deflate, zstd, snappy, lz4" == refused.headers["accept-encoding"]
 
 
 def test_a_stream_that_the_client_leaves_is_closed():

@@ -48,5 +48,7 @@ def test_a_refusal_is_a_complete_response_that_keeps_the_connection():
     headers = dict(line.split(": ", 1) for line in head.decode().split("\r\n")[1:])
 
     assert {"Content-Length": str(len(body)), "Retry-After": "1", "X-Request-ID": "mine"}.items() <= headers.items()
-    assert (problem.MEDIA_TYPE, "too many") == (headers["Content-Type"], json.loads(body)["message"])
-    assert ("mine", None) == (json.loads(body)["request_id"], headers.get("Connection"))
+    assert problem.MEDIA_TYPE == headers["Content-Type"]
+    assert "too many" == json.loads(body)["message"]
+    assert "mine" == json.loads(body)["request_id"]
+    assert headers.get("Connection") is None

@@ -52,7 +52,8 @@ def test_waitress_does_not_serve_in_clear_text_what_should_be_encrypted(tmp_path
     environ = {"THREEFOLD_FACADE__TLS_CERT": "cert.pem", "THREEFOLD_FACADE__TLS_KEY": "key.pem"}
     arguments = ("--listen=127.0.0.1:0", "--call", "facade.wsgi:create")
     ended = run_program("waitress", *arguments, THREEFOLD_CONFIG=str(path), **environ)
-    assert (1, True) == (ended.returncode, "terminate TLS in a proxy" in ended.stderr)
+    assert 1 == ended.returncode
+    assert "terminate TLS in a proxy" in ended.stderr
 
 
 def test_a_missing_configuration_is_one_sentence(tmp_path):

@@ -177,7 +177,8 @@ async def test_a_disagreement_outlasts_the_peer():
     await cluster.until(lambda: cluster.agreement.dissenters("audit"))
     asking.cancel()
     cluster.stop_peer()
-    assert (UNDECLARED, 1) == ((await cluster.agreement.settings())["audit"], cluster.calls)
+    assert UNDECLARED == (await cluster.agreement.settings())["audit"]
+    assert 1 == cluster.calls
 
     cluster.start_peer(OWN)
     assert OWN == await cluster.agreement.settings()
@@ -209,7 +210,8 @@ async def test_a_node_that_restarts_alone_remembers_its_peers(monkeypatch):
 
     assert right == await Agreement(right, cluster, cluster, cluster.peers, cluster.journal).settings()
     restarted = Agreement(wrong, cluster, cluster, cluster.peers, cluster.journal)
-    assert (right["audit"], ["b:1"]) == ((await restarted.settings())["audit"], restarted.dissenters("audit"))
+    assert right["audit"] == (await restarted.settings())["audit"]
+    assert ["b:1"] == restarted.dissenters("audit")
     assert ["retention_days", "erasable"] == restarted.disputed("audit")
     cluster.start_peer(wrong)
     assert wrong == await restarted.settings()
@@ -434,7 +436,8 @@ async def test_a_round_is_repeated_as_soon_as_its_failed_peer_has_left():
         cluster.stop_peer()
         await asyncio.sleep(retention.RETRY_S / 10)
 
-        assert (10, "") == (cluster.count("debug"), cluster.retention.problem("debug"))
+        assert 10 == cluster.count("debug")
+        assert "" == cluster.retention.problem("debug")
 
 
 async def test_the_node_that_finds_least_decides():
@@ -456,7 +459,8 @@ async def test_a_peer_that_cannot_measure_keeps_everything():
     size = await cluster.journal.size()
     _, report = await topic_reports.of_journal(cluster.journal, size, cluster.agreement, cluster.retention)
 
-    assert (100, True) == (report.messages, "busy" in report.problem)
+    assert 100 == report.messages
+    assert "busy" in report.problem
 
 
 @pytest.mark.parametrize(
@@ -474,7 +478,8 @@ async def test_a_burst_counts_with_its_sealed_size(is_full, limit_bytes, has_exc
     job = retention.RetentionJob(cluster.journal, cluster, cluster, cluster.agreement, cluster)
     excess = await job.find_excess(FindExcess(topic="debug", exact=True))
 
-    assert (has_excess, 100 * is_full) == (bool(excess.until), cluster.count("debug"))
+    assert has_excess == bool(excess.until)
+    assert 100 * is_full == cluster.count("debug")
 
 
 async def test_each_topic_has_its_own_age():

@@ -103,7 +103,8 @@ def test_a_node_whose_journal_was_removed_exits_with_the_reason(node):
     assert Code.FAILED is reply.code
     code, last_line = node.ended()
     reason = f"nodes: the journal cannot be used any more: {node.journal}: the file is gone"
-    assert (1, reason) == (code, last_line[: len(reason)])
+    assert 1 == code
+    assert reason == last_line[: len(reason)]
 
 
 def test_a_node_refuses_to_register_a_wildcard_address(tmp_path):
@@ -116,7 +117,8 @@ def test_a_node_refuses_to_register_a_wildcard_address(tmp_path):
     expected = (
         "nodes: --host 0.0.0.0 is not an address at which other processes can connect: give the host that they use\n"
     )
-    assert (1, expected) == (ended.returncode, ended.stderr)
+    assert 1 == ended.returncode
+    assert expected == ended.stderr
 
 
 def test_the_messages_node_answers(tmp_path, transport):

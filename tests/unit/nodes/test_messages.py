@@ -59,7 +59,8 @@ def test_it_answers_what_the_logging_nodes_count():
     (step,) = ask(Count(step_ms=60_000, by=("level",), before=ids.first_id(NOW_MS - 1)), entries).steps
     failure = ask(Count(step_ms=60_000), dead=("a:1", "b:1"))
 
-    assert (3, (("info", 3),)) == (step.messages, step.values)
+    assert 3 == step.messages
+    assert (("info", 3),) == step.values
     assert isinstance(failure, Failure)
     assert Code.STARTING == failure.code
 
@@ -70,7 +71,8 @@ def test_it_reports_its_state():
 
     assert Status(service="messages-service", state=State.READY) == ask(Ping())
     assert isinstance(report, Report)
-    assert ("messages-service", State.READY) == (report.service, report.state)
+    assert "messages-service" == report.service
+    assert State.READY == report.state
 
 
 def test_it_refuses_requests_for_other_services():
@@ -94,4 +96,5 @@ def test_a_count_is_forwarded_without_its_ticket():
     network = AsyncMemoryTransport({"a:1": node.handle, "b:1": node.handle, "r:1": list_nodes})
     reply = asyncio.run(MessagesNode(Discovery(network, ("r:1",))).handle(Count(step_ms=60_000, ticket=7)))
 
-    assert ((), Count(step_ms=60_000)) == (reply.steps, network.called[-1][1])
+    assert () == reply.steps
+    assert Count(step_ms=60_000) == network.called[-1][1]

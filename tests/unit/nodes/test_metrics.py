@@ -61,7 +61,8 @@ def test_a_node_counts_its_replies_by_outcome_and_shows_its_report():
     assert 1.0 == first['threefold_node_requests_total{outcome="overloaded",type="ping"}']
     assert 1.0 == first['threefold_node_requests_total{outcome="failed",type="append"}']
     assert 2.0 == first['threefold_connections_refused_total{reason="key"}']
-    assert (7.0, 9.0) == (first["threefold_map_entries"], first["threefold_journal_messages"])
+    assert 7.0 == first["threefold_map_entries"]
+    assert 9.0 == first["threefold_journal_messages"]
     replica = ("in_sync", "term", "unconfirmed_records")
     assert [3.0, 12.0, 5.0] == [first[f"threefold_replica_{name}"] for name in replica]
     assert [5_000.0, 777_600.0] == [first[f"threefold_disk_{name}"] for name in ("free_bytes", "full_seconds")]

@@ -138,7 +138,8 @@ async def test_a_node_that_is_not_in_sync_refuses_clients_with_the_reason():
             assert refused == await one.node.handle(request)
         report = await one.node.handle(Inspect())
         assert isinstance(report, Report)
-        assert (State.JOINING, "no registry has answered yet") == (report.state, report.reason)
+        assert State.JOINING == report.state
+        assert "no registry has answered yet" == report.reason
         assert [] == await one.texts()
 
 
@@ -149,12 +150,20 @@ async def test_a_report_describes_the_node():
         await appended(one, "a", "b")
         await one.node.handle(Read(after="", limit=10))
         report = await one.node.report()
-        assert ("logging-service", State.READY, "embedded") == (report.service, report.state, report.engine)
-        assert (2, 0, 2) == (report.served, report.failed, report.messages)
-        assert ((one.address,), 0, "") == (report.in_sync, report.unconfirmed, report.reason)
+        assert "logging-service" == report.service
+        assert State.READY == report.state
+        assert "embedded" == report.engine
+        assert 2 == report.served
+        assert 0 == report.failed
+        assert 2 == report.messages
+        assert (one.address,) == report.in_sync
+        assert 0 == report.unconfirmed
+        assert "" == report.reason
         assert report.term > 0
         assert 0 < report.started_ms < report.since_ms <= before_ms
-        assert ((), -1, "") == (report.members, report.entries, report.own_member)
+        assert () == report.members
+        assert -1 == report.entries
+        assert "" == report.own_member
 
 
 async def test_a_request_for_another_service_is_refused():
@@ -225,7 +234,8 @@ async def test_a_node_matches_and_forgets_by_position():
         watches = (replace(watch, position=before.next), replace(watch, position=Position({}).text()))
         current, overtaken = (await one.node.handle(Match(watches=watches))).results
         assert [2, 1, 2] == [result.tallies[0].messages for result in (before, current, overtaken)]
-        assert (False, True) == (current.truncated, overtaken.truncated)
+        assert current.truncated is False
+        assert overtaken.truncated is True
 
 
 async def test_each_stored_message_is_logged(logged):
@@ -242,7 +252,8 @@ async def test_each_stored_message_is_logged(logged):
         assert ["order-7", "order-8"] == [line["request_id"] for line in lines[1:]]
         await one.node.handle(Append(entries=(entry, other)))
         (batch,) = [line for line in logged if line.get("messages")]
-        assert (2, entry.id) == (batch["messages"], batch["first"])
+        assert 2 == batch["messages"]
+        assert entry.id == batch["first"]
 
 
 async def test_an_id_from_the_future_is_refused():
@@ -322,7 +333,8 @@ async def test_each_message_of_a_batch_has_its_outcome(logged):
 
         reply = await one.node.handle(Append(entries=tuple(new), contexts=contexts))
         assert (new[0].id, new[1].id, new[0].id, new[0].id) == reply.stored_as
-        assert ((), (3,)) == (reply.expired, reply.conflicts)
+        assert () == reply.expired
+        assert (3,) == reply.conflicts
         assert {one.journal.opened.incarnation: 3} == dict(reply.vector)
         assert ["a", "b"] == await one.texts()
         assert ["order-0", "order-1", "order-2"] == [line["request_id"] for line in logged if "request_id" in line]
@@ -377,7 +389,8 @@ async def test_a_failed_commit_is_an_error_until_commits_succeed_again():
         refused = await one.node.handle(Append(entries=(Message(ids.new_id(), "x"),)))
         assert Code.STARTING is code_of(refused)
         report = await one.node.report()
-        assert (1, "nothing can be written: no space left on device") == (report.failed, report.reason)
+        assert 1 == report.failed
+        assert "nothing can be written: no space left on device" == report.reason
         journal.full = False
 
         async def stored():
@@ -512,7 +525,10 @@ async def test_a_follower_begins_at_the_end_of_the_log():
     async with on() as one:
         await appended(one, "a", "b")
         tailed = await one.node.handle(Tail(journal="", after=0))
-        assert (one.journal.name, (), 2, False) == (tailed.journal, tailed.entries, tailed.next, tailed.more)
+        assert one.journal.name == tailed.journal
+        assert () == tailed.entries
+        assert 2 == tailed.next
+        assert tailed.more is False
 
 
 async def test_a_long_poll_also_reads_from_a_position():
@@ -524,7 +540,8 @@ async def test_a_long_poll_also_reads_from_a_position():
             Tail(journal=begin.journal, after=begin.next, prefetch=begin.position, wire=WIRE)
         )
         rest = await one.node.handle(Tail(journal="", after=0, prefetch=tailed.positions[0], wire=WIRE))
-        assert (entries, entries[1:]) == (bare(tailed.entries), bare(rest.entries))
+        assert entries == bare(tailed.entries)
+        assert entries[1:] == bare(rest.entries)
 
 
 async def test_a_long_poll_without_wire_ignores_prefetch():
@@ -532,7 +549,8 @@ async def test_a_long_poll_without_wire_ignores_prefetch():
     async with on() as one:
         entries = await appended(one, "a", "b")
         tailed = await one.node.handle(Tail(journal=one.journal.name, after=0, prefetch="now"))
-        assert (entries, 2) == (bare(tailed.entries), tailed.next)
+        assert entries == bare(tailed.entries)
+        assert 2 == tailed.next
 
 
 async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
@@ -543,7 +561,9 @@ async def test_a_follower_gets_a_message_as_soon_as_it_is_stored():
         async with asyncio.timeout(TAIL_S / 2):
             tailed = await waiting
         assert isinstance(tailed, Tailed)
-        assert (entries, 2, False) == (bare(tailed.entries), tailed.next, tailed.more)
+        assert entries == bare(tailed.entries)
+        assert 2 == tailed.next
+        assert tailed.more is False
         assert [one.address] * 2 == [entry.node for entry in tailed.entries]
 
 
@@ -554,7 +574,10 @@ async def test_a_long_poll_without_a_message_ends_after_a_second():
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         tailed = await one.node.handle(Tail(journal=one.journal.name, after=1))
-        assert (one.journal.name, (), 1, False) == (tailed.journal, tailed.entries, tailed.next, tailed.more)
+        assert one.journal.name == tailed.journal
+        assert () == tailed.entries
+        assert 1 == tailed.next
+        assert tailed.more is False
         assert TAIL_S - 0.05 < loop.time() - began_s
 
 
@@ -574,7 +597,8 @@ async def test_a_follower_that_is_far_behind_gets_a_page_at_a_time():
             assert len(tailed.entries) <= 1_000
             found += tailed.entries
             reached, more = tailed.next, tailed.more
-        assert (entries, 2_001) == (bare(found), reached)
+        assert entries == bare(found)
+        assert 2_001 == reached
 
 
 async def test_a_restarted_node_has_a_new_incarnation():

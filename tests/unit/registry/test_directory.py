@@ -77,7 +77,8 @@ def test_a_registry_reports_its_state(directory):
     """To probes and to operators; it refuses requests that are for other services."""
     assert Status(service="registry", state=State.STARTING) == asyncio.run(directory.handle(Ping()))
     report = asyncio.run(directory.handle(Inspect()))
-    assert (Report, "registry") == (type(report), report.service)
+    assert Report is type(report)
+    assert "registry" == report.service
     with pytest.raises(InvalidMessageError, match="a registry does not answer Describe"):
         asyncio.run(directory.handle(Describe()))
 

@@ -68,7 +68,8 @@ def test_a_change_that_cannot_be_stored_is_neither_confirmed_nor_used():
 
     refused, roster = answers(full, ShareHosts(cluster="logs", hosts=(A, B)), ShareHosts(cluster="logs", hosts=()))
 
-    assert (Code.FAILED, (A,)) == (refused.code, roster.hosts)
+    assert Code.FAILED == refused.code
+    assert (A,) == roster.hosts
 
 
 @pytest.mark.parametrize(("cluster", "hosts"), [("other", (A, B)), ("logs", (B,))])
@@ -77,7 +78,8 @@ def test_another_cluster_is_refused(cluster, hosts):
     stored = []
     (reply,) = answers(stored.append, ShareHosts(cluster=cluster, hosts=hosts))
 
-    assert (Code.FORBIDDEN, []) == (reply.code, stored)
+    assert Code.FORBIDDEN == reply.code
+    assert [] == stored
 
 
 def test_of_two_hosts_that_remove_each_other_one_stays():
@@ -88,4 +90,5 @@ def test_of_two_hosts_that_remove_each_other_one_stays():
         [].append, *(ShareHosts(cluster="logs", hosts=hosts, keep=keep) for hosts, keep in requests)
     )
 
-    assert (Code.FORBIDDEN, (A.address,)) == (refused.code, Roster(A.address, merged.hosts).active)
+    assert Code.FORBIDDEN == refused.code
+    assert (A.address,) == Roster(A.address, merged.hosts).active

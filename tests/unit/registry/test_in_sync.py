@@ -121,7 +121,9 @@ def test_a_starting_registry_waits_for_all_members_of_the_set(world):
         assert Standing.STARTING is world.renew(address, held).standing
         assert world.registry.listed() is None
     renewed = world.renew(C, held)
-    assert (Standing.LISTED, held, (A, B, C)) == (renewed.standing, renewed.in_sync, renewed.live)
+    assert Standing.LISTED == renewed.standing
+    assert held == renewed.in_sync
+    assert (A, B, C) == renewed.live
     assert (A, B, C) == world.registry.listed()
 
 
@@ -141,7 +143,8 @@ def test_a_starting_registry_takes_the_newest_set(world):
     world.renew(B, set_of(6, A, B))
     assert (A, B) == world.registry.listed()
     renewed = world.renew(C, set_of(5, A, B, C))
-    assert (Standing.OUTSIDE, set_of(6, A, B)) == (renewed.standing, renewed.in_sync)
+    assert Standing.OUTSIDE == renewed.standing
+    assert set_of(6, A, B) == renewed.in_sync
 
 
 def test_a_start_without_any_set_takes_one_heartbeat(world):
@@ -158,7 +161,9 @@ def test_a_starting_registry_changes_nothing(world):
     """It neither fences, nor admits, nor lets a set be founded."""
     world.renew(A, set_of(5, A, B))
     for reply in (world.fence(A, B), world.admit(A, D), world.found(A)):
-        assert (Standing.STARTING, NO_SET, ()) == (reply.standing, reply.in_sync, reply.live)
+        assert Standing.STARTING == reply.standing
+        assert NO_SET == reply.in_sync
+        assert () == reply.live
 
 
 def test_a_registry_that_stood_still_starts_again(three):
@@ -224,17 +229,21 @@ def test_the_term_is_kept_when_all_leases_have_lapsed(three):
 def test_a_member_can_fence_others(three):
     """The set without them has the next term, and their next renewals say that they are outside."""
     renewed = three.fence(A, B, C)
-    assert (Standing.LISTED, set_of(6, A), (A,)) == (renewed.standing, renewed.in_sync, renewed.live)
+    assert Standing.LISTED == renewed.standing
+    assert set_of(6, A) == renewed.in_sync
+    assert (A,) == renewed.live
     assert (A,) == three.registry.listed()
     late = three.renew(B, set_of(5, A, B, C))
-    assert (Standing.OUTSIDE, set_of(6, A)) == (late.standing, late.in_sync)
+    assert Standing.OUTSIDE == late.standing
+    assert set_of(6, A) == late.in_sync
     assert (A,) == three.registry.listed()
 
 
 def test_a_replica_outside_the_set_fences_nobody(three):
     """Neither a stranger nor a replica that was fenced itself can fence a member."""
     three.renew(D)
-    assert (Standing.OUTSIDE, 5) == (three.fence(D, A).standing, three.registry.in_sync.term)
+    assert Standing.OUTSIDE == three.fence(D, A).standing
+    assert 5 == three.registry.in_sync.term
     three.fence(A, B)
     assert Standing.OUTSIDE is three.fence(B, A).standing
     assert (A, C) == three.registry.listed()
@@ -266,11 +275,13 @@ def test_a_member_admits_a_joiner_which_then_has_itself_listed(three):
     joining = InSyncSet(7, (member(A), member(B), member(C, since=7, listed=False)))
     assert joining == three.admit(B, C).in_sync
     renewed = three.renew(C, joining, ready=False)
-    assert (Standing.JOINING, (A, B)) == (renewed.standing, renewed.live)
+    assert Standing.JOINING == renewed.standing
+    assert (A, B) == renewed.live
 
     listed = InSyncSet(8, (member(A), member(B), member(C, since=7)))
     admitted = three.admit(C, C)
-    assert (Standing.LISTED, listed) == (admitted.standing, admitted.in_sync)
+    assert Standing.LISTED == admitted.standing
+    assert listed == admitted.in_sync
     three.renew(C, listed)
     assert (A, B, C) == three.registry.listed()
 
@@ -337,9 +348,11 @@ def test_the_larger_side_of_a_split_stays(three):
     assert (A,) == three.registry.listed()
     three.renew(B, both)
     won = three.renew(C, both)
-    assert (Standing.LISTED, set_of(7, B, C)) == (won.standing, won.in_sync)
+    assert Standing.LISTED == won.standing
+    assert set_of(7, B, C) == won.in_sync
     lost = three.renew(A, alone)
-    assert (Standing.OUTSIDE, 7) == (lost.standing, lost.in_sync.term)
+    assert Standing.OUTSIDE == lost.standing
+    assert 7 == lost.in_sync.term
     three.renew(B, set_of(7, B, C))
     assert (B, C) == three.registry.listed()
 
@@ -350,7 +363,8 @@ def test_the_smaller_side_of_a_split_leaves_whatever_its_term(three):
     for address in (B, C):
         three.renew(address, both)
     lost = three.renew(A, set_of(9, A))
-    assert (Standing.OUTSIDE, set_of(10, B, C)) == (lost.standing, lost.in_sync)
+    assert Standing.OUTSIDE == lost.standing
+    assert set_of(10, B, C) == lost.in_sync
     assert (B, C) == three.registry.listed()
 
 
@@ -360,7 +374,8 @@ def test_of_two_equal_sides_of_a_split_the_first_stays(world):
         world.renew(address, set_of(5, A, B))
     world.renew(A, set_of(6, A))
     lost = world.renew(B, set_of(6, B))
-    assert (Standing.OUTSIDE, set_of(7, A)) == (lost.standing, lost.in_sync)
+    assert Standing.OUTSIDE == lost.standing
+    assert set_of(7, A) == lost.in_sync
 
 
 def test_a_larger_side_has_one_heartbeat_to_renew(three):
@@ -368,6 +383,7 @@ def test_a_larger_side_has_one_heartbeat_to_renew(three):
     three.renew(A, set_of(6, A))
     both = set_of(6, B, C)
     waiting = three.renew(B, both)
-    assert (Standing.OUTSIDE, set_of(6, A)) == (waiting.standing, waiting.in_sync)
+    assert Standing.OUTSIDE == waiting.standing
+    assert set_of(6, A) == waiting.in_sync
     three.wait(FIRST_RENEWALS_S + STEP_S, A, held=set_of(6, A))
     assert set_of(7, A) == three.renew(B, both).in_sync

@@ -13,7 +13,8 @@ def test_wrong_options_are_named_in_the_error(tmp_path):
     unknown = run_program("registry", "--service-ips", "loging-service 127.0.0.1:5002", *file)
     impossible = run_program("registry", "--port", "70000", *file)
 
-    assert (1, 2) == (unknown.returncode, impossible.returncode)
+    assert 1 == unknown.returncode
+    assert 2 == impossible.returncode
     assert "unknown service 'loging-service'; did you mean 'logging-service'?" in unknown.stderr
     assert "70000 is not in the range 1<=x<=65535" in impossible.stderr
 

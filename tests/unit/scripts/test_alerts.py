@@ -56,10 +56,13 @@ def run(facade):
 def test_a_rule_is_added_listed_muted_and_removed(run, client):
     """`add` shows the preview, and what fails exits with 1."""
     code, printed, _ = run("add", "a", "disk", "--notify", "ops", "--notify", "mail", "--cooldown", "5m")
-    assert (0, True, True) == (code, printed.startswith("created a"), "about 1 time, with 1 match" in printed)
+    assert 0 == code
+    assert printed.startswith("created a")
+    assert "about 1 time, with 1 match" in printed
     assert ["a", "ok", "disk", "on any match, cooldown 5m", "ops,mail"] == run("list")[1].split("\n")[1].split("\t")[:5]
     added = json.loads(run("add", "a", "disk", "--notify", "ops", "--above", "0", "--window", "1m", "-o", "json")[1])
-    assert ("changed", 1) == (added["change"], added["preview"]["notifications"])
+    assert "changed" == added["change"]
+    assert 1 == added["preview"]["notifications"]
 
     assert "muted a until" in run("mute", "a", "2h")[1]
     assert ["muted"] == [alert["state"] for alert in json.loads(run("list", "-o", "json")[1])["alerts"]]
@@ -106,7 +109,9 @@ def test_add_warns_of_a_query_that_looks_mistyped(run, query, hint):
     """Otherwise its silence would look like good news."""
     code, _, error = run("add", "a", query, "--notify", "ops")
 
-    assert (0, bool(hint), True) == (code, error.startswith("hint: "), hint in error)
+    assert 0 == code
+    assert bool(hint) == error.startswith("hint: ")
+    assert hint in error
 
 
 @pytest.mark.usefixtures("client")
@@ -165,5 +170,6 @@ def test_apply_changes_nothing_if_the_file_has_a_mistake(run, client, tmp_path):
     for text, expected in mistakes.items():
         file.write_text(text)
         code, _, error = run("apply", file, "--prune")
-        assert (1, True) == (code, expected in error), error
+        assert 1 == code, error
+        assert expected in error, error
     assert ["kept"] == [alert["name"] for alert in client.alerts()]

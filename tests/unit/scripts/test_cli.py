@@ -66,7 +66,8 @@ def test_a_wrong_option_is_named(arguments, named):
     """The exit code is 2, and no facade is asked."""
     ended = run("--url", "http://127.0.0.1:9", *arguments)
 
-    assert (2, True) == (ended.exit_code, named in ended.output), ended.output
+    assert 2 == ended.exit_code, ended.output
+    assert named in ended.output, ended.output
 
 
 @pytest.mark.parametrize("spelling", ["19.90", "1E3", "1234567890.123456789"])
@@ -166,14 +167,16 @@ def test_the_exit_code_of_status_says_whether_the_cluster_is_safe(serve, *, safe
     document = SAFE | {"safe": safe}
     ended = run("--url", f"http://{serve(Facade(document))}", "-o", "json", "status")
 
-    assert (code, document) == (ended.exit_code, json.loads(ended.stdout))
+    assert code == ended.exit_code
+    assert document == json.loads(ended.stdout)
 
 
 def test_warnings_of_status_go_to_stderr(serve):
     """Programs that read the table find it in the second line."""
     ended = run("--url", serve(Facade(SAFE | {"warnings": ["the disk is full"]})), "status")
 
-    assert ("warning: the disk is full\n", False) == (ended.stderr, "disk" in ended.stdout)
+    assert "warning: the disk is full\n" == ended.stderr
+    assert "disk" not in ended.stdout
 
 
 @pytest.mark.parametrize("option", ["--position-file", "--since"])
@@ -182,7 +185,9 @@ def test_a_gap_before_a_saved_position_is_a_warning(serve, tmp_path, option):
     facade = Facade({"messages": [], "next": "p1.next", "more": False, "truncated": True})
     ended = run("--url", serve(facade), "read", option, str(tmp_path / "position"), "-o", "json")
 
-    assert (0, "[]\n", "p1.next\n") == (ended.exit_code, ended.stdout, (tmp_path / "position").read_text())
+    assert 0 == ended.exit_code
+    assert "[]\n" == ended.stdout
+    assert "p1.next\n" == (tmp_path / "position").read_text()
     assert ended.stderr.startswith("warning: retention")
 
 
@@ -194,7 +199,8 @@ def test_each_program_is_mounted_with_its_own_options(name):
     """The list of commands does not import it; its own help does."""
     helped = run(name, "--help")
 
-    assert (0, True) == (helped.exit_code, f"Usage: threefold {name} " in helped.output)
+    assert 0 == helped.exit_code
+    assert f"Usage: threefold {name} " in helped.output
     assert f"  {name} " in run("--help").output
 
 
@@ -218,7 +224,8 @@ def test_only_commands_of_the_client_need_a_facade():
     """A wrong URL in the environment stops `status`, but not `config show`; `-o` may stand before either."""
     assert isinstance(run("status", FACADE_URL="ftp://x").exception, ApiError)
     shown = run("-o", "json", "config", "show", FACADE_URL="ftp://x")
-    assert (0, run("config", "show", "-o", "json").output) == (shown.exit_code, shown.output)
+    assert 0 == shown.exit_code
+    assert run("config", "show", "-o", "json").output == shown.output
 
 
 def test_a_command_of_the_client_imports_no_library_of_a_server():

@@ -127,7 +127,8 @@ def test_fields_may_have_any_value(serve):
         client.send("a", none=None, tags=["b", 1], ratio=float("nan"), raw=b"caf\xe9", path=PurePath("/srv"))
 
     fields = {"tags": '["b", 1]', "ratio": "nan", "raw": "caf\N{REPLACEMENT CHARACTER}", "path": "/srv"}
-    assert (fields, "Bearer secret") == (json.loads(facade.bodies[0])["fields"], facade.seen[0]["HTTP_AUTHORIZATION"])
+    assert fields == json.loads(facade.bodies[0])["fields"]
+    assert "Bearer secret" == facade.seen[0]["HTTP_AUTHORIZATION"]
     with pytest.raises(ValueError, match="printable ASCII"):
         Client(NOBODY, "sec\nret")
 
@@ -156,7 +157,9 @@ def test_a_refused_request_is_not_sent_again(serve):
     facade = Facade(("413 Content Too Large", '{"message": "too long"}'))
     with Client(serve(facade)) as client, pytest.raises(RefusedError, match="413: too long") as caught:
         client.send("one")
-    assert (1, 413, False) == (len(facade.seen), caught.value.status, caught.value.may_be_stored)
+    assert 1 == len(facade.seen)
+    assert 413 == caught.value.status
+    assert caught.value.may_be_stored is False
     partly = {"message": "wrong", "results": [STORED, {"index": 1, "message": "empty"}]}
     with Client(serve(Facade(("400 Bad Request", json.dumps(partly))))) as client:
         assert [Sent(STORED["id"]), Sent("", "empty")] == client.send_many(["one", ""])
@@ -239,7 +242,8 @@ def test_a_gap_is_told_although_no_line_follows_it(serve):
     told, headers = [], (("Content-Type", "application/x-ndjson"), ("X-Truncated", "true"))
     address = serve(lambda _environ, start_response: respond(start_response, "200 OK", b"\n", *headers))
     with Client(address, on_truncated=lambda: told.append("gap")) as client:
-        assert ([], ["gap"]) == (list(client.read(position="p1.old")), told)
+        assert [] == list(client.read(position="p1.old"))
+        assert ["gap"] == told
 
 
 def test_after_only_chooses_the_start(serve):
@@ -312,7 +316,9 @@ def test_errors_and_clients_pass_between_processes(serve):
     """A pool hangs if it cannot unpickle the error of a worker."""
     for error in (RefusedError(400, "no"), UnavailableError("later", may_be_stored=True, results=[STORED])):
         copy = pickle.loads(pickle.dumps(error))  # noqa: S301
-        assert (type(error), str(error), vars(error)) == (type(copy), str(copy), vars(copy))
+        assert type(error) is type(copy)
+        assert str(error) == str(copy)
+        assert vars(error) == vars(copy)
     with Client(serve(storing())) as client:
         sent = client.send_many(["a"])
         with pickle.loads(pickle.dumps(client)) as copy:  # noqa: S301
@@ -376,7 +382,8 @@ def test_requests_go_through_the_proxy_of_the_environment(serve, setenv):
     with Client(target, retry_s=0) as client:
         client.send_many(["a"])
 
-    assert (target, "Basic bWU6c2VzYW1l") == (proxy.seen[0]["HTTP_HOST"], proxy.seen[0]["HTTP_PROXY_AUTHORIZATION"])
+    assert target == proxy.seen[0]["HTTP_HOST"]
+    assert "Basic bWU6c2VzYW1l" == proxy.seen[0]["HTTP_PROXY_AUTHORIZATION"]
 
 
 def test_some_hosts_have_no_proxy(setenv):
@@ -407,7 +414,8 @@ def test_https_checks_the_certificate(tmp_path):
         with Client(facade.url, sleep=pytest.fail) as client, pytest.raises(UnavailableError, match="verify") as caught:
             client.send("untrusted")
 
-    assert ([{"msg": "trusted"}], False) == (facade.records, caught.value.may_be_stored)
+    assert [{"msg": "trusted"}] == facade.records
+    assert caught.value.may_be_stored is False
     with pytest.raises(ValueError, match="has no certificates"):
         Client(facade.url, ca_file=tmp_path / "missing.pem")
 

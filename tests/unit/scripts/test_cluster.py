@@ -50,7 +50,8 @@ def test_a_node_starts_a_member_only_with_hazelcast(config, engine, members):
     environ = {"THREEFOLD_STORAGE__DIRECTORY": "elsewhere"}
     with closing(Cluster(config, engine=engine, environ=environ)) as one:
         assert list(one.settings.hazelcast.clients[:members]) == [spec.member for spec in one.specs if spec.member]
-        assert (engine, config.parent / "elsewhere") == (one.engine, one.folder)
+        assert engine == one.engine
+        assert config.parent / "elsewhere" == one.folder
 
 
 @pytest.mark.parametrize("state", ["", *State])
@@ -76,7 +77,8 @@ def test_processes_are_known_by_their_command_lines(config, down):
     options = ("--port", port, f"--config={config}", "--engine", "embedded")
     wait = [sys.executable, "-c", "input()", "-m", "nodes", "logging", *options]
     with subprocess.Popen(wait, stdin=subprocess.PIPE) as node, closing(Cluster(config)) as found:
-        assert ("embedded", node.pid) == (found.engine, found.status()[3].pid)
+        assert "embedded" == found.engine
+        assert node.pid == found.status()[3].pid
         with pytest.raises(FatalError, match="logging-1 is running: stop it first"):
             found.wipe([])
         found.down()
@@ -130,7 +132,8 @@ def test_wrong_usage_is_named(config, arguments, reason):
     """The exit code is 2."""
     ended = run(config, *arguments)
 
-    assert (2, True) == (ended.exit_code, reason in ended.output), ended.output
+    assert 2 == ended.exit_code, ended.output
+    assert reason in ended.output, ended.output
 
 
 def test_the_configuration_may_be_named_in_the_environment(config, tmp_path):
@@ -148,7 +151,8 @@ def test_a_wipe_needs_a_yes(config, down):
     journal = down.journal(1)
     journal.touch()
     refused = run(config, "wipe", "1", answer="n\n")
-    assert (1, True) == (refused.exit_code, journal.exists())
+    assert 1 == refused.exit_code
+    assert journal.exists()
     assert "Remove every message of logging node 1 in " in refused.output
     assert "Remove every message of this cluster in " in run(config, "wipe", answer="n\n").output
 
@@ -188,7 +192,8 @@ def test_an_unknown_or_stopped_node_is_refused_before_anything_is_done(config, d
     down.journal(1).touch()
     ended = run(config, *arguments)
 
-    assert (FatalError, reason) == (type(ended.exception), str(ended.exception))
+    assert FatalError is type(ended.exception)
+    assert reason == str(ended.exception)
     assert down.journal(1).exists()
 
 

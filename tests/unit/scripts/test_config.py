@@ -27,7 +27,8 @@ def test_a_valid_configuration_is_one_sentence(file):
     """The exit code is 0."""
     ended = run("check", file)
 
-    assert (0, f"the configuration {file} is valid\n") == (ended.exit_code, ended.output)
+    assert 0 == ended.exit_code
+    assert f"the configuration {file} is valid\n" == ended.output
 
 
 def test_an_invalid_configuration_is_the_error_of_a_start(file):
@@ -66,7 +67,8 @@ def test_the_packaged_file_is_a_start_for_an_own_one(tmp_path):
     """A file that exists is not overwritten, and an error of the system is one sentence."""
     path = tmp_path / "state" / "config.toml"
     ended = run("init", path)
-    assert (0, f"wrote {path}\n") == (ended.exit_code, ended.output)
+    assert 0 == ended.exit_code
+    assert f"wrote {path}\n" == ended.output
     assert PACKAGED.read_text() == path.read_text()
 
     errors = [run("init", one).exception for one in (path, path / "config.toml")]

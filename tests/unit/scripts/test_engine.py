@@ -61,7 +61,8 @@ def test_a_plain_installation_runs_embedded_without_a_warning(machine, has_java)
     machine.has_java, machine.config = has_java, config.CHECKOUT
 
     for _ in range(2):
-        assert ("embedded", []) == (machine.start(), machine.warnings)
+        assert "embedded" == machine.start()
+        assert [] == machine.warnings
 
 
 @pytest.mark.parametrize("options", ["", PEERS])
@@ -89,7 +90,8 @@ def test_a_host_whose_java_was_missing_returns_to_hazelcast(machine):
     assert "hazelcast" == machine.start()
     machine.has_extra = machine.has_java = False
     for _ in range(2):
-        assert ("embedded", 1) == (machine.start(), len(machine.warnings))
+        assert "embedded" == machine.start()
+        assert 1 == len(machine.warnings)
     machine.has_java = True
 
     assert "hazelcast" == machine.start()

@@ -117,7 +117,10 @@ def test_no_value_costs_a_record(facade, handler):
 
     (record,) = facade.records
     assert {name: stored for name, (_, stored) in odd.items()} == {name: record[name] for name in odd}
-    assert ("odd", "a", "k", True) == (record["_msg"], record["extra._msg"], record["extra._key"], record["7"])
+    assert "odd" == record["_msg"]
+    assert "a" == record["extra._msg"]
+    assert "k" == record["extra._key"]
+    assert record["7"] is True
     assert int(facade.requests[0][0]["Content-Length"]) < 500_000
 
 
@@ -139,7 +142,8 @@ def test_a_refusal_is_one_line_at_once(facade, handler, capsys):
     for _ in range(3):
         logger_of(handler).info("refused")
         handler.flush()
-    assert (1, 3) == (capsys.readouterr().err.count("401: the reason\n"), handler.lost)
+    assert 1 == capsys.readouterr().err.count("401: the reason\n")
+    assert 3 == handler.lost
 
     facade.status = lambda _records: 200
     logger_of(handler).info("accepted")
@@ -155,7 +159,8 @@ def test_an_outage_is_reported_and_outlasted(facade, handler, capsys):
     assert facade.url in eventually(lambda: capsys.readouterr().err)
     for _ in range(WAITING + 4):
         logger.info("more")
-    assert (5, 1) == (handler.lost, capsys.readouterr().err.count("queue is full"))
+    assert 5 == handler.lost
+    assert 1 == capsys.readouterr().err.count("queue is full")
     facade.status = lambda _records: 200
     handler.flush()
 
@@ -175,7 +180,8 @@ def test_close_gives_up_on_a_facade_that_hangs(facade, capsys):
     handler.flush(600)
 
     assert "1 log records were not stored" in capsys.readouterr().err
-    assert ("stored", 1) == (facade.texts()[0], handler.lost)
+    assert "stored" == facade.texts()[0]
+    assert 1 == handler.lost
 
 
 def test_a_batch_that_is_too_large_for_a_proxy_is_split(facade, handler):

@@ -184,7 +184,8 @@ def test_hosts_that_founded_a_cluster_on_empty_disks_return_to_the_one_that_list
     """`--peers` is enough."""
     roster = restart_with_peer((A, B, C), strayed)
 
-    assert ("a", (A, B, C)) == (roster.cluster_id, roster.active)
+    assert "a" == roster.cluster_id
+    assert (A, B, C) == roster.active
 
 
 @pytest.mark.parametrize(
@@ -232,7 +233,9 @@ def test_a_host_moves_only_if_it_no_longer_runs_at_its_old_address():
         Peers(A).with_id("a").client.move(stored, D)
     moved = Peers(A).with_id("b").client.move(stored, D)
 
-    assert (D, (B, D), "a") == (moved.own, moved.active, moved.cluster_id)
+    assert D == moved.own
+    assert (B, D) == moved.active
+    assert "a" == moved.cluster_id
 
 
 def test_a_removal_that_would_stop_writes_or_meets_another_one_is_refused():

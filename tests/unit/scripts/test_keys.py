@@ -31,11 +31,14 @@ def test_all_configured_processes_get_keys(run, tmp_path):
     code, output = run("make")
     folder = tmp_path / "keys"
 
-    assert (0, 7, 7) == (code, len(list(folder.glob("*.pub"))), output.count("made "))
+    assert 0 == code
+    assert 7 == len(list(folder.glob("*.pub")))
+    assert 7 == output.count("made ")
     assert {0o600} == {file.stat().st_mode & 0o777 for file in folder.glob("*.key")}
     assert 0o700 == folder.stat().st_mode & 0o777
     assert 'keys = "keys"' in output
-    assert (7, 7) == (run("make")[1].count("kept "), run("list")[1].count("yes"))
+    assert 7 == run("make")[1].count("kept ")
+    assert 7 == run("list")[1].count("yes")
     (folder / f"{OPERATOR}.pub").write_text("ab[/x]cd[red]:smile:\n")  # the alphabet of keys looks like markup
     assert "ab[/x]cd[red]:smile:" in run("list")[1]
 

@@ -26,10 +26,8 @@ def answering(refusal="", status="200 OK"):
 
     def application(environ, start_response):
         lines = environ["wsgi.input"].read().splitlines()
-        assert ({load.TEXT}, "Bearer secret") == (
-            {json.loads(line)["msg"] for line in lines},
-            environ["HTTP_AUTHORIZATION"],
-        )
+        assert {load.TEXT} == {json.loads(line)["msg"] for line in lines}
+        assert "Bearer secret" == environ["HTTP_AUTHORIZATION"]
         sizes.append(len(lines))
         results = [{"id": str(number)} for number in range(len(lines))]
         if refusal:
@@ -49,7 +47,8 @@ def test_the_stored_messages_and_the_latency_are_reported(serve):
     assert sum(sizes) == found["messages"] > 0
     assert round(found["messages"] / SECONDS) == found["messages a second"]
     assert 0 < found["p50 ms"] <= found["p99 ms"]
-    assert (0, "") == (found["errors"], found["first error"])
+    assert 0 == found["errors"]
+    assert "" == found["first error"]
 
 
 @pytest.mark.parametrize(
@@ -61,7 +60,9 @@ def test_a_batch_that_is_not_stored_is_an_error(serve, refusal, status, reason):
     found = measure(serve(facade), batch=2)
 
     assert len(sizes) == found["errors"] > 0
-    assert (0, 0.0, 0.0) == (found["messages"], found["p50 ms"], found["p99 ms"])
+    assert 0 == found["messages"]
+    assert 0.0 == found["p50 ms"]
+    assert 0.0 == found["p99 ms"]
     assert found["first error"].endswith(reason)
 
 

@@ -25,7 +25,9 @@ def test_the_largest_message_is_shortened_until_it_fits(character):
     result = json.loads(text)
     first = result["data"]["messages"][0]
     assert len(json.dumps(text, ensure_ascii=False).encode()) <= RESULT_BYTES
-    assert (first["id"], first["msg"][:9], first["msg"][-8:]) == (ID, "Traceback", "KeyError")
+    assert first["id"] == ID
+    assert first["msg"][:9] == "Traceback"
+    assert first["msg"][-8:] == "KeyError"
     assert "shortened" in result["left_out"][0]
     assert result["link"] == "http://logs/"
 

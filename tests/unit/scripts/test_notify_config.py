@@ -124,7 +124,8 @@ def test_an_edit_of_notify_needs_no_restart_and_an_invalid_one_changes_nothing(t
     def after(text):
         source.write_text(text)
         relay.check()
-        assert ([*kinds], []) == ([*destinations.names], destinations.problems())
+        assert [*kinds] == [*destinations.names]
+        assert [] == destinations.problems()
         return dict(kinds), bool(destinations.config_error)
 
     assert ({"new": "ntfy"}, False) == after('[notify.new]\nkind = "ntfy"\nurl_file = "url"')

@@ -52,7 +52,9 @@ def test_what_does_not_answer_is_named(config):
     settings = load(config)
     for address, arguments in ((settings.registry.addresses[0], [settings.registry.addresses[0]]), ("facade", [])):
         code, sentence = run(config, *arguments, "--alive")
-        assert (1, True, True) == (code, address in sentence, "does not answer: " in sentence), sentence
+        assert 1 == code, sentence
+        assert address in sentence, sentence
+        assert "does not answer: " in sentence, sentence
     assert (1, "registry is not an address: use host:port") == run(config, "registry")
 
 

@@ -26,8 +26,6 @@ def test_a_written_configuration_is_valid(tmp_path):
     write_config(tmp_path / "config.toml", nodes=5, registries=2, more='[storage]\nengine = "embedded"\n')
     settings = config.load(tmp_path / "config.toml")
 
-    assert (5, 2, "embedded") == (
-        len(settings.service_ips.logging_service),
-        len(settings.registry.addresses),
-        settings.storage.engine,
-    )
+    assert 5 == len(settings.service_ips.logging_service)
+    assert 2 == len(settings.registry.addresses)
+    assert "embedded" == settings.storage.engine

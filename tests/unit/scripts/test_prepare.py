@@ -37,7 +37,8 @@ def test_there_is_nothing_to_do_if_the_archive_exists(environ):
     archive.write_bytes(b"made before")
     ended = run(environ)
 
-    assert (0, f"ready: Java 25 in {environ['JAVA_HOME']}, x.jar\n") == (ended.exit_code, ended.output)
+    assert 0 == ended.exit_code
+    assert f"ready: Java 25 in {environ['JAVA_HOME']}, x.jar\n" == ended.output
     assert b"made before" == archive.read_bytes()
 
 

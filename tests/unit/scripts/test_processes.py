@@ -39,7 +39,8 @@ def test_a_process_gets_its_environment_and_a_private_log(tmp_path):
     finally:
         os.umask(before)
 
-    assert (0, str(environ)) == (processes.exit_status(pid), log.read_text().splitlines()[0])
+    assert 0 == processes.exit_status(pid)
+    assert str(environ) == log.read_text().splitlines()[0]
     assert [0o600, 0o700, 0o700] == [stat.S_IMODE(one.stat().st_mode) for one in (log, *log.parents[:2])]
 
 

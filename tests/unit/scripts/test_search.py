@@ -31,7 +31,8 @@ def test_a_long_search_reports_its_progress(serve):
     with Client(serve(answering(*pages, {"messages": [], "next": None, "hint": "quote it"}))) as client:
         results = client.read("hit", on_progress=lambda *reported: progress.append(reported))
 
-        assert (["hit"], "quote it") == ([found.text for found in results], results.hint)
+        assert ["hit"] == [found.text for found in results]
+        assert "quote it" == results.hint
     assert [(0, REACHED), (1, REACHED)] == progress
 
 
@@ -44,10 +45,12 @@ def test_a_hint_and_the_unmatched_messages_are_reported_beside_matches(serve):
         results = client.read("hit")
         with pytest.warns(HintWarning, match="quote it"):
             next(results)
-        assert ([], 5) == (list(results), results.unmatched)
+        assert [] == list(results)
+        assert 5 == results.unmatched
         counts = client.count("hit")
 
-    assert ("quote it", 5) == (counts.hint, counts.unmatched)
+    assert "quote it" == counts.hint
+    assert 5 == counts.unmatched
 
 
 @pytest.mark.parametrize("was_cut", [False, True])
@@ -59,8 +62,11 @@ def test_the_parts_of_a_long_count_are_added_up(serve, was_cut):
     with Client(serve(answering(first, second))) as client:
         [total] = client.count(by="host", top=2, on_progress=lambda *reported: progress.append(reported)).steps
 
-    assert (18, [("b", 11), ("a", 5)], True) == (total.messages, list(total.by.items()), total.more_values)
-    assert (was_cut, [(9, REACHED)]) == (total.approximate, progress)
+    assert 18 == total.messages
+    assert [("b", 11), ("a", 5)] == list(total.by.items())
+    assert total.more_values is True
+    assert was_cut == total.approximate
+    assert [(9, REACHED)] == progress
 
 
 def test_the_groups_of_a_long_count_are_added_up(serve):
@@ -75,7 +81,10 @@ def test_the_groups_of_a_long_count_are_added_up(serve):
         [total] = client.count(group=["host", "pod"], top=2).steps
 
     assert [((None, None), 11), (("a", None), 5)] == [(group.values, group.messages) for group in total.groups]
-    assert (17, 1, True, False) == (total.messages, total.rest.messages, total.more_values, total.approximate)
+    assert 17 == total.messages
+    assert 1 == total.rest.messages
+    assert total.more_values is True
+    assert total.approximate is False
 
 
 def test_keys_are_distinct_and_compress():

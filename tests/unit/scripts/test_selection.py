@@ -82,10 +82,13 @@ def test_no_command_acts_on_an_older_folder_than_that_of_the_host(machine, name)
     journal, folder = machine.launched(at_s=1_000), machine.host(name)
     for line in COMMANDS:
         code, text = machine.run(line)
-        assert (1, True, True) == (code, f"--data {folder}" in text, "threefold serve" in text), (line, text)
+        assert 1 == code, (line, text)
+        assert f"--data {folder}" in text, (line, text)
+        assert "threefold serve" in text, (line, text)
         assert str(journal.parent) in text, line
 
-    assert (True, False) == (journal.exists(), (machine.folder / "copy").exists())
+    assert journal.exists()
+    assert not (machine.folder / "copy").exists()
     assert str(journal) in machine.run(f"backup copy --data {journal.parent}")[1]
 
 
@@ -96,7 +99,8 @@ def test_a_running_host_is_named_although_another_folder_is_newer(machine):
     with host_files.locked(folder):
         for line in COMMANDS:
             code, text = machine.run(line)
-            assert (1, True) == (code, f"runs in {folder}: add `--data {folder}`" in text), (line, text)
+            assert 1 == code, (line, text)
+            assert f"runs in {folder}: add `--data {folder}`" in text, (line, text)
         assert "is starting or stopping" in machine.run(f"status --data {folder}")[1]
 
 
@@ -119,7 +123,9 @@ def test_a_stopped_host_gets_the_command_that_starts_it(machine):
         ("cluster wipe -y", 0),
     ):
         code, text = machine.run(f"{line} --data {folder}")
-        assert (expected, True, False) == (code, "`threefold serve --host 127." in text, "cluster up" in text), text
+        assert expected == code, text
+        assert "`threefold serve --host 127." in text, text
+        assert "cluster up" not in text, text
 
     assert [] == list(folder.glob("journal*"))
 
@@ -130,7 +136,9 @@ def test_cluster_up_keeps_its_commands_if_it_ran_last(machine):
     assert "`threefold cluster up` starts it" in machine.run("status")[1]
     code, text = machine.run("cluster wipe -y")
 
-    assert (0, True, False) == (code, str(journal.parent) in text, journal.exists())
+    assert 0 == code
+    assert str(journal.parent) in text
+    assert not journal.exists()
     assert list(folder.glob("journal*"))
 
 
@@ -140,7 +148,8 @@ def test_an_unused_folder_is_named(machine, line):
     code, text = machine.run(line)
 
     assert code == int("wipe" not in line)
-    assert (True, True) == (str(machine.folder / "data" / "serve") in text, "--data" in text), text
+    assert str(machine.folder / "data" / "serve") in text, text
+    assert "--data" in text, text
 
 
 @pytest.mark.parametrize("cause", cli.SYMPTOMS)
@@ -165,7 +174,8 @@ def test_an_error_that_a_command_rewords_keeps_the_advice(machine, monkeypatch, 
     folder = machine.host("elsewhere")
     code, text = machine.run(line)
 
-    assert (1, True) == (code, f"--data {folder}" in text), text
+    assert 1 == code, text
+    assert f"--data {folder}" in text, text
 
 
 def test_no_command_reaches_another_cluster_at_the_address_of_a_stopped_host(machine):
@@ -174,7 +184,8 @@ def test_no_command_reaches_another_cluster_at_the_address_of_a_stopped_host(mac
         folder = machine.host("elsewhere", registry=f"127.0.0.1:{other.getsockname()[1]}")
         for line in ("status", "send hello", "cluster compact"):
             code, text = machine.run(f"{line} --data {folder}")
-            assert (1, True) == (code, "Another cluster runs at its address" in text), (line, text)
+            assert 1 == code, (line, text)
+            assert "Another cluster runs at its address" in text, (line, text)
 
 
 def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another_one(machine):
@@ -183,7 +194,8 @@ def test_a_folder_with_a_copied_journal_does_not_select_the_processes_of_another
     shutil.copy(machine.launched(at_s=1_000), folder)
     code, text = machine.run(f"cluster down --data {folder}")
 
-    assert (1, True) == (code, f"nothing runs in {folder}" in text), text
+    assert 1 == code, text
+    assert f"nothing runs in {folder}" in text, text
 
 
 @pytest.mark.parametrize("name", ["data/serve", "elsewhere"])
@@ -194,18 +206,20 @@ def test_tokens_and_config_find_the_running_host(machine, name):
     with host_files.locked(folder):
         for line in ("add old --scope read", "add new --scope read", "remove old"):
             code, text = machine.run(f"tokens {line}")
-            assert (0, 1) == (code, len(text.splitlines())), text
-        assert (True, False) == ('"new"' in file.read_text(), '"old"' in file.read_text())
+            assert 0 == code, text
+            assert 1 == len(text.splitlines()), text
+        assert '"new"' in file.read_text()
+        assert '"old"' not in file.read_text()
         shown = {row["key"]: row for row in json.loads(machine.run("config show -o json")[1].splitlines()[-1])}
-        assert (str(file), f"file:{folder / host_files.CONFIG}") == (
-            shown["tokens"]["value"],
-            shown["tokens"]["source"],
-        )
-        assert ("default", 0) == (shown["retention_gb"]["source"], machine.run("config check")[0])
+        assert str(file) == shown["tokens"]["value"]
+        assert f"file:{folder / host_files.CONFIG}" == shown["tokens"]["source"]
+        assert "default" == shown["retention_gb"]["source"]
+        assert 0 == machine.run("config check")[0]
         for broken in (file, machine.config):
             broken.write_text("[")
             code, text = machine.run("config check")
-            assert (1, True) == (code, str(broken) in text), text
+            assert 1 == code, text
+            assert str(broken) in text, text
 
 
 def test_tokens_does_not_guess_between_the_files_of_hosts(machine):
@@ -224,7 +238,8 @@ def test_a_stopped_host_does_not_keep_tokens_from_the_file_of_the_configuration(
     folder = machine.host("one", tokens=machine.folder / "secrets.toml")
     for line in ("add app --scope read", "list", "remove app"):
         code, text = machine.run(f"tokens {line}")
-        assert (0, True) == (code, f"--data {folder}" in text), text
+        assert 0 == code, text
+        assert f"--data {folder}" in text, text
 
     assert {"config.toml", "tokens.toml"} == {file.name for file in machine.folder.glob("*.toml")}
 

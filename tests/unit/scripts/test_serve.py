@@ -61,7 +61,8 @@ def test_wrong_usage_is_explained(run, line, text):
     """The exit code is 2."""
     code, output = run(*line.split())
 
-    assert (2, True) == (code, text in output), output
+    assert 2 == code, output
+    assert text in output, output
 
 
 @pytest.mark.parametrize(

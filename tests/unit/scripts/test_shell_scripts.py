@@ -56,7 +56,8 @@ def shell(command, address, *, stdin=b"", cwd=ROOT):
 def test_a_script_asked_for_help_explains_itself_and_does_nothing(name):
     """No facade answers here, and nothing is asked."""
     ended = shell(f"scripts/{name}.sh --help", "127.0.0.1:1")
-    assert (0, b"") == (ended.returncode, ended.stderr)
+    assert 0 == ended.returncode
+    assert b"" == ended.stderr
     assert 1 == ended.stdout.count(b"\n")
     assert b"# " + ended.stdout in (ROOT / "scripts" / f"{name}.sh").read_bytes()
 
@@ -86,7 +87,8 @@ def test_the_client_works_through_a_symbolic_link_and_in_a_folder_with_code(serv
         (tmp_path / name / "__init__.py").write_text(f"open('ran-{name}', 'w')")
     ended = shell("./second read", address, cwd=tmp_path)
 
-    assert (0, b"") == (ended.returncode, ended.stderr)
+    assert 0 == ended.returncode
+    assert b"" == ended.stderr
     assert ended.stdout.endswith(b"hello\n")
     assert [] == list(tmp_path.glob("ran-*"))
 
@@ -96,7 +98,8 @@ def test_the_shell_scripts_work_through_a_symbolic_link(tmp_path):
     (tmp_path / "stop").symlink_to(ROOT / "scripts" / "test_shut_down.sh")
     ended = shell("CDPATH=/usr:/etc ./stop 3", "", cwd=tmp_path)
 
-    assert (2, b"") == (ended.returncode, ended.stdout)
+    assert 2 == ended.returncode
+    assert b"" == ended.stdout
     assert ended.stderr.startswith(b"usage: ")
 
 
@@ -119,7 +122,8 @@ def test_the_environment_changes_nothing(serve, name, value):
     """Variables for Python, proxies, locales and shells are those of other programs."""
     ended = shell(f'{name}="{value}" "$threefold" read', serve(Store("é")))
 
-    assert (0, b"") == (ended.returncode, ended.stderr)
+    assert 0 == ended.returncode
+    assert b"" == ended.stderr
     assert ended.stdout.decode().endswith("é\n")
 
 
@@ -173,7 +177,8 @@ def test_a_text_is_sent_however_windows_saved_it(serve, encoding):
     store = Store()
     ended = shell('"$threefold" send -', serve(store), stdin="disk full\r\nlüfter\r\n".encode(encoding))
 
-    assert (0, ["disk full", "lüfter"]) == (ended.returncode, store.texts)
+    assert 0 == ended.returncode
+    assert ["disk full", "lüfter"] == store.texts
 
 
 def test_who_names_a_file_is_told_how_its_lines_are_sent(serve, tmp_path):
@@ -182,7 +187,8 @@ def test_who_names_a_file_is_told_how_its_lines_are_sent(serve, tmp_path):
     store = Store()
     ended = shell('"$threefold" send app.log && "$threefold" send app.log full', serve(store), cwd=tmp_path)
 
-    assert (0, ["app.log", "app.log", "full"]) == (ended.returncode, store.texts)
+    assert 0 == ended.returncode
+    assert ["app.log", "app.log", "full"] == store.texts
     assert [b"note: the text 'app.log' is stored; to store the lines of the file: threefold send < app.log"] == (
         ended.stderr.splitlines()
     )
@@ -194,7 +200,9 @@ def test_all_is_stored_when_nobody_reads_the_ids(serve):
     lines = b"one\n" * 5_000
     ended = shell("""bash -o pipefail -c '"$threefold" send | head -1'""", serve(store), stdin=lines)
 
-    assert (0, b"", 5_000) == (ended.returncode, ended.stderr, len(store.texts))
+    assert 0 == ended.returncode
+    assert b"" == ended.stderr
+    assert 5_000 == len(store.texts)
 
 
 def test_many_large_lines_are_sent_in_parts(serve):
@@ -202,7 +210,8 @@ def test_many_large_lines_are_sent_in_parts(serve):
     store = Store()
     ended = shell('"$threefold" send', serve(store), stdin=(b"\x01" * 65_536 + b"\n") * 40)
 
-    assert (0, 40) == (ended.returncode, len(store.texts))
+    assert 0 == ended.returncode
+    assert 40 == len(store.texts)
 
 
 EVIL = "red \x1b[31m title \x1b]0;owned\x07 clear \x1b[2J c1 \x9b31m tab\tline\nend\r\x7f"

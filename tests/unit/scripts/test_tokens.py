@@ -29,7 +29,8 @@ def test_tokens_are_added_listed_and_removed(tmp_path):
     assert 0o600 == file.stat().st_mode & 0o777
     assert secret.strip() not in file.read_text()
     found = Tokens(file).find(secret.strip())
-    assert ("ci", (Scope.READ, Scope.WRITE)) == (getattr(found, "name", ""), getattr(found, "scopes", ()))
+    assert "ci" == getattr(found, "name", "")
+    assert (Scope.READ, Scope.WRITE) == getattr(found, "scopes", ())
     assert "read, write" in run("list", config=config)[1]
     assert "has a token ci already" in run("add", "ci", "--scope", "read", config=config)[1]
     assert 0 == run("remove", "ci", config=config)[0]
@@ -64,7 +65,8 @@ def test_a_rewritten_file_keeps_its_owner(tmp_path):
     os.chown(file, owner, -1)
     tokens.write(file, [Token("new", (Scope.READ,), digest_of("new"))])
 
-    assert (owner, 0o600) == (file.stat().st_uid, stat.S_IMODE(file.stat().st_mode))
+    assert owner == file.stat().st_uid
+    assert 0o600 == stat.S_IMODE(file.stat().st_mode)
 
 
 def test_a_token_is_limited_to_topics_in_their_order(tmp_path):
@@ -88,7 +90,9 @@ def test_the_position_key_outlives_limited_tokens(tmp_path):
     key = Tokens(file).position_key
     assert 0 == CliRunner().invoke(tokens.main, ["remove", "auditor", "--secrets", str(tmp_path)]).exit_code
 
-    assert (before, {"name", "scopes", "sha256"}) == (tomllib.loads(file.read_text()), set(before["token"][0]))
+    assert before == tomllib.loads(file.read_text())
+    assert {"name", "scopes", "sha256"} == set(before["token"][0])
     assert ["token"] == list(before)
     tokens.append(file, "auditor", [Scope.READ], ["audit"])
-    assert (32, key) == (len(key), Tokens(file).position_key)
+    assert 32 == len(key)
+    assert key == Tokens(file).position_key

@@ -27,4 +27,6 @@ def test_an_audit_without_a_result_is_unknown(output):
     """No package counts as checked."""
     found = advisories.read(output)
 
-    assert (0, 1, ()) == (found.checked, len(found.unknown), found.holes)
+    assert 0 == found.checked
+    assert 1 == len(found.unknown)
+    assert () == found.holes

@@ -22,5 +22,6 @@ def test_latencies_are_those_of_the_last_answers():
     for number in range(2 * RECENT_ANSWERS):
         statistics.record("a", number / 1_000)
 
-    assert (2 * RECENT_ANSWERS, {"timedout": 1}) == (counts.answers, counts.failures)
+    assert 2 * RECENT_ANSWERS == counts.answers
+    assert {"timedout": 1} == counts.failures
     assert (1_500.0, 1_990.0, 1_999.0) == tuple(round(counts.quantile_ms(share), 3) for share in (0.5, 0.99, 1.0))

@@ -116,7 +116,8 @@ async def test_a_proxy_passes_on_the_session_of_its_caller(is_proxy, session):
     await network.read()
     await network.client.ask(Read(after="", limit=1, session=((1, 2),)), Page)
 
-    assert (session, is_proxy) == (network.last_request.session, not network.last_request.ticket)
+    assert session == network.last_request.session
+    assert is_proxy == (not network.last_request.ticket)
 
 
 @in_virtual_time
@@ -138,7 +139,8 @@ async def test_the_last_answer_is_used_unless_a_registry_is_starting():
     for network.faults["S"] in (None, failure(Code.STARTING, "starting"), 0.0, 0.0):
         answers += [await network.discovery.addresses(LOGGING)]
 
-    assert ([("a",), (), ("a",), ("a",)], "RSRSSS") == (answers, network.asked)
+    assert [("a",), (), ("a",), ("a",)] == answers
+    assert "RSRSSS" == network.asked
     assert {"answered": 1, "stale": 2, "failed": 2} == network.discovery.statistics.lookups
 
 

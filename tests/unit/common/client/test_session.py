@@ -22,7 +22,10 @@ def test_a_session_keeps_the_highest_number_of_each_origin():
     session.observe([(SESSION_ORIGINS + 1, 1)])
 
     seen = dict(session.vector)
-    assert (SESSION_ORIGINS, 6, None, 1) == (len(seen), seen[1], seen.get(2), seen[SESSION_ORIGINS + 1])
+    assert SESSION_ORIGINS == len(seen)
+    assert 6 == seen[1]
+    assert seen.get(2) is None
+    assert 1 == seen[SESSION_ORIGINS + 1]
 
 
 @pytest.mark.parametrize(
@@ -46,5 +49,6 @@ def test_a_session_is_reset_when_replicas_have_been_behind_without_a_break(inter
             session.caught_up()
     session.observe([(2, 1)])
 
-    assert (resets, resets == 0) == (session.resets, (1, 5) in session.vector)
+    assert resets == session.resets
+    assert (resets == 0) == ((1, 5) in session.vector)
     assert (2, 1) in session.vector

@@ -107,7 +107,8 @@ def test_a_caller_of_an_outdated_server_is_told_what_to_do(servers, call):
             with pytest.raises(OutdatedError, match=UPGRADE_ADVICE):
                 call("1:5005")
 
-    assert (2, [UPGRADE_ADVICE]) == (len(servers.handled), [line["advice"] for line in logs])
+    assert 2 == len(servers.handled)
+    assert [UPGRADE_ADVICE] == [line["advice"] for line in logs]
 
 
 async def test_an_outdated_process_gets_a_lease_but_cannot_replicate(servers):
@@ -118,7 +119,8 @@ async def test_an_outdated_process_gets_a_lease_but_cannot_replicate(servers):
     direct.take(join, replies.append)
     direct.take(replace(join, node="3:5002", cluster_id="a"), replies.append)
 
-    assert (Code.INVALID, READY) == (replies[0].code, replies[1])
+    assert Code.INVALID == replies[0].code
+    assert READY == replies[1]
     assert READY == await servers.call("1:5002", Register(name="facade", address="2:5000", wire=6), timeout_s=1.0)
     assert ("2:5002", "2:5000") == identity.report().outdated
     servers.clock.now_s += QUIET_S

@@ -71,7 +71,8 @@ def test_logfmt_gives_typed_fields(line, fields):
 )
 def test_a_line_that_only_contains_a_format_has_no_fields(line):
     """It must fit from its start to its end."""
-    assert (None, None) == (access_line(line), logfmt_line(line))
+    assert access_line(line) is None
+    assert logfmt_line(line) is None
 
 
 @pytest.mark.parametrize(("details", "end"), [("", ""), ('via_upstream - "-" ', " inbound|80|| - 10.0.2.1:80 default")])

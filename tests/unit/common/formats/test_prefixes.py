@@ -114,7 +114,8 @@ def test_any_name_is_a_host_after_another_line_has_shown_that():
     reader, line = LineReader(), f"{RSYSLOG} box shop invoice sent"
     fields = [reader.read(LogRecord(text, {})).fields for text in (line, f"{RSYSLOG} box cron[7]: ran", line)]
 
-    assert ({}, SHOP) == (fields[0], fields[2])
+    assert {} == fields[0]
+    assert SHOP == fields[2]
 
 
 def test_a_doubtful_host_does_not_spread():

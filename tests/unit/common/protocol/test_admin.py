@@ -24,7 +24,9 @@ def test_a_report_has_the_fields_of_its_caller():
     """They replace the defaults, also the time since which the state has lasted."""
     made = report("logging-service", State.JOINING, since_ms=5, in_sync=("a:1",), reason="this replica was fenced")
 
-    assert (5, ("a:1",), "this replica was fenced") == (made.since_ms, made.in_sync, made.reason)
+    assert 5 == made.since_ms
+    assert ("a:1",) == made.in_sync
+    assert "this replica was fenced" == made.reason
     assert made.started_ms > made.since_ms
 
 

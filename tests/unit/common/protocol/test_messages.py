@@ -130,4 +130,6 @@ def test_many_threads_may_make_the_first_message_of_a_type_at_once():
     ended = subprocess.run(
         [sys.executable, "-c", CONCURRENT_FIRST_USE], capture_output=True, text=True, check=False, timeout=60
     )
-    assert (0, "alive\n", "") == (ended.returncode, ended.stdout, ended.stderr)
+    assert 0 == ended.returncode
+    assert "alive\n" == ended.stdout
+    assert "" == ended.stderr

@@ -43,11 +43,15 @@ def test_a_batch_arrives_as_its_messages():
     """In an Append, and with numbers in a Replicate."""
     request = decoded(packed=block(*list(zip(*MESSAGES, strict=True))[:3]))
     assert request == codec.decode_request(codec.encode(Append(entries=(), packed=packed_of(MESSAGES))))[0]
-    assert (MESSAGES, MESSAGES[1:], MESSAGES[-1]) == (list(request.messages), request.packed[1:], request.packed[-1])
+    assert MESSAGES == list(request.messages)
+    assert MESSAGES[1:] == request.packed[1:]
+    assert MESSAGES[-1] == request.packed[-1]
 
     records = codec.decode_request(codec.encode(replicate(request.packed, 10)))[0].all_records
     expected = tuple(map(Record.of, MESSAGES, (8, 9, 10)))
-    assert (expected, expected[1:], expected[-1]) == (tuple(records), records[1:], records[-1])
+    assert expected == tuple(records)
+    assert expected[1:] == records[1:]
+    assert expected[-1] == records[-1]
 
 
 @pytest.mark.parametrize(
@@ -113,7 +117,8 @@ def test_keys_arrive_with_their_term_and_time():
     records = codec.decode_request(codec.encode(sent))[0].all_records
 
     assert expected == list(records)
-    assert ([now_ms, 0], key_time_bounds(expected)) == (records.arrivals, key_time_bounds(records))
+    assert [now_ms, 0] == records.arrivals
+    assert key_time_bounds(expected) == key_time_bounds(records)
 
 
 @pytest.mark.parametrize("keys", [["a", "b"], [""], ["a b"], ["é"], ["x" * 256], [1]])

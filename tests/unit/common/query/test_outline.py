@@ -101,7 +101,10 @@ def test_the_keywords_of_an_example_are_suggested(entry):
 def test_a_plain_search_stays_as_it_is(query):
     outlined = outline(query)
 
-    assert (query, query, query, None) == (outlined.search, outlined.stored, outlined.typed, outlined.table)
+    assert query == outlined.search
+    assert query == outlined.stored
+    assert query == outlined.typed
+    assert outlined.table is None
 
 
 def test_a_mistyped_stage_is_searched_for_with_a_hint():
@@ -122,8 +125,10 @@ def test_a_mistyped_stage_is_searched_for_with_a_hint():
 def test_a_typed_pipeline_is_stored_with_its_mark(query, search, is_table, is_computed):
     outlined = outline(query)
 
-    assert (search, f"> {query}") == (outlined.search, outlined.stored)
-    assert (is_table, is_computed) == (outlined.table is not None, outlined.is_computed)
+    assert search == outlined.search
+    assert f"> {query}" == outlined.stored
+    assert is_table == (outlined.table is not None)
+    assert is_computed == outlined.is_computed
     assert is_computed == is_stored_table(outlined.stored)
     assert not is_stored_table(query)
 
@@ -198,7 +203,9 @@ def test_terms_are_left_to_the_caller(query):
 def test_nothing_is_suggested_for_what_the_user_chooses(query):
     completions = complete(query)
 
-    assert ([], None, False) == (completions.suggestions, completions.field_suffix, completions.is_filter)
+    assert [] == completions.suggestions
+    assert completions.field_suffix is None
+    assert completions.is_filter is False
 
 
 @pytest.mark.parametrize(("between", "has_series"), [("sort n", True), ("where host!=a", False), ("limit 2", False)])

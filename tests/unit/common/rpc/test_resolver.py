@@ -104,7 +104,8 @@ def test_a_failed_lookup_keeps_the_last_address_and_is_logged(names, logged):
     resolver.refresh("node.test").result()
     names.ip = None
     eventually(lambda: resolver.refresh("node.test") and logged)
-    assert (("127.0.0.1",), "node.test") == (resolver.known("node.test"), logged[0]["host"])
+    assert ("127.0.0.1",) == resolver.known("node.test")
+    assert "node.test" == logged[0]["host"]
 
 
 async def test_names_are_resolved_by_the_system(transport, port):

@@ -74,22 +74,28 @@ def test_a_rule_starts_when_it_is_made_and_keeps_its_position_until_it_is_remove
     api.system.store_message("after")
     first = api.entries()["a"]
     same = api("PUT", "/a", RULE | {"cooldown": 5_400, "notify": "ops"})
-    assert (200, "unchanged", first) == (same.status_code, same.json["change"], api.entries()["a"])
-    assert ("changed", first) == (api("PUT", "/a?dry_run=true", RULE).json["change"], api.entries()["a"])
+    assert 200 == same.status_code
+    assert "unchanged" == same.json["change"]
+    assert first == api.entries()["a"]
+    assert "changed" == api("PUT", "/a?dry_run=true", RULE).json["change"]
+    assert first == api.entries()["a"]
 
     api("PUT", "/a", RULE | {"above": 0, "window": "1h30m", "by": "host, @level"})
     shown = api("GET", "/a").json
     assert ["above", 0, "90m", ["host", "@level"]] == [shown[name] for name in ("kind", "above", "window", "by")]
-    assert (first.origin, ["after"]) == (api.entries()["a"].origin, unread())
+    assert first.origin == api.entries()["a"].origin
+    assert ["after"] == unread()
     changed = api.entries()["a"]
     api.system.store_message("changed")
     api("PUT", "/a", RULE | {"above": 0, "window": "90m", "by": "host, @level", "notify": "mail"})
-    assert (changed.version, ["changed"]) == (api.entries()["a"].revision, unread("changed_at"))
+    assert changed.version == api.entries()["a"].revision
+    assert ["changed"] == unread("changed_at")
 
     assert [204, 404, 404] == [api(method, "/a").status_code for method in ("DELETE", "DELETE", "GET")]
     assert [] == api("GET").json["alerts"]
     assert 201 == api("PUT", "/a", RULE).status_code
-    assert ([], True) == (unread(), first.origin != api.entries()["a"].origin)
+    assert [] == unread()
+    assert first.origin != api.entries()["a"].origin
 
 
 def test_a_change_replaces_the_entry_of_a_clock_that_is_ahead(api):
@@ -168,7 +174,8 @@ def test_an_invalid_rule_is_refused_with_the_reason(api):
     ]
     for members, expected in mistakes:
         response = api("PUT", "/a", RULE | members)
-        assert (400, True) == (response.status_code, expected in response.text), response.text
+        assert 400 == response.status_code, response.text
+        assert expected in response.text, response.text
         assert "secret" not in response.text
     assert 400 == api("PUT", "/-a", RULE).status_code
     assert 400 == api("PUT", "/a?dry_run=yes", RULE).status_code
@@ -251,10 +258,14 @@ def test_a_rule_shows_what_the_evaluator_reports(api):
 
     alert, limited = (api("GET", "/a", user=user).json for user in ("root", "auditor"))
     (entry,) = alert["history"]
-    assert ("firing", 7) == (alert["state"], alert["behind"])
-    assert ({"host": "h"}, "503") == (entry["group"], entry["deliveries"][0]["error"])
-    assert ([], 0) == (limited["history"], limited["behind"])
-    assert (200, ["a"]) == (api("POST", "/a/test").status_code, api.evaluator.tested)
+    assert "firing" == alert["state"]
+    assert 7 == alert["behind"]
+    assert {"host": "h"} == entry["group"]
+    assert "503" == entry["deliveries"][0]["error"]
+    assert [] == limited["history"]
+    assert 0 == limited["behind"]
+    assert 200 == api("POST", "/a/test").status_code
+    assert ["a"] == api.evaluator.tested
     own = Notified(notification=replace(sent, topics=("audit",), made_ms=1_000), deliveries=())
     api.evaluator.rules = [RuleReport(name="a", history=(own,))]
     assert 1 == len(api("GET", "/a", user="auditor").json["history"])
@@ -264,7 +275,8 @@ def test_a_rule_shows_what_the_evaluator_reports(api):
 
     api.system.transport.kill(MESSAGES)
     listed = api("GET").json
-    assert (None, "unknown") == (listed["evaluator"], listed["alerts"][0]["state"])
+    assert listed["evaluator"] is None
+    assert "unknown" == listed["alerts"][0]["state"]
     assert listed["alerts"][0]["error"]
 
 
@@ -288,7 +300,8 @@ def test_the_preview_tells_how_often_a_rule_would_have_fired(api):
     ]
     for members, expected in cases:
         answer = api("POST", "/a/preview", RULE | {"query": "x"} | members, "reader").json
-        assert (expected, 5) == (answer["notifications"], answer["matches"]), members
+        assert expected == answer["notifications"], members
+        assert 5 == answer["matches"], members
     assert 1 == api("POST", "/a/preview", {"query": "never", "absent": "1h"}).json["notifications"]
     assert 0 == api("POST", "/a/preview", {"query": "x", "topic": "audit"}).json["matches"]
     assert {} == api.entries()
@@ -320,7 +333,9 @@ def test_the_preview_warns_of_grouping_by_a_field_that_no_message_has(api):
     for members, expected in cases:
         response = api("POST", "/a/preview", {"query": "took"} | members)
         hint = response.json.get("hint", "")
-        assert (200, bool(expected), True) == (response.status_code, bool(hint), hint.startswith(expected)), members
+        assert 200 == response.status_code, members
+        assert bool(expected) == bool(hint), members
+        assert hint.startswith(expected), members
 
 
 def test_a_preview_that_stops_early_says_how_far_it_came(api, monkeypatch):
@@ -344,7 +359,8 @@ def test_the_preview_shows_when_a_burst_across_an_edge_and_a_gap_would_have_fire
         return [tuple(firing.values()) for firing in answer["firings"]]
 
     burst = ids.text_of_ms(edge_ms), ids.text_of_ms(edge_ms + 5 * MINUTE_MS), {"host": "a"}, {"count": 114}
-    assert ([], [burst]) == (firings(above=100, window="5m"), firings(above=100, window="5m", every="1m"))
+    assert [] == firings(above=100, window="5m")
+    assert [burst] == firings(above=100, window="5m", every="1m")
     assert [(ids.text_of_ms(edge_ms + 86_000), None, {"host": "a"}, {})] == firings(absent="30s")
 
 
@@ -462,7 +478,8 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
 
     daily, weekly = survey(), survey(absent="7d")
     assert daily["complete"]
-    assert (["slow", "well"], ["dead", "last_week"]) == (hosts_in(daily["watched"]), hosts_in(daily["stopped"]))
+    assert ["slow", "well"] == hosts_in(daily["watched"])
+    assert ["dead", "last_week"] == hosts_in(daily["stopped"])
     assert ["dead", "slow", "well"] == hosts_in(weekly["watched"])
     assert ["quarterly"] == hosts_in(survey(absent="100d")["unwatched"])
     assert 0 == survey(topic="audit")["stopped"]["count"]
@@ -471,7 +488,8 @@ def test_the_preview_of_an_absence_names_what_it_watches_and_what_has_stopped(ap
     monkeypatch.setattr(senders, "MOST_ROWS", 2)
     cut_short = survey()
     assert not cut_short["complete"]
-    assert (2, ["slow"]) == (cut_short["watched"]["count"], hosts_in(cut_short["watched"]))
+    assert 2 == cut_short["watched"]["count"]
+    assert ["slow"] == hosts_in(cut_short["watched"])
 
 
 def test_a_group_that_had_stopped_is_a_warning_until_it_returns_or_is_retired(api, monkeypatch):
@@ -543,7 +561,8 @@ def test_a_rule_names_who_changed_and_who_muted_it(api):
     api("PUT", "/logins", rule)
     muted = api("POST", "/logins/mute", {"for": "1h"}).json
 
-    assert ("auditor", "root") == (muted["changed_by"], muted["muted_by"])
+    assert "auditor" == muted["changed_by"]
+    assert "root" == muted["muted_by"]
     assert "root" == api("PUT", "/logins", rule | {"query": "logout"}).json["changed_by"]
 
 

@@ -14,18 +14,21 @@ def test_a_facade_is_alive_in_any_case(system):
         system.transport.kill(node)
     alive = probe(system, "/livez", draining=True)
 
-    assert (200, {"status": "alive"}) == (alive.status_code, alive.json)
+    assert 200 == alive.status_code
+    assert {"status": "alive"} == alive.json
 
 
 def test_a_facade_is_ready_while_any_node_is_ready(system):
     """One ready node suffices, also without the registries; without a ready node the facade is not ready."""
     ready = probe(system, "/readyz?verbose")
-    assert (200, dict.fromkeys(NODES, "ready")) == (ready.status_code, ready.json["logging_nodes"])
+    assert 200 == ready.status_code
+    assert dict.fromkeys(NODES, "ready") == ready.json["logging_nodes"]
     assert {"status": "ready"} == probe(system, "/readyz").json == probe(system, "/ready?verbose").json
     for address in (*NODES[:2], REGISTRY, OTHER_REGISTRY):
         system.transport.kill(address)
     one_left = probe(system, "/readyz?verbose")
-    assert (200, "ready") == (one_left.status_code, one_left.json["logging_nodes"][NODES[2]])
+    assert 200 == one_left.status_code
+    assert "ready" == one_left.json["logging_nodes"][NODES[2]]
     assert "ready" not in [one_left.json["logging_nodes"][address] for address in NODES[:2]]
     system.transport.kill(NODES[2])
     assert 503 == probe(system, "/readyz").status_code == probe(system, "/ready").status_code
@@ -35,11 +38,9 @@ def test_a_facade_that_stops_is_not_ready(system):
     """The response says why, and when to retry."""
     stopping = probe(system, "/readyz", draining=True)
 
-    assert (503, "this facade is stopping", "1") == (
-        stopping.status_code,
-        stopping.json["message"],
-        stopping.headers["retry-after"],
-    )
+    assert 503 == stopping.status_code
+    assert "this facade is stopping" == stopping.json["message"]
+    assert "1" == stopping.headers["retry-after"]
 
 
 def test_readiness_probes_share_one_check_of_the_nodes(system):

@@ -88,13 +88,17 @@ def test_a_preview_erases_nothing_and_its_confirmation_no_later_message(log):
     """The record has the token, the topics and the number, and appears in no read of messages."""
     preview = log.post().json
     assert [("default", 4), ("web", 3)] == [(topic["name"], topic["messages"]) for topic in preview["topics"]]
-    assert (7, [f"line {n}" for n in (7, 6, 5, 4, 3)]) == (preview["messages"], [m["msg"] for m in preview["sample"]])
-    assert (8, []) == (len(log.left()), log.records())
+    assert 7 == preview["messages"]
+    assert [f"line {n}" for n in (7, 6, 5, 4, 3)] == [m["msg"] for m in preview["sample"]]
+    assert 8 == len(log.left())
+    assert [] == log.records()
     log.add("ada", [9])
 
     done = log.post(confirm=preview["confirmation"]).json
 
-    assert ("complete", 7, [8, 9]) == (done["state"], done["erased"], log.left())
+    assert "complete" == done["state"]
+    assert 7 == done["erased"]
+    assert [8, 9] == log.left()
     assert [("complete", "root", ["default", "web"], 7, 7)] == log.records()
 
 
@@ -124,7 +128,8 @@ def test_a_confirmation_does_not_cover_another_request_or_a_backfill(log):
 )
 def test_topics_times_and_tokens_narrow_an_erasure(log, request_, left):
     """`true` confirms it without a preview."""
-    assert (8 - len(left), left) == (log.post(confirm=True, **request_).json["erased"], log.left())
+    assert 8 - len(left) == log.post(confirm=True, **request_).json["erased"]
+    assert left == log.left()
 
 
 @pytest.mark.parametrize(
@@ -143,7 +148,8 @@ def test_topics_times_and_tokens_narrow_an_erasure(log, request_, left):
 def test_a_request_that_may_be_a_mistake_erases_nothing(log, request_):
     """It is refused, and leaves no record."""
     assert 400 == log.post(**{"confirm": True} | request_).status_code
-    assert (8, []) == (len(log.left()), log.records())
+    assert 8 == len(log.left())
+    assert [] == log.records()
 
 
 def test_a_broad_query_is_confirmed_by_its_preview(log):
@@ -161,16 +167,20 @@ def test_a_match_in_a_protected_topic_refuses_the_whole_erasure(log):
 
     assert {"name": "audit", "messages": 1, "erasable": False} in preview["topics"]
     assert "confirmation" not in preview
-    assert (403, preview["refusal"], 9) == (refused.status_code, refused.json["detail"], len(log.left()))
+    assert 403 == refused.status_code
+    assert preview["refusal"] == refused.json["detail"]
+    assert 9 == len(log.left())
     assert "--topic default,web" in preview["refusal"]
-    assert (7, [8, 9]) == (log.post(confirm=True, topic="default,web").json["erased"], log.left())
+    assert 7 == log.post(confirm=True, topic="default,web").json["erased"]
+    assert [8, 9] == log.left()
 
 
 def test_too_many_matches_are_refused(log, monkeypatch):
     """Nodes keep every erased id."""
     monkeypatch.setattr(erasures, "MOST_MESSAGES", 6)
 
-    assert (400, 8) == (log.post(confirm=True).status_code, len(log.left()))
+    assert 400 == log.post(confirm=True).status_code
+    assert 8 == len(log.left())
 
 
 @pytest.mark.slow
@@ -180,7 +190,8 @@ def test_an_interrupted_erasure_says_so_is_on_record_and_can_be_repeated(log):
     confirmation = log.post().json["confirmation"]
     log.allow_batches(1)
     failed = log.post(confirm=confirmation)
-    assert (503, "interrupted") == (failed.status_code, failed.json["state"])
+    assert 503 == failed.status_code
+    assert "interrupted" == failed.json["state"]
     erased = failed.json["erased"]
     assert 0 < erased <= 1_000
     with pytest.raises(ConnectionAbortedError):
@@ -207,7 +218,8 @@ def test_a_limited_token_lists_only_erasures_within_its_topics(log):
     assert [("complete", "root", ["web"], 2, 2)] == log.records("webmaster")
     first = log.get("/v1/erasures?limit=2")
     second = log.get(f"/v1/erasures?after={first['next']}")
-    assert ([2, 2, 0], None) == ([one["erased"] for one in first["erasures"] + second["erasures"]], second["next"])
+    assert [2, 2, 0] == [one["erased"] for one in first["erasures"] + second["erasures"]]
+    assert second["next"] is None
 
 
 def test_no_log_line_or_record_has_the_query(log):
@@ -286,7 +298,8 @@ def test_a_preview_says_if_it_has_examined_only_some_matches(shop, monkeypatch):
     preview = shop.post(query="4711").json
 
     assert preview["fields"] == [{"name": "order", "messages": 6}]
-    assert (preview["examined"], preview["messages"]) == (6, 9)
+    assert preview["examined"] == 6
+    assert preview["messages"] == 9
 
 
 def test_nothing_is_erased_if_more_than_at_most_match(log):

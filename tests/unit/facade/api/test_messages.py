@@ -69,10 +69,12 @@ def test_the_responses_of_facade_are_those_that_older_clients_parse(http):
     posted = http.simulate_post("/facade", json={"msg": "hi"})
     read = http.simulate_get("/facade")
 
-    assert (200, "application/json") == (posted.status_code, posted.headers["content-type"])
+    assert 200 == posted.status_code
+    assert "application/json" == posted.headers["content-type"]
     assert '{"status":"success","uuid":"' + posted.json["uuid"] + '"}' == posted.text
     assert NODES[0] == posted.headers["x-logging-node"]
-    assert (200, "application/json") == (read.status_code, read.headers["content-type"])
+    assert 200 == read.status_code
+    assert "application/json" == read.headers["content-type"]
     assert '{"logs":["hi"],"message":"1 message, the last one 0 s ago"}' == read.text
 
 
@@ -83,8 +85,11 @@ def test_a_post_with_the_same_key_is_stored_once(system, http):
     repeated = http.simulate_post("/facade", json={"msg": "once"}, headers={"Idempotency-Key": '"k-1"'})
     other = http.simulate_post("/facade", json={"msg": "once"}, headers={"Idempotency-Key": "k-2"})
 
-    assert (200, None) == (first.status_code, first.headers.get("idempotent-replayed"))
-    assert (200, "true", first.json) == (repeated.status_code, repeated.headers["idempotent-replayed"], repeated.json)
+    assert 200 == first.status_code
+    assert first.headers.get("idempotent-replayed") is None
+    assert 200 == repeated.status_code
+    assert "true" == repeated.headers["idempotent-replayed"]
+    assert first.json == repeated.json
     assert first.json["uuid"] != other.json["uuid"]
     assert ["once", "once"] == http.simulate_get("/facade").json["logs"]
 
@@ -94,7 +99,8 @@ def test_a_key_that_was_used_for_another_text_is_refused(http):
     http.simulate_post("/facade", json={"msg": "one"}, headers={"Idempotency-Key": "k"})
     refused = http.simulate_post("/facade", json={"msg": "two"}, headers={"Idempotency-Key": "k"})
 
-    assert (422, "application/problem+json") == (refused.status_code, refused.headers["content-type"])
+    assert 422 == refused.status_code
+    assert "application/problem+json" == refused.headers["content-type"]
     assert "the idempotency key was sent with another message before" == refused.json["message"]
     assert ["one"] == http.simulate_get("/facade").json["logs"]
 
@@ -104,7 +110,8 @@ def test_a_retry_of_the_facade_is_no_replay(system, http):
     system.transport.cut(NODES[0])
     posted = http.simulate_post("/facade", json={"msg": "once"}, headers={"Idempotency-Key": "k"})
 
-    assert (200, None) == (posted.status_code, posted.headers.get("idempotent-replayed"))
+    assert 200 == posted.status_code
+    assert posted.headers.get("idempotent-replayed") is None
     assert ["once"] == http.simulate_get("/facade").json["logs"]
 
 
@@ -113,10 +120,8 @@ def test_an_invalid_key_is_refused(http, key):
     """An empty key, a long one, or one with other characters is a 400 that names the header and the limit."""
     refused = http.simulate_post("/facade", json={"msg": "a"}, headers={"Idempotency-Key": key})
 
-    assert (400, "Idempotency-Key must be 1 to 255 visible ASCII characters, such as order-7") == (
-        refused.status_code,
-        refused.json["message"],
-    )
+    assert 400 == refused.status_code
+    assert "Idempotency-Key must be 1 to 255 visible ASCII characters, such as order-7" == refused.json["message"]
 
 
 def test_an_empty_log_is_an_empty_list(http):
@@ -128,7 +133,8 @@ def test_head_is_get_without_the_body(http):
     """HEAD works where GET does."""
     response = http.simulate_head("/facade")
 
-    assert (200, "") == (response.status_code, response.text)
+    assert 200 == response.status_code
+    assert "" == response.text
 
 
 @pytest.mark.parametrize("count", [PAGE_MESSAGES - 1, PAGE_MESSAGES, PAGE_MESSAGES + 1, 3 * PAGE_MESSAGES + 7])
@@ -169,9 +175,11 @@ def test_one_message_is_created_and_found(http):
     posted = http.simulate_post("/v1/messages", json={"msg": "hi"})
     found = http.simulate_get(posted.headers["location"])
 
-    assert (201, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
+    assert 201 == posted.status_code
+    assert NODES[0] == posted.headers["x-logging-node"]
     assert f"/v1/messages/{posted.json['id']}" == posted.headers["location"]
-    assert (200, {**posted.json, "msg": "hi", "node": NODES[0]}) == (found.status_code, found.json)
+    assert 200 == found.status_code
+    assert {**posted.json, "msg": "hi", "node": NODES[0]} == found.json
     assert "no-store" == found.headers["cache-control"]
     assert "Z" == posted.json["time"][-1]
     assert 200 == http.simulate_head(posted.headers["location"]).status_code
@@ -193,7 +201,8 @@ def test_a_message_with_the_same_key_is_stored_once(http):
     many = http.simulate_post("/v1/messages", json=[{"msg": "a"}], headers=headers)
 
     assert first.json == repeated.json
-    assert (None, "true") == (first.headers.get("idempotent-replayed"), repeated.headers["idempotent-replayed"])
+    assert first.headers.get("idempotent-replayed") is None
+    assert "true" == repeated.headers["idempotent-replayed"]
     assert 400 == many.status_code
     assert many.json["message"].startswith("Idempotency-Key applies to a single message")
 
@@ -234,7 +243,8 @@ def test_the_whole_log_is_streamed_as_lines(system, http, streams):
     headers = {"Accept": "application/x-ndjson"}
     for order, expected in (("asc", entries), ("desc", entries[::-1])):
         streamed = http.simulate_get(f"/v1/messages?order={order}", headers=headers)
-        assert (200, "application/x-ndjson") == (streamed.status_code, streamed.headers["content-type"])
+        assert 200 == streamed.status_code
+        assert "application/x-ndjson" == streamed.headers["content-type"]
         assert [as_json(entry) for entry in expected] == [json.loads(line) for line in streamed.text.splitlines()]
     rest = http.simulate_get(f"/v1/messages?after={entries[-2].id}", headers=headers)
     assert [as_json(entries[-1])] == [json.loads(line) for line in rest.text.splitlines()]
@@ -248,7 +258,8 @@ def test_the_number_of_streams_is_limited(http, streams):
     assert streams.acquire()
     for accept in ("application/x-ndjson", "text/event-stream"):
         refused = http.simulate_get("/v1/messages", headers={"Accept": accept})
-        assert (503, "1") == (refused.status_code, refused.headers["retry-after"])
+        assert 503 == refused.status_code
+        assert "1" == refused.headers["retry-after"]
         assert "2 streams are open, which is the limit" == refused.json["message"]
         assert 200 == http.simulate_head("/v1/messages", headers={"Accept": accept}).status_code
     assert 200 == http.simulate_get("/v1/messages").status_code
@@ -260,7 +271,8 @@ def test_a_message_is_missing_if_a_listed_node_does_not_have_it(system, http):
     missing = http.simulate_get(f"/v1/messages/{UNKNOWN_ID[:-1]}7")
     readers = [address for address, request in system.transport.called if isinstance(request, Read)]
 
-    assert (404, f"there is no message {UNKNOWN_ID[:-1]}7") == (missing.status_code, missing.json["message"])
+    assert 404 == missing.status_code
+    assert f"there is no message {UNKNOWN_ID[:-1]}7" == missing.json["message"]
     assert [NODES[0]] == readers
     for node in NODES:
         system.transport.kill(node)
@@ -374,7 +386,8 @@ def test_a_search_out_of_bounds_is_refused(http, query, reason):
     """The error names the parameter and the limit."""
     response = http.simulate_get(f"/v1/messages?{query}")
 
-    assert (400, reason) == (response.status_code, response.json["detail"])
+    assert 400 == response.status_code
+    assert reason == response.json["detail"]
 
 
 def test_records_of_a_shipper_are_stored(http):
@@ -388,7 +401,9 @@ def test_records_of_a_shipper_are_stored(http):
     old, new, late = http.simulate_get("/v1/messages").json["messages"]
 
     assert 200 == posted.status_code
-    assert ("old", "2026-11-24T08:00:00.500Z", {"k.pod": "p"}) == (old["msg"], old["time"], old["fields"])
+    assert "old" == old["msg"]
+    assert "2026-11-24T08:00:00.500Z" == old["time"]
+    assert {"k.pod": "p"} == old["fields"]
     assert "new" == new["msg"]
     assert {"date": "9999-01-01T00:00:00Z"} == late["fields"]
 
@@ -432,7 +447,8 @@ def test_a_wrong_parameter_of_a_post_is_refused(http, query, reason):
     """Otherwise the fields of all records would be lost."""
     response = http.simulate_post(f"/v1/messages?{query}", json={"log": "a"})
 
-    assert (400, reason) == (response.status_code, response.json["detail"])
+    assert 400 == response.status_code
+    assert reason == response.json["detail"]
 
 
 def test_the_error_for_a_missing_text_at_facade_never_changes(http):

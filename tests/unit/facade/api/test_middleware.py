@@ -64,10 +64,13 @@ def test_a_request_that_nobody_answered_is_503(system, http, broken, how, messag
     posted, read = http.simulate_post("/facade", json={"msg": "a"}), http.simulate_get("/facade")
 
     for response in (posted, read):
-        assert (503, "1") == (response.status_code, response.headers["retry-after"])
-        assert ("application/problem+json", "failure") == (response.headers["content-type"], response.json["status"])
+        assert 503 == response.status_code
+        assert "1" == response.headers["retry-after"]
+        assert "application/problem+json" == response.headers["content-type"]
+        assert "failure" == response.json["status"]
     assert message in posted.json["message"]
-    assert (how == "cut", False) == ("uuid" in posted.json, "uuid" in read.json)
+    assert (how == "cut") == ("uuid" in posted.json)
+    assert "uuid" not in read.json
 
 
 def test_a_defect_is_500_without_details(system, logged):
@@ -79,7 +82,8 @@ def test_a_defect_is_500_without_details(system, logged):
     http = system.http(maker=MessageMaker(new_id=broken))
     response = http.simulate_post("/facade", json={"msg": "a"})
 
-    assert (500, "internal error") == (response.status_code, response.json["message"])
+    assert 500 == response.status_code
+    assert "internal error" == response.json["message"]
     assert ["secret"] == [str(line["exc_info"]) for line in logged if line["log_level"] == "error"]
     assert "secret" not in response.text
 
@@ -96,7 +100,8 @@ def test_a_request_without_permission_is_refused_with_a_challenge(system, file, 
     http = system.http(access=Access(Tokens(file)))
     response = http.simulate_post("/facade", json={"msg": "a"}, headers={"Authorization": header} if header else {})
 
-    assert (status, challenge) == (response.status_code, response.headers["www-authenticate"])
+    assert status == response.status_code
+    assert challenge == response.headers["www-authenticate"]
     assert {"status": "failure"}.items() <= response.json.items()
     assert [] == system.attempts()
     assert header is None or "Bearer" not in response.json["message"]
@@ -126,5 +131,7 @@ def test_idempotency_keys_of_two_tokens_are_different_keys(system, tmp_path):
 
     first, other, again = posted("one", "k"), posted("two", "k"), posted("one", "k")
 
-    assert (None, None, "true") == (first[1], other[1], again[1])
+    assert first[1] is None
+    assert other[1] is None
+    assert "true" == again[1]
     assert first[0] == again[0] != other[0]

@@ -175,7 +175,8 @@ def test_a_page_of_a_search_is_filled_until_its_deadline(system):
     found = responses.fill_page(scan_of(system, "disk"), 900, clock=lambda: 0.0)
     late = responses.fill_page(scan_of(system, "disk"), 900, clock=iter([0.0, 3.0]).__next__)
 
-    assert ([entry.id for entry in entries[:900]], entries[899].id) == ([one.id for one in found.entries], found.next)
+    assert [entry.id for entry in entries[:900]] == [one.id for one in found.entries]
+    assert entries[899].id == found.next
     assert late.entries == found.entries[: len(late.entries)] != found.entries
     assert late.entries[-1].id == late.next
 
@@ -231,7 +232,8 @@ def test_a_page_of_a_search_is_limited_in_bytes(system):
     """It ends with the message that reaches the limit."""
     entries = [system.store_message("x" * 60_000) for _ in range(40)]
     page = responses.fill_page(scan_of(system, "x"), 1_000)
-    assert (18, entries[17].id) == (len(page.entries), page.next)
+    assert 18 == len(page.entries)
+    assert entries[17].id == page.next
 
 
 @pytest.mark.parametrize("fields", ["{bad", "[]", "5"])
@@ -239,4 +241,5 @@ def test_fields_that_are_no_object_are_left_out(fields):
     """Otherwise they would spoil the whole page."""
     body = json.loads(msgspec.json.encode(message_body(Message(ids.new_id(), "a", fields))))
 
-    assert ("a", False) == (body["msg"], "fields" in body)
+    assert "a" == body["msg"]
+    assert "fields" not in body

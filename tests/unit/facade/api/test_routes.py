@@ -34,7 +34,8 @@ def test_storing_needs_the_write_scope(system, send, tmp_path):
     tokens.write(tmp_path / "tokens", [Token(scope.value, (scope,), digest_of(scope)) for scope in Scope])
     http = system.http(access=Access(Tokens(tmp_path / "tokens")))
 
-    assert (401, 403) == (send(http), send(http, Authorization="Bearer read"))
+    assert 401 == send(http)
+    assert 403 == send(http, Authorization="Bearer read")
     assert send(http, Authorization="Bearer write") < 300
     assert 1 == len(stored(system.http()))
 
@@ -51,7 +52,8 @@ def test_shippers_are_asked_for_a_password(system, path, tmp_path):
 
 def test_pages_of_other_sites_store_nothing(http, send):
     """Browsers send forms and text without asking first."""
-    assert (403, []) == (send(http, Origin="https://other.example"), stored(http))
+    assert 403 == send(http, Origin="https://other.example")
+    assert [] == stored(http)
 
 
 def test_an_outage_is_a_503(system, http, send):

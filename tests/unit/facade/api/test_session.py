@@ -104,7 +104,8 @@ def test_the_cookie_is_secure_if_the_browser_uses_https(http):
 def test_other_sites_can_use_neither_the_cookie_nor_the_proxy(http, signed_in, page):
     """That includes those in `cors_origins`."""
     for credentials in (signed_in, PROXIED):
-        assert (200, 401) == (status(http, credentials), status(http, credentials | page))
+        assert 200 == status(http, credentials)
+        assert 401 == status(http, credentials | page)
         assert status(http, credentials | page | {"Upgrade": "websocket"}, "/loki/api/v1/tail") in (401, 403)
     assert 403 == sign_in(http, **page).status_code
 
@@ -162,7 +163,8 @@ def test_a_reader_saves_a_search_that_only_its_owner_and_admins_of_its_topics_ma
         body = {"query": "disk", "owner": "user eve"}
         return http.simulate_request(method, f"/v1/searches/{name}", headers=headers, json=body)
 
-    assert (201, 201) == (send("PUT", PROXIED).status_code, send("PUT", signed_in, "adas").status_code)
+    assert 201 == send("PUT", PROXIED).status_code
+    assert 201 == send("PUT", signed_in, "adas").status_code
     for groups in ("All Staff", "All Staff,auditors"):
         eve = PROXIED | {"Remote-User": "eve", "Remote-Groups": groups}
         assert [200, 403, 403] == [send(method, eve).status_code for method in ("GET", "PUT", "DELETE")]
@@ -220,4 +222,5 @@ def test_hosts_compare_their_roles_in_any_order():
         return [key for key, _ in differences({"a": shared_settings(SETTINGS), "b": shared_settings(other)})]
 
     roles = [*TABLES["roles"].items()]
-    assert ([], ["[roles]"]) == (differing(reversed(roles)), differing(roles[1:]))
+    assert [] == differing(reversed(roles))
+    assert ["[roles]"] == differing(roles[1:])

@@ -132,7 +132,8 @@ def test_the_state_of_the_cluster_needs_an_unlimited_token(facade, url):
     """It counts the messages and requests of all topics."""
     send = facade()
 
-    assert (403, 200) == (send("auditor", url).status_code, send("root", url).status_code)
+    assert 403 == send("auditor", url).status_code
+    assert 200 == send("root", url).status_code
 
 
 def test_the_parameter_narrows_a_read_and_its_links(facade):
@@ -172,7 +173,8 @@ def test_messages_name_the_default_topic_only_if_topics_are_declared(facade):
         assert '"topic":"default"' in declaring("root", url, {"Accept": accept}).text
         assert "topic" not in plain("root", url, {"Accept": accept}).text
     for url in (f"/v1/messages/{message.id}?topic=x", "/facade?topic=x"):
-        assert (400, 200) == (declaring("root", url).status_code, plain("root", url).status_code)
+        assert 400 == declaring("root", url).status_code
+        assert 200 == plain("root", url).status_code
 
 
 def test_a_hint_does_not_use_what_another_token_has_seen(facade):
@@ -226,7 +228,8 @@ def test_nodes_of_an_earlier_release_refuse_a_limited_read(facade):
     assert ["old"] == send("root", "/facade").json["logs"]
     for url, accept in (("/facade", "*/*"), ("/v1/counts", "*/*"), ("/v1/messages", EVENTS)):
         response = send("keeper", url, {"Accept": accept})
-        assert (503, True) == (response.status_code, "finish the upgrade" in response.text)
+        assert 503 == response.status_code
+        assert "finish the upgrade" in response.text
 
 
 @pytest.fixture
@@ -257,7 +260,8 @@ def test_followers_that_share_a_reader_get_their_own_topics(live):
         system.store([Message(ids.new_id(), topic or "default", topic=topic) for topic in ("payroll", "audit", "")])
         eventually(partial(have, count), pause=bool)
 
-    assert (["audit"] * 4, ["payroll", "default"] * 4) == (texts["audit",], texts["", "payroll"])
+    assert ["audit"] * 4 == texts["audit",]
+    assert ["payroll", "default"] * 4 == texts["", "payroll"]
     for batches in followers.values():
         batches.close()
 

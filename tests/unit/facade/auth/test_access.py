@@ -277,7 +277,8 @@ def test_a_page_of_another_site_stores_nothing(system):
     headers = {"Host": LOCAL, "Origin": OTHER, "Sec-Fetch-Site": "cross-site", "Content-Type": "text/plain"}
     refused = http.simulate_post("/v1/messages", body="x", headers=headers)
 
-    assert (403, "urn:problem-type:threefold:cross-site") == (refused.status_code, refused.json["type"])
+    assert 403 == refused.status_code
+    assert "urn:problem-type:threefold:cross-site" == refused.json["type"]
     assert "www-authenticate" not in refused.headers
     rebound = {"Host": "attacker.example", "Accept-Language": "en"}
     assert 421 == http.simulate_get("/v1/messages", headers=rebound).status_code
@@ -314,6 +315,7 @@ def test_a_page_of_an_allowed_site_may_not_erase_or_manage_alerts(system, path):
     post = partial(system.http(origins=HOME).simulate_post, path, json={"query": "user=ada", "confirm": True})
     refused = post(headers={"Host": LOCAL, "Origin": "https://app.example", "Sec-Fetch-Site": "cross-site"})
 
-    assert (403, "urn:problem-type:threefold:cross-site") == (refused.status_code, refused.json["type"])
+    assert 403 == refused.status_code
+    assert "urn:problem-type:threefold:cross-site" == refused.json["type"]
     assert [] == system.attempts()
     assert 403 != post(headers={"Host": LOCAL, "Sec-Fetch-Site": "same-origin"}).status_code

@@ -58,7 +58,8 @@ def other_log(request):
 def test_a_change_applies_at_every_server_when_it_is_answered(system, server, tmp_path):
     other = Server(system, tmp_path)
     assert [401, 200] == other.statuses("secret", "leaked")
-    assert (201, 200) == (server.add("app", "secret"), server.add("app", "secret"))
+    assert 201 == server.add("app", "secret")
+    assert 200 == server.add("app", "secret")
     assert [200] == other.statuses("secret")
 
     assert [200, 200, 200, 404] == [*map(server.revoke, ["app", "app", "leaked", "missing"])]
@@ -72,7 +73,8 @@ def test_a_revoked_name_can_be_used_again_but_not_its_secret(server):
     assert 400 == server.add("leaked", "new")
     server.revoke("leaked")
 
-    assert (400, 201) == (server.add("again", "leaked"), server.add("leaked", "new"))
+    assert 400 == server.add("again", "leaked")
+    assert 201 == server.add("leaked", "new")
     assert [401, 200] == server.statuses("leaked", "new")
 
 
@@ -107,7 +109,8 @@ def test_the_list_warns_while_a_node_is_absent(system, server):
 
 
 def test_a_limited_token_has_sealed_positions_and_cannot_manage_tokens(server):
-    assert (400, 201) == (server.add("a", "secret", topics=["typo"]), server.add("a", "secret", topics=["audit"]))
+    assert 400 == server.add("a", "secret", topics=["typo"])
+    assert 201 == server.add("a", "secret", topics=["audit"])
 
     assert 2 == len({server.ask("GET", "/v1/messages?position=now", "secret").text for _ in range(2)})
     assert 403 == server.ask("DELETE", "/v1/tokens/root", "secret").status_code

@@ -21,7 +21,8 @@ def test_sealed_positions_differ_but_have_one_length():
     sealed = [SEAL.sealed(text) for text in plain]
 
     assert plain == [SEAL.opened(text) for text in sealed]
-    assert (len(plain), 1) == (len(set(sealed)), len(set(map(len, sealed))))
+    assert len(plain) == len(set(sealed))
+    assert 1 == len(set(map(len, sealed)))
     assert len(sealed[0]) < 500
 
 

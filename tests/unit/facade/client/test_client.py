@@ -170,7 +170,8 @@ def test_a_request_falls_back_to_the_next_node(system):
     system.transport.hang(NODES[1])
     stored = post(system)
 
-    assert (NODES[2], 1.0) == (stored.node, system.now_s)
+    assert NODES[2] == stored.node
+    assert 1.0 == system.now_s
     assert [(node, stored.id) for node in NODES] == [
         (node, request.entries[0].id) for node, request in system.transport.called if isinstance(request, Append)
     ]
@@ -200,7 +201,8 @@ def test_a_hung_node_costs_only_one_timeout_until_it_answers_a_probe(system):
     system.transport.revive(NODES[0])
     system.client.connection.probe_suspects()
 
-    assert ((), NODES[0]) == (system.client.detector.suspects(), post(system).node)
+    assert () == system.client.detector.suspects()
+    assert NODES[0] == post(system).node
 
 
 def test_a_dead_messages_node_costs_a_reader_half_a_second_at_most(system):
@@ -232,7 +234,8 @@ def test_a_node_that_is_starting_is_passed_over():
         post(system)
     refusing.remove(NODES[1])
 
-    assert (NODES[1], ()) == (post(system).node, system.client.detector.suspects())
+    assert NODES[1] == post(system).node
+    assert () == system.client.detector.suspects()
 
 
 def test_a_message_is_looked_for_at_one_node(system):
@@ -271,7 +274,8 @@ def test_a_replica_that_lacks_an_acknowledged_record_is_passed_over():
     begin = len(system.attempts())
 
     assert ["a"] == [entry.msg for entry in system.client.page("").entries]
-    assert ([*NODES[:2]], ()) == (system.attempts()[begin:], system.client.detector.suspects())
+    assert [*NODES[:2]] == system.attempts()[begin:]
+    assert () == system.client.detector.suspects()
 
 
 def test_a_record_that_no_replica_has_is_given_up_after_some_seconds(logged):
@@ -297,4 +301,5 @@ def test_a_restore_is_noticed_while_no_client_reads(is_lost):
     began_s = system.now_s
 
     assert is_lost == system.client.session.resets
-    assert (0 if is_lost else 1, began_s) == (len(system.client.page("").entries), system.now_s)
+    assert (0 if is_lost else 1) == len(system.client.page("").entries)
+    assert began_s == system.now_s

@@ -73,7 +73,8 @@ def test_the_highest_version_counts_in_any_order_of_arrival(client):
     put(client, "a", "changed")
     put(client, "a", "from the other side of a split", ids.new_id())
 
-    assert ({"a": "changed"}, ()) == (notes(client), client.page("").entries)
+    assert {"a": "changed"} == notes(client)
+    assert () == client.page("").entries
 
 
 def test_compaction_keeps_objects_recent_tombstones_and_unknown_members(client):
@@ -119,7 +120,8 @@ def test_a_write_succeeds_although_its_compaction_fails(client, monkeypatch):
     monkeypatch.setattr(ForgettingNode, "refusal", None)
     put(client, "busy", "last")
 
-    assert ({"busy": "last"}, 1) == (notes(client), len(stored(client)))
+    assert {"busy": "last"} == notes(client)
+    assert 1 == len(stored(client))
 
 
 def test_an_entry_must_fit_a_message(client):

@@ -61,7 +61,9 @@ def test_a_pending_read_is_resumed_at_the_same_node_and_is_no_failure():
     system.client.page("")
 
     *tickets, other = [request.ticket for _, request in sent(system, Read)]
-    assert ({NODES[0]}, 6, 1) == (set(system.attempts()), len(tickets), len(set(tickets)))
+    assert {NODES[0]} == set(system.attempts())
+    assert 6 == len(tickets)
+    assert 1 == len(set(tickets))
     assert other not in tickets
     assert pytest.approx(5 * PENDING_S) == system.now_s
     assert not system.client.statistics.nodes[NODES[0]].failures
@@ -74,7 +76,8 @@ def test_an_import_that_is_pending_at_the_deadline_may_be_stored():
 
     assert isinstance(outcome, OutcomeUnknownError)
     assert 9.0 < system.now_s <= 10.0
-    assert ({NODES[0]}, ()) == (set(system.attempts()), system.client.detector.suspects())
+    assert {NODES[0]} == set(system.attempts())
+    assert () == system.client.detector.suspects()
 
 
 @pytest.mark.slow

@@ -173,7 +173,8 @@ def test_a_node_with_a_wrong_clock_refuses_for_itself_alone(system):
     outcomes = system.client.append_all([Message(ids.new_id(), "3"), Message(ids.new_id(), "4", key="order-4")])
 
     assert [NODES[2]] * 2 == [outcome.node for outcome in outcomes if isinstance(outcome, Acknowledgement)]
-    assert (0.0, "") == (system.now_s, system.client.posts.refusal)
+    assert 0.0 == system.now_s
+    assert "" == system.client.posts.refusal
     assert [*NODES, *[NODES[2]] * 3] == system.attempts()  # for a while the others are the last to be asked
 
 

@@ -129,7 +129,8 @@ def test_a_conflict_and_a_replay_reach_only_their_own_clients(scheduler):
     outcomes, expected = node.outcomes(node.post(*batches)), list(map(stored, batches))
 
     assert [300, 100] == node.sizes
-    assert (KeyTakenError, OWNER_ID) == (type(outcomes[2][7]), outcomes[2][7].message_id)
+    assert KeyTakenError is type(outcomes[2][7])
+    assert OWNER_ID == outcomes[2][7].message_id
     expected[2][7], expected[3][0] = outcomes[2][7], Acknowledgement(OWNER_ID, "n:1", replayed=True)
     assert expected == outcomes
 
@@ -148,7 +149,9 @@ def test_a_batch_that_is_too_early_for_the_nodes_fails_alone(scheduler, ahead_s,
     first, early, last = node.outcomes(node.post(*batches))
 
     assert first_sizes == node.sizes[:2]
-    assert (stored(batches[0]), {UnavailableError}, stored(batches[2])) == (first, set(map(type, early)), last)
+    assert stored(batches[0]) == first
+    assert {UnavailableError} == set(map(type, early))
+    assert stored(batches[2]) == last
 
 
 @pytest.mark.parametrize(("was_sent", "expected"), [(True, OutcomeUnknownError), (False, UnavailableError)])
@@ -164,7 +167,8 @@ def test_each_client_of_a_failed_group_learns_whether_it_may_be_stored(scheduler
     node, later = Node(scheduler, reply), batch(1)
     first, second, third = node.outcomes(node.post(batch(), batch()) + node.post(later))
 
-    assert ([expected] * 200, stored(later)) == (list(map(type, first + second)), third)
+    assert [expected] * 200 == list(map(type, first + second))
+    assert stored(later) == third
 
 
 def test_topics_share_a_request(scheduler):

@@ -124,8 +124,10 @@ def test_a_follower_that_is_ahead_skips_the_start_of_a_shared_batch(system, feed
     rest = FeedDelivery(page.entries, page.positions, page.next, start=start).after(read)
     nothing = FeedDelivery(page.entries[:1], page.positions[:1], page.positions[0], start=start).after(read)
 
-    assert (["c"], [page.next]) == ([entry.msg for entry in rest.entries], rest.positions)
-    assert ([], page.positions[1]) == (nothing.entries, nothing.next)
+    assert ["c"] == [entry.msg for entry in rest.entries]
+    assert [page.next] == rest.positions
+    assert [] == nothing.entries
+    assert page.positions[1] == nothing.next
 
 
 def test_a_back_dated_message_is_delivered_after_a_failover(system, follow, logged):
@@ -159,7 +161,8 @@ def test_a_backlog_is_limited(system, limit):
     subscription.attach()
     attached = [subscription.put(batch) or subscription.is_attached for _ in range(4)]
 
-    assert ([True, True, True, False], None) == (attached, subscription.take())
+    assert [True, True, True, False] == attached
+    assert subscription.take() is None
 
 
 def test_followers_outlast_a_defect_and_a_session_reset(system, follow, edits, logged):
@@ -198,7 +201,8 @@ def test_pages_and_lines_tell_of_a_gap(system, http, overtaken, name):
     """Also if no message follows it. Every line is still a message, and other pages have no new member."""
     get = partial(http.simulate_get, "/v1/messages")
     page = get(params={name: overtaken, "wait": "60"})
-    assert ([], True) == (page.json["messages"], page.json["truncated"])
+    assert [] == page.json["messages"]
+    assert page.json["truncated"] is True
     assert f"{name}={page.json['next']}" in page.headers["Link"]
     assert {"messages", "next", "more"} == get(params={name: page.json["next"]}).json.keys()
 

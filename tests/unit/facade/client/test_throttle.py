@@ -61,7 +61,8 @@ def test_slow_nodes_get_each_batch_once(nodes):
     assert {Acknowledgement} == nodes.send(20, answer_s=3.0)
 
     assert 20 == len(nodes.concurrency)
-    assert (LARGEST_WINDOW, 1) == (max(nodes.concurrency), nodes.concurrency[-1])
+    assert LARGEST_WINDOW == max(nodes.concurrency)
+    assert 1 == nodes.concurrency[-1]
 
 
 def test_the_window_reopens_when_nodes_recover(nodes):

@@ -36,7 +36,8 @@ def test_the_growth_of_a_stratum_explains_a_rise_but_a_status_does_not():
 def test_bursts_are_told_from_a_lasting_change():
     """A change in the middle of the range keeps its weight."""
     lasting = [(10, 1_000)] * 15 + [(25, 1_000)] * 15
-    assert (statistics.without_bursts(lasting), statistics.dispersion_in_time(lasting)) == (lasting, 1)
+    assert statistics.without_bursts(lasting) == lasting
+    assert statistics.dispersion_in_time(lasting) == 1
     bursty = [(10, 1_000)] * 15 + [(200, 1_000)] + [(10, 1_000)] * 14
     assert max(statistics.without_bursts(bursty))[0] < 11
     assert statistics.dispersion_in_time(bursty) > 20

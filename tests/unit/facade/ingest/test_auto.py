@@ -55,7 +55,8 @@ def test_json_is_recognised_in_every_layout(http, body, content_type):
     """The label does not matter."""
     response = post(http, body, content_type=content_type)
 
-    assert (200, {"stored": 2}) == (response.status_code, response.json)
+    assert 200 == response.status_code
+    assert {"stored": 2} == response.json
     assert [("Grüße", TIME, {"n": 1}), ("b", TIME, {"n": 2})] == stored(http)
 
 
@@ -165,7 +166,8 @@ def test_a_503_says_how_much_is_stored():
     response = post(system.http(), "early\n" * CHUNK_MESSAGES + "late")
     system.scheduler.close()
 
-    assert (503, CHUNK_MESSAGES) == (response.status_code, response.json["stored"])
+    assert 503 == response.status_code
+    assert CHUNK_MESSAGES == response.json["stored"]
     assert f"{CHUNK_MESSAGES} records are stored" in response.json["detail"]
 
 
@@ -207,7 +209,8 @@ def test_rejected_records_are_counted(system):
     http = system.http(maker=MessageMaker(retention_days=1))
     count = post(http, f'{{"msg":"new"}}\n{TIME} old').json
 
-    assert (1, 1) == (count["stored"], count["rejected"])
+    assert 1 == count["stored"]
+    assert 1 == count["rejected"]
     assert "retention" in count["message"]
     assert 400 == post(http, f"{TIME} old").status_code
     assert {"stored": 0} == post(http, '{"logs":[]}').json
@@ -238,7 +241,8 @@ def test_a_wrong_request_is_explained(http, body, query, content_type, status, h
     """Nothing is stored."""
     response = post(http, body, query, content_type)
 
-    assert (status, []) == (response.status_code, stored(http))
+    assert status == response.status_code
+    assert [] == stored(http)
     assert hint in response.json["detail"]
 
 

@@ -95,7 +95,8 @@ def test_every_write_takes_the_parameter_before_the_header(system):
             assert {topic} == topics_of(system), kind
         for query in ("topic=other", "topic=", "topic=_erasures", "topic=audit,debug"):
             response = write(http, kind, query)
-            assert (400, True) == (response.status_code, "default, audit, debug" in response.text)
+            assert 400 == response.status_code
+            assert "default, audit, debug" in response.text
         assert 400 == write(http, kind, "topic=audit&topic=debug").status_code
         assert not topics_of(system)
 
@@ -148,7 +149,8 @@ def test_a_limited_token_writes_only_into_its_topics(system, tmp_path):
             assert write(http, kind, "", token | {"X-Scope-OrgID": header}).status_code < 300
         assert {"debug"} == topics_of(system)
         forbidden, undeclared = (write(http, kind, f"topic={name}", token) for name in ("audit", "fable"))
-        assert (400, 400) == (forbidden.status_code, undeclared.status_code)
+        assert 400 == forbidden.status_code
+        assert 400 == undeclared.status_code
         assert "there is no topic 'audit'; known: debug, other\"" in forbidden.text
         assert 400 == write(http, kind, "topic=default", token).status_code
     bulk(http, ["audit", "default", "other"], headers=token)
@@ -160,7 +162,8 @@ def test_a_token_whose_topic_is_not_declared_stores_nothing(system, tmp_path):
     http, token = limited(system, tmp_path, ("audit",), ())
     for kind in WRITES:
         response = write(http, kind, "", token)
-        assert (503, True) == (response.status_code, "[topics.audit]" in response.text)
+        assert 503 == response.status_code
+        assert "[topics.audit]" in response.text
     assert not topics_of(system)
 
 
@@ -171,8 +174,10 @@ def test_each_topic_has_its_own_keys(system):
     again, changed = (post(params={"topic": "audit"}, json={"msg": text}) for text in ("audit", "debug"))
 
     assert [(201, None)] * 2 == [(other.status_code, other.headers.get("Idempotent-Replayed")) for other in others]
-    assert (first.json, "true") == (again.json, again.headers["Idempotent-Replayed"])
-    assert (422, False) == (changed.status_code, "audit" in changed.text)
+    assert first.json == again.json
+    assert "true" == again.headers["Idempotent-Replayed"]
+    assert 422 == changed.status_code
+    assert "audit" not in changed.text
 
 
 def test_a_record_may_be_as_old_as_the_retention_of_its_topic(system):

@@ -31,7 +31,8 @@ def test_each_action_has_its_own_result(http):
         *({"create": {"_index": "other"}}, B, {"index": {}}, {"message": ""}),
     )
 
-    assert (200, True) == (response.status_code, response.json["errors"])
+    assert 200 == response.status_code
+    assert response.json["errors"] is True
     assert [
         ("index", 201),
         ("index", 400),
@@ -63,7 +64,9 @@ def test_a_malformed_action_refuses_the_request(http, lines):
     """The following lines could not be paired."""
     response = bulk(http, *lines)
 
-    assert (400, 400, []) == (response.status_code, response.json["status"], stored(http))
+    assert 400 == response.status_code
+    assert 400 == response.json["status"]
+    assert [] == stored(http)
 
 
 @pytest.mark.parametrize("rest", ["_doc", "_doc/1", "_create/1", "events", "events/_bulk"])
@@ -81,7 +84,8 @@ def test_single_documents_and_types_are_accepted(http, rest):
 def test_the_checks_of_shippers_succeed(http, path):
     """Official clients require the product header."""
     for response in (http.simulate_get(f"/elastic{path}"), http.simulate_head(f"/elastic{path}")):
-        assert (200, "Elasticsearch") == (response.status_code, response.headers["X-Elastic-Product"])
+        assert 200 == response.status_code
+        assert "Elasticsearch" == response.headers["X-Elastic-Product"]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +106,8 @@ def test_other_paths_say_that_there_is_only_ingestion(http, call):
     method, path = call.split()
     response = http.simulate_request(method, f"/elastic/{path}", json=A)
 
-    assert (404, []) == (response.status_code, stored(http))
+    assert 404 == response.status_code
+    assert [] == stored(http)
     assert "only ingestion" in response.json["error"]["reason"]
 
 
@@ -129,7 +134,8 @@ def test_what_shippers_install_is_acknowledged_with_a_warning(http, path):
     responses = [http.simulate_request(method, f"/elastic/{path}", json=A) for method in ("HEAD", "GET", "PUT")]
 
     assert [(200, True)] * 3 == [(each.status_code, "ignores" in each.headers["Warning"]) for each in responses]
-    assert ({"acknowledged": True}, []) == (responses[-1].json, stored(http))
+    assert {"acknowledged": True} == responses[-1].json
+    assert [] == stored(http)
 
 
 @pytest.mark.parametrize(
@@ -144,7 +150,8 @@ def test_the_only_node_has_the_address_that_the_client_used(http, headers, addre
     """Fluentd replaces its connection, and loses the path, unless host, port and attributes are the same."""
     (node,) = http.simulate_get("/elastic/_nodes/http", headers=headers).json["nodes"].values()
 
-    assert (address, None) == (node["http"]["publish_address"], node.get("attributes"))
+    assert address == node["http"]["publish_address"]
+    assert node.get("attributes") is None
 
 
 def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
@@ -152,7 +159,8 @@ def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
     body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 5_000 + '{"create":{}}\n{broken\n' * 9
     response = http.simulate_post("/elastic/_bulk", body=body, headers={"User-Agent": "Fluent-Bit"})
 
-    assert (200, True) == (response.status_code, response.json["errors"])
+    assert 200 == response.status_code
+    assert response.json["errors"] is True
     assert [("create", 201), ("create", 400)] == statuses(response)
     assert len(response.content) < 1_000
 
@@ -170,7 +178,8 @@ def test_a_repeated_chunk_of_fluent_bit_is_a_success(http):
     """It would retry for ever if all items were 409."""
     responses = [bulk(http, {"create": {"_id": "1"}}, A, agent="Fluent-Bit") for _ in range(2)]
 
-    assert ([False, False], 1) == ([response.json["errors"] for response in responses], len(stored(http)))
+    assert [False, False] == [response.json["errors"] for response in responses]
+    assert 1 == len(stored(http))
 
 
 @pytest.mark.parametrize(
@@ -199,5 +208,6 @@ def test_each_shipper_is_told_to_retry_in_the_way_that_it_understands(agent, con
     response = bulk(system.http(), *[{"index": {}}, A] * 3_000, agent=agent)
     system.scheduler.close()
 
-    assert (status, status == 503) == (response.status_code, "Retry-After" in response.headers)
+    assert status == response.status_code
+    assert (status == 503) == ("Retry-After" in response.headers)
     assert item_statuses == {item["index"]["status"] for item in response.json.get("items", ())}

@@ -88,7 +88,9 @@ def test_a_long_value_loses_its_middle():
     assert "msg,trace" == json.loads(encoded)[CUT]
     assert all(65_000 < len(part.encode()) <= 65_536 for part in (text, encoded))
     for kept in (text, json.loads(encoded)["trace"]):
-        assert ("first", "last", 1) == (kept[:5], kept[-4:], kept.count(GAP))
+        assert "first" == kept[:5]
+        assert "last" == kept[-4:]
+        assert 1 == kept.count(GAP)
 
 
 def test_a_field_of_the_record_keeps_its_name_beside_a_shared_one():
@@ -102,7 +104,9 @@ def test_the_logging_handler_keeps_both_ends_too(http):
     http.simulate_post("/v1/messages?msg_field=_msg&time_field=_time", body=line, content_type="application/json")
     (text,) = http.simulate_get("/facade").json["logs"]
 
-    assert ("first", "last", 1) == (text[:5], text[-4:], text.count(GAP))
+    assert "first" == text[:5]
+    assert "last" == text[-4:]
+    assert 1 == text.count(GAP)
 
 
 @pytest.mark.slow

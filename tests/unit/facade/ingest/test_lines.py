@@ -204,7 +204,8 @@ def test_the_stored_text_is_that_of_the_manual(http, send, is_split):
     send(http, [line])
     (message,) = http.simulate_get("/v1/messages?with=text,matches&q=declined").json["messages"]
 
-    assert (inner if is_split else line, "card declined") == (message["msg"], message["text"])
+    assert (inner if is_split else line) == message["msg"]
+    assert "card declined" == message["text"]
     assert [[5, 13]] == message["matches"]["text"]
 
 

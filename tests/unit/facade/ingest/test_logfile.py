@@ -134,7 +134,8 @@ def test_an_old_time_can_be_forgotten():
     file = LogFile(Inference(), LineCounts())
     before, crash = [*file.add([f"{TIME} up"]), *file.forget_time(), *file.add(["panic: no"]), *file.end()]
 
-    assert (True, None) == (bool(before.time), crash.time)
+    assert bool(before.time)
+    assert crash.time is None
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,8 @@ def test_labels_metadata_and_json_lines_become_fields(http):
     early = {"labels": r'{path="C:\Users"}', "entries": [{"ts": TIME, "line": "c"}]}
     response = http.simulate_post(PATH, json={"streams": [{"stream": {"level": "error"}, "values": values}, early]})
 
-    assert (204, b"") == (response.status_code, response.content)
+    assert 204 == response.status_code
+    assert b"" == response.content
     assert [
         ("a", TIME, {"level": "error", "trace_id": "t"}),
         (" ", TIME, {"level": "error"}),
@@ -45,7 +46,8 @@ def test_a_malformed_push_stores_nothing(http, streams):
     """The error has an example."""
     response = http.simulate_post(PATH, json={"streams": streams})
 
-    assert (400, []) == (response.status_code, stored(http))
+    assert 400 == response.status_code
+    assert [] == stored(http)
     assert "like {" in response.json["detail"]
 
 
@@ -54,14 +56,16 @@ def test_a_line_older_than_retention_is_a_400_that_keeps_the_others(system):
     http = system.http(maker=MessageMaker(retention_days=1))
     response = http.simulate_post(PATH, json={"streams": [{"values": [[NS, "old"], ["0", "new"]]}]})
 
-    assert (400, ["new"]) == (response.status_code, [message[0] for message in stored(http)])
+    assert 400 == response.status_code
+    assert ["new"] == [message[0] for message in stored(http)]
 
 
 def test_an_empty_stream_does_not_affect_the_others(http):
     """Go writes null for an empty list."""
     response = http.simulate_post(PATH, json={"streams": [{"values": None}, {"values": [[NS, "a"]]}]})
 
-    assert (204, [("a", TIME, {})]) == (response.status_code, stored(http))
+    assert 204 == response.status_code
+    assert [("a", TIME, {})] == stored(http)
 
 
 def test_json_without_its_content_type_is_explained(http):

@@ -72,7 +72,9 @@ def test_for_the_first_interface_every_other_member_is_a_field():
     text, fields, key = posted(value, native.parse_legacy)
 
     assert "y" * 129 in fields.pop("threefold.names")
-    assert ("a", {"fields": 5, "key": "login", "y" * 128: '["b"]'}, "") == (text, fields, key)
+    assert "a" == text
+    assert {"fields": 5, "key": "login", "y" * 128: '["b"]'} == fields
+    assert "" == key
 
 
 @pytest.mark.parametrize(
@@ -137,7 +139,9 @@ def test_the_longest_texts_are_cut():
     )
     fields = json.loads(message.fields)
 
-    assert ("error", "h", "trace") == (fields["level"], fields["host"], fields[CUT])
+    assert "error" == fields["level"]
+    assert "h" == fields["host"]
+    assert "trace" == fields[CUT]
     assert 500 < len(fields["trace"])
     assert 800 < len(message.fields) <= 1_000
 
@@ -210,7 +214,8 @@ def test_keys_of_two_clients_are_different_keys():
     record = LogRecord("paid", {}, "2020-01-01T00:00:00Z", key="k")
     keys = [maker().message(record, client).key for client in ("", "alice", "bob")]
 
-    assert ("k", 3) == (keys[0], len(set(keys)))
+    assert "k" == keys[0]
+    assert 3 == len(set(keys))
 
 
 def test_a_key_in_the_header_may_have_quotes():

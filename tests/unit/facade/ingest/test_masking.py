@@ -146,7 +146,8 @@ def test_a_long_value_among_many_takes_linear_time():
     start = time.process_time()
     edits = copies.edits(f"{long_value} {'a' * 120_000}")
     assert time.process_time() - start < 1
-    assert (edits[0].start, edits[0].end) == (0, len(long_value))
+    assert edits[0].start == 0
+    assert edits[0].end == len(long_value)
 
 
 @pytest.mark.parametrize("route", ROUTES)

@@ -242,7 +242,8 @@ def test_a_name_with_dots_finds_a_nested_member():
     shape = RecordShape("log.message", "event.created")
     (found,) = converted([native.parse(JSON, record, Limits(), shape)])
 
-    assert ("a", '{"log.level":"x"}') == (found.msg, found.fields)
+    assert "a" == found.msg
+    assert '{"log.level":"x"}' == found.fields
     assert 1_795_507_200_000 == ids.time_ms(found.id)
 
 

@@ -58,7 +58,8 @@ def test_a_log_record_becomes_a_message():
     """It keeps its time, severity, trace, attributes and resource, each under a name by which it can be searched."""
     (message,) = read(request(RECORD))
 
-    assert ("disk full", NS // 1_000_000) == (message.msg, ids.time_ms(message.id))
+    assert "disk full" == message.msg
+    assert NS // 1_000_000 == ids.time_ms(message.id)
     assert {
         "severity": "ERROR",
         "severity_number": 17,
@@ -157,7 +158,8 @@ def test_what_is_no_record_costs_itself_alone():
     good, empty, deep, wrong = read(request(*({"body": text} for text in texts), 5))
 
     assert isinstance(good, Message)
-    assert ("a log record must be a JSON object, not a number", None) == (str(wrong), empty)
+    assert "a log record must be a JSON object, not a number" == str(wrong)
+    assert empty is None
     assert "nested too deeply" in deep.msg
 
 
@@ -165,7 +167,8 @@ def test_an_exporter_learns_what_was_not_stored(http):
     """The status is 200, as OTLP has it: it must not send the others again."""
     posted = http.simulate_post("/v1/logs", json=request({"body": {"stringValue": "a"}}, 5))
 
-    assert (200, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
+    assert 200 == posted.status_code
+    assert NODES[0] == posted.headers["x-logging-node"]
     assert "1" == posted.json["partialSuccess"]["rejectedLogRecords"]
     assert "record 1: a log record must be a JSON object" in posted.json["partialSuccess"]["errorMessage"]
     assert ["a"] == http.simulate_get("/facade").json["logs"]
@@ -177,7 +180,8 @@ def test_an_exporter_of_protobuf_gets_protobuf(http):
     found.resource_logs.add().scope_logs.add().log_records.add().body.string_value = "a"
     posted = http.simulate_post("/v1/logs", body=found.SerializeToString(), content_type=PROTOBUF)
 
-    assert (200, PROTOBUF) == (posted.status_code, posted.headers["content-type"])
+    assert 200 == posted.status_code
+    assert PROTOBUF == posted.headers["content-type"]
     assert not ExportLogsServiceResponse.FromString(posted.content).HasField("partial_success")
     assert ["a"] == http.simulate_get("/facade").json["logs"]
 
@@ -188,7 +192,8 @@ def test_an_exporter_tries_again_when_no_node_confirmed(system, http):
         system.transport.cut(node)
     posted = http.simulate_post("/v1/logs", json=request({"body": {"stringValue": "a"}}))
 
-    assert (503, "1") == (posted.status_code, posted.headers["retry-after"])
+    assert 503 == posted.status_code
+    assert "1" == posted.headers["retry-after"]
 
 
 @pytest.mark.parametrize("content_type", [JSON, PROTOBUF])
@@ -196,7 +201,8 @@ def test_an_error_is_a_status_in_the_encoding_of_the_request(http, content_type)
     """As OTLP has it: exporters log its message."""
     refused = http.simulate_post("/v1/logs", body=b"{", content_type=content_type)
 
-    assert (400, content_type) == (refused.status_code, refused.headers["content-type"])
+    assert 400 == refused.status_code
+    assert content_type == refused.headers["content-type"]
     # A `google.rpc.Status` has its text in field 2, as this message has.
     of_protobuf = ExportLogsPartialSuccess.FromString
     message = refused.json["message"] if content_type == JSON else of_protobuf(refused.content).error_message

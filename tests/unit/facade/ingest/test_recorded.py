@@ -26,4 +26,5 @@ def test_a_recorded_request_yields_text_level_and_fields(http, name):
 
     assert response.status_code in (200, 204)
     assert [7, 8] == sorted(fields["order"] for _, _, fields in stored(http))
-    assert ("card declined", 8) == (error.get("text", error["msg"]), error["fields"]["order"])
+    assert "card declined" == error.get("text", error["msg"])
+    assert 8 == error["fields"]["order"]

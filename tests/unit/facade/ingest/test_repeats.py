@@ -71,7 +71,8 @@ def test_the_repeat_of_a_failed_request_stores_what_is_missing(system, http, fau
     for node in NODES:
         system.transport.revive(node)
 
-    assert ({"stored": 2, "undated": 2}, 2) == (post(http, WAITS).json, len(stored(http)))
+    assert {"stored": 2, "undated": 2} == post(http, WAITS).json
+    assert 2 == len(stored(http))
 
 
 @pytest.mark.parametrize(("record", "copies"), [({}, 3), ({"time": "2025-11-24T08:00:00Z"}, 1)])
@@ -144,5 +145,7 @@ def test_an_item_keeps_its_id_when_others_have_become_invalid():
     batch.add(None)
     batch.add(MessageRun(["x", "y"], ["a", "b"], ["", ""], ["", ""]))
 
-    assert (False, ",x,y") == (batch.reuse_ids("1,2"), batch.item_ids())
-    assert (False, ",2,y") == (batch.reuse_ids("1,2,"), batch.item_ids())
+    assert batch.reuse_ids("1,2") is False
+    assert ",x,y" == batch.item_ids()
+    assert batch.reuse_ids("1,2,") is False
+    assert ",2,y" == batch.item_ids()

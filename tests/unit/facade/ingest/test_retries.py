@@ -39,7 +39,8 @@ def test_a_retry_of_what_an_earlier_release_stored_is_replayed(path, text, field
     http = system.http()
     posted = http.simulate_post(path, json={"msg": "paid", **retry}, headers={"Idempotency-Key": "k"})
 
-    assert (is_replayed, not is_replayed) == ("idempotent-replayed" in posted.headers, posted.status_code == 422)
+    assert is_replayed == ("idempotent-replayed" in posted.headers)
+    assert (not is_replayed) == (posted.status_code == 422)
     assert [text] == http.simulate_get("/facade").json["logs"]
 
 

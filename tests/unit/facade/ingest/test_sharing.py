@@ -42,7 +42,8 @@ def test_a_body_over_a_limit_stores_nothing(system, monkeypatch, module, limit, 
     http, body = system.http(), gzip.compress(otlp_request({"command": "x" * 3_000}, otlp_record("a" * 200) * 2_000))
     for _ in range(2):
         refused = http.simulate_post("/v1/logs", body=body, content_type=PROTOBUF)
-        assert (413, True) == (refused.status_code, b"over the limit of" in refused.content)
+        assert 413 == refused.status_code
+        assert b"over the limit of" in refused.content
     assert [] == http.simulate_get("/facade").json["logs"]
 
 

@@ -27,7 +27,8 @@ def test_each_message_of_a_batch_has_its_own_result(http, content_type):
     posted = http.simulate_post("/v1/messages", body=text, content_type=content_type)
     results = posted.json["results"]
 
-    assert (400, NODES[0]) == (posted.status_code, posted.headers["x-logging-node"])
+    assert 400 == posted.status_code
+    assert NODES[0] == posted.headers["x-logging-node"]
     assert "3 of 6 messages are not valid, and only they are not stored; see results" == posted.json["detail"]
     assert [None, 1, None, 3, 4, None] == [item.get("index") for item in results]
     assert "No message provided" == results[1]["message"]
@@ -45,8 +46,10 @@ def test_a_batch_has_at_most_ten_thousand_messages(http):
     posted = http.simulate_post("/v1/messages", body=lines, content_type=coding.NDJSON)
     refused = http.simulate_post("/v1/messages", body=lines + '{"msg":"x"}', content_type=coding.NDJSON)
 
-    assert (200, 10_000) == (posted.status_code, len({item["id"] for item in posted.json["results"]}))
-    assert (400, "a batch has 1 to 10000 messages, not more") == (refused.status_code, refused.json["message"])
+    assert 200 == posted.status_code
+    assert 10_000 == len({item["id"] for item in posted.json["results"]})
+    assert 400 == refused.status_code
+    assert "a batch has 1 to 10000 messages, not more" == refused.json["message"]
     assert 10_000 == len(http.simulate_get("/facade").json["logs"])
 
 
@@ -58,7 +61,8 @@ def test_a_batch_that_no_node_confirmed_has_an_unknown_outcome(system, http):
     posted = http.simulate_post("/v1/messages", body='{"msg":"x"}\n' * 8_001, content_type=coding.NDJSON)
     results = posted.json["results"]
 
-    assert (503, "1") == (posted.status_code, posted.headers["retry-after"])
+    assert 503 == posted.status_code
+    assert "1" == posted.headers["retry-after"]
     assert 8_001 == len(results)
     assert "it may still be stored" in results[0]["message"]
     assert "it was not sent, because an earlier one failed" == results[-1]["message"]
@@ -84,10 +88,8 @@ def test_a_key_of_another_message_is_an_error_of_its_line(http):
     posted = http.simulate_post("/v1/messages", json=lines)
 
     wrong = "the idempotency key was sent with another message before"
-    assert (400, [wrong, None, wrong]) == (
-        posted.status_code,
-        [one.get("message") for one in posted.json["results"]],
-    )
+    assert 400 == posted.status_code
+    assert [wrong, None, wrong] == [one.get("message") for one in posted.json["results"]]
     assert ["a", "c"] == http.simulate_get("/facade").json["logs"]
 
 
@@ -102,10 +104,8 @@ def test_a_key_works_in_the_header_in_a_message_and_in_a_batch(http):
     differ = http.simulate_post("/v1/messages", json={"msg": "a", "key": "other"}, headers=headers)
 
     assert 1 == len(set(posted))
-    assert (400, "Idempotency-Key and the key in the message differ; give one of them") == (
-        differ.status_code,
-        differ.json["message"],
-    )
+    assert 400 == differ.status_code
+    assert "Idempotency-Key and the key in the message differ; give one of them" == differ.json["message"]
 
 
 def test_a_record_from_the_future_has_the_time_of_its_arrival(system, http):
@@ -131,7 +131,8 @@ def test_a_batch_goes_on_after_a_message_that_clocks_refuse(system, http):
     records = [{"log": str(number), "date": now_s + (30 if number == 7 else 0)} for number in range(1_500)]
     posted = http.simulate_post("/v1/messages?msg_field=log&time_field=date", json=records)
 
-    assert (503, [7]) == (posted.status_code, [one["index"] for one in posted.json["results"] if "message" in one])
+    assert 503 == posted.status_code
+    assert [7] == [one["index"] for one in posted.json["results"] if "message" in one]
     assert 1_499 == len(http.simulate_get("/facade").json["logs"])
 
 
@@ -140,5 +141,6 @@ def test_a_listener_stores_without_http(system):
     sink, body = Sink(system.client, MessageMaker()), Body.of(gzip.compress(b'level=warn msg="disk full"\nstarted\n'))
     batch = sink.store(table.DETECTED, body, Producer(), FormatOptions(default_fields={"host": "db"}))
 
-    assert (2, None) == (batch.stored, batch.error)
+    assert 2 == batch.stored
+    assert batch.error is None
     assert [{"level": "warn", "host": "db"}, {"host": "db"}] == [fields for *_, fields in stored(system.http())]

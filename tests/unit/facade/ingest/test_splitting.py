@@ -52,7 +52,8 @@ def test_a_repeated_name_rejects_only_its_message():
     """Also beside an escaped colon."""
     error, valid = STRICT.array(rb'[{"a":1,"a":"\u003A"},{"a":1}]')
 
-    assert ("given twice" in str(error), valid) == (True, {"a": 1})
+    assert "given twice" in str(error)
+    assert valid == {"a": 1}
 
 
 def test_the_values_of_a_record_are_limited_and_not_its_text():
@@ -60,7 +61,8 @@ def test_the_values_of_a_record_are_limited_and_not_its_text():
     text = "[1,2]," * 110_000
     wide, long = chain.from_iterable(LENIENT.lines(f'{{"a":[{text}0]}}\n{{"a":"{text}"}}'.encode()))
 
-    assert ("a record is over the limit of 100000 values", {"a": text}) == (str(wide), long)
+    assert "a record is over the limit of 100000 values" == str(wide)
+    assert {"a": text} == long
     assert [text] == [record.text for record in otlp.parse(PROTOBUF, otlp_request({}, otlp_record(text)))]
     with pytest.raises(TooLargeError, match="100000 values"):
         list(otlp.parse(PROTOBUF, otlp_request({}, field(2, field(6, b"") * 110_000))))

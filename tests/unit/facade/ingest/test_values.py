@@ -36,7 +36,8 @@ def test_a_number_stays_a_number_and_keeps_its_spelling(spelled, count):
     ((text, fields),) = {(message.msg, message.fields) for message in converted(items)}
 
     check_fields(fields)
-    assert (line, repr(json.loads(spelled))) == (text, repr(json.loads(fields)["a"]))
+    assert line == text
+    assert repr(json.loads(spelled)) == repr(json.loads(fields)["a"])
     assert as_sent(fields).startswith(line.replace("[", '"[').replace("]", ']"')[:-1])
     assert (SPELLINGS in as_sent(fields)) == (spelled in ("1e-999", "0.12345678901234567891"))
 
@@ -158,7 +159,8 @@ def test_fields_over_the_limit_are_kept_as_one_text():
     ((_, fields, _),) = read(json.dumps({"msg": "a", **members}))
     rest = json.loads(fields.pop(REST))
 
-    assert (len(rest), members) == (fields.pop(DROPPED), fields | rest)
+    assert len(rest) == fields.pop(DROPPED)
+    assert members == fields | rest
 
 
 @pytest.mark.parametrize(

@@ -263,7 +263,8 @@ def test_the_labels_of_an_oversized_stream_are_cut_alike_for_each_line():
     labels = {f"k{number}": "v" for number in range(20_000)}
     first, second = map(restored, pushed(["a", "b"], labels))
 
-    assert ("a", "b") == (first.line, second.line)
+    assert "a" == first.line
+    assert "b" == second.line
     assert first.stream == second.stream
     assert 1_000 < len(first.stream) < len(labels)
 

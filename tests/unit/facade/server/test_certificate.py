@@ -81,9 +81,11 @@ def test_the_old_pair_stays_until_both_files_are_replaced(tmp_path, logged):
     assert ["does not match" in line["event"] for line in logged] == [True]
 
     live.key.unlink()
-    assert (old.der, True) == (in_use(files), "cannot read the TLS key" in files.warnings[0])
+    assert old.der == in_use(files)
+    assert "cannot read the TLS key" in files.warnings[0]
     new.copy_to(live)
-    assert (new.der, []) == (in_use(files), files.warnings)
+    assert new.der == in_use(files)
+    assert [] == files.warnings
 
 
 def test_a_swapped_link_is_followed(tmp_path):
@@ -94,7 +96,8 @@ def test_a_swapped_link_is_followed(tmp_path):
         (tmp_path / name).symlink_to(f"..data/{name}")
     settings = config.check({"facade": {"tls_cert": "cert.pem", "tls_key": "elsewhere.pem"}})
     facade = with_files(settings, tmp_path, {"tls_cert": None, "tls_key": str(tmp_path / "key.pem")}).facade
-    assert (str(tmp_path / "cert.pem"), str(tmp_path / "key.pem")) == (facade.tls_cert, facade.tls_key)
+    assert str(tmp_path / "cert.pem") == facade.tls_cert
+    assert str(tmp_path / "key.pem") == facade.tls_key
     files = watching(pair_in(tmp_path))
     assert old.der == in_use(files)
 
@@ -132,7 +135,8 @@ def test_the_expiry_warning_begins_14_days_ahead_and_repeats(tmp_path, logged):
 
     clock.now_s += 20 * DAY_S
     restarted = watching(pair, clock=clock)
-    assert (pair.der, True) == (in_use(restarted), "expired on" in restarted.warnings[0])
+    assert pair.der == in_use(restarted)
+    assert "expired on" in restarted.warnings[0]
 
 
 def test_a_valid_certificate_is_not_replaced_by_one_that_clients_reject(tmp_path):
@@ -141,8 +145,10 @@ def test_a_valid_certificate_is_not_replaced_by_one_that_clients_reject(tmp_path
     first, clock = live.der, ManualClock(time.time() + 21 * DAY_S)
     files = watching(live, clock=clock)
     short.copy_to(live)
-    assert (first, True) == (in_use(files), "expired on" in files.warnings[0])
+    assert first == in_use(files)
+    assert "expired on" in files.warnings[0]
     assert "not valid before" in files.current.time_problem(time.time() - DAY_S)
 
     clock.now_s = time.time() + 60
-    assert (short.der, []) == (in_use(files), files.warnings)
+    assert short.der == in_use(files)
+    assert [] == files.warnings

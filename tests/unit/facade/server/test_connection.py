@@ -65,7 +65,8 @@ def test_a_rejected_request_is_answered_with_a_problem_document(address, sent, s
 def test_nothing_follows_the_head_of_a_response_to_head(address):
     """Not the body of an error, and not even the end of a chunked body, which is no begin of the next response."""
     head, _, body = exchange(address, b"HEAD http://[::1 HTTP/1.1\r\nHost: x\r\n\r\n").partition(b"\r\n\r\n")
-    assert (True, b"") == (head.startswith(b"HTTP/1.1 400 Bad Request"), body)
+    assert head.startswith(b"HTTP/1.1 400 Bad Request")
+    assert b"" == body
 
     def stream(_environ, start_response):
         start_response("200 OK", [])
@@ -91,7 +92,8 @@ def test_a_request_in_pieces_of_one_byte_is_answered(address, sent):
     """In time, it is like any other; without a body there is nothing to continue, so the response comes at once."""
     received = exchange(address, *(bytes([byte]) for byte in sent))
 
-    assert (b"HTTP/1.1 200", b"hello") == (received[:12], received[-5:])
+    assert b"HTTP/1.1 200" == received[:12]
+    assert b"hello" == received[-5:]
 
 
 @pytest.mark.parametrize(
@@ -134,7 +136,8 @@ def test_a_request_that_is_refused_under_load_keeps_its_connection_if_it_can(sen
             assert b"HTTP/1.1 200" == connection.recv(65_536)[:12]
 
     heads = [b"HTTP/1." + part[:5] for part in received.split(b"HTTP/1.")[1:]]
-    assert (answers, closed) == (heads, b"connection: close" in received.lower())
+    assert answers == heads
+    assert closed == (b"connection: close" in received.lower())
     assert not (sent.startswith(b"HEAD") and received.partition(b"\r\n\r\n")[2])
 
 

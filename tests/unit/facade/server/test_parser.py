@@ -108,7 +108,9 @@ def test_a_rejected_request_is_rejected_in_pieces_of_any_size(piece_bytes):
     parse(valid, b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n\n\r\n", piece_bytes=piece_bytes)
     parse(bare, b"GET / HTTP/1.1\r\nHost: x\rX: y\r\n\r\n", piece_bytes=piece_bytes)
 
-    assert (True, None, b"\n\r\n") == (valid.completed, valid.error, valid.get_body_stream().read())
+    assert valid.completed is True
+    assert valid.error is None
+    assert b"\n\r\n" == valid.get_body_stream().read()
     assert Rejection(400, "Missing expected LF after header value") == bare.error
     valid.close()
 
@@ -118,7 +120,9 @@ def test_a_rejected_request_has_a_path():
     parser = Parser()
     parser.received(b"GET / HTTP/1.0\r\nNoColon\r\n\r\n")
 
-    assert (Rejection(400, "Invalid header token"), "", "") == (parser.error, parser.path, parser.command)
+    assert Rejection(400, "Invalid header token") == parser.error
+    assert "" == parser.path
+    assert "" == parser.command
 
 
 def test_trailers_are_dropped():
@@ -129,7 +133,9 @@ def test_trailers_are_dropped():
     assert not parser.completed
     parser.received(b"\r\n")
 
-    assert (True, None, b"hi") == (parser.completed, parser.error, parser.get_body_stream().read())
+    assert parser.completed is True
+    assert parser.error is None
+    assert b"hi" == parser.get_body_stream().read()
     assert {"HOST": "x", "CONTENT_LENGTH": "2"} == parser.headers
     parser.close()
 
@@ -164,7 +170,9 @@ def test_a_chunk_is_parsed_at_once():
     sent = b"POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n4E20\r\n%b\r\n0\r\n\r\n" % (b"\n" * 20_000)
     parse(parser, sent)
 
-    assert (True, None, 20_000) == (parser.completed, parser.error, len(parser.get_body_stream().read()))
+    assert parser.completed is True
+    assert parser.error is None
+    assert 20_000 == len(parser.get_body_stream().read())
     assert 0 < len(made[0].fed_bytes) < 10
     parser.close()
 
@@ -198,8 +206,11 @@ def test_the_bytes_after_a_request_are_left_for_the_next_one(sent, body, piece_b
     parser = Parser()
     taken = parse(parser, sent + b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", piece_bytes=piece_bytes)
 
-    assert (len(sent), None) == (taken, parser.error)
-    assert ("/a b", "c=%20", body) == (parser.path, parser.query, parser.get_body_stream().read())
+    assert len(sent) == taken
+    assert parser.error is None
+    assert "/a b" == parser.path
+    assert "c=%20" == parser.query
+    assert body == parser.get_body_stream().read()
     parser.close()
 
 

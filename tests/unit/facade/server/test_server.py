@@ -26,7 +26,9 @@ def test_a_request_is_answered():
     ):
         connection.request("GET", "/")
         response = connection.getresponse()
-        assert (200, b"hello", None) == (response.status, response.read(), response.getheader("server"))
+        assert 200 == response.status
+        assert b"hello" == response.read()
+        assert response.getheader("server") is None
 
 
 def test_no_work_begins_early_for_a_post_with_a_request_id():
@@ -78,7 +80,8 @@ def test_requests_over_the_limit_are_refused_at_once_and_health_is_always_answer
         statuses = [client.getresponse().status for client in clients[:4] if client is not refused]
 
     assert [200] * 3 == statuses
-    assert (503, "1") == (refusal.status, refusal.headers["retry-after"])
+    assert 503 == refusal.status
+    assert "1" == refusal.headers["retry-after"]
 
 
 def test_health_is_answered_beside_clients_that_do_not_read_it():

@@ -114,7 +114,8 @@ def test_large_bodies_and_pipelined_requests_arrive_whole(serving, version):
         with client.makefile("rb") as file:
             first, *others = (part.partition(b"\r\n\r\n")[2] for part in file.read().split(b"HTTP/1.")[1:])
 
-    assert (True, [b"https"] * 1_000) == (first == body, others)
+    assert first == body
+    assert [b"https"] * 1_000 == others
 
 
 def test_older_versions_of_tls_get_an_alert(serving):
@@ -123,7 +124,8 @@ def test_older_versions_of_tls_get_an_alert(serving):
         command = ["openssl", "s_client", "-connect", running.address, "-tls1_1", "-cipher", "ALL:@SECLEVEL=0"]
         ended = subprocess.run(command, input="", capture_output=True, text=True, check=False, timeout=60)
 
-    assert (1, True) == (ended.returncode, "alert protocol version" in ended.stderr)
+    assert 1 == ended.returncode
+    assert "alert protocol version" in ended.stderr
 
 
 @pytest.mark.parametrize(
@@ -136,7 +138,8 @@ def test_plain_http_is_told_to_use_https(serving, sent):
     with serving(lambda *_: pytest.fail("not encrypted")) as running:
         status, _, body = raw_response(running.address, sent)
 
-    assert (400, True) == (status, b"https://" in body)
+    assert 400 == status
+    assert b"https://" in body
 
 
 def test_a_client_tells_the_mistakes_with_tls_apart(serving):
@@ -148,7 +151,8 @@ def test_a_client_tells_the_mistakes_with_tls_apart(serving):
             errors.append(raised.value)
 
     assert isinstance(errors[0].__cause__, HttpsRequiredError)
-    assert (True, True) == ("FACADE_CA_FILE" in str(errors[1]), "use http://" in str(errors[2]))
+    assert "FACADE_CA_FILE" in str(errors[1])
+    assert "use http://" in str(errors[2])
     assert not any(error.may_be_stored for error in errors)
 
 

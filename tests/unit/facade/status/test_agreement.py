@@ -35,7 +35,8 @@ def test_a_difference_names_its_key_and_hosts(table, key, value, is_safe):
     nodes["d:1"] = Report(service="logging-service", state=State.READY)
     (warning,) = agreement_warnings(nodes, [], {})
 
-    assert (True, True) == (warning.startswith(f"[{table}] {key} is "), "at a:1 and b:1, but " in warning)
+    assert warning.startswith(f"[{table}] {key} is ")
+    assert "at a:1 and b:1, but " in warning
     assert ([] if is_safe else [warning]) == list(disagreements(nodes))
 
 

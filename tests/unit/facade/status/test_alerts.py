@@ -64,7 +64,9 @@ def test_a_cluster_without_rules_is_not_asked_about_them(cluster):
     cluster.reports |= dict.fromkeys(NODES, replica_report())
     cluster.transport.kill(MESSAGES)
 
-    assert ([], {}, []) == (cluster.collector.collect().warnings, cluster.metrics(), cluster.asked)
+    assert [] == cluster.collector.collect().warnings
+    assert {} == cluster.metrics()
+    assert [] == cluster.asked
 
 
 def test_trouble_with_a_rule_is_a_warning_and_a_metric_in_a_safe_cluster(cluster):
@@ -74,7 +76,9 @@ def test_trouble_with_a_rule_is_a_warning_and_a_metric_in_a_safe_cluster(cluster
     cluster.alerts = AlertReport(node=MESSAGES, is_evaluating=True, rules=(troubled,))
     status = cluster.collector.collect()
 
-    assert (True, 4, {InspectAlerts}) == (status.safe, len(status.warnings), set(cluster.asked))
+    assert status.safe is True
+    assert 4 == len(status.warnings)
+    assert {InspectAlerts} == set(cluster.asked)
     assert {
         "rules": 1,
         "evaluators": 1,
@@ -92,9 +96,11 @@ def test_rules_without_an_evaluator_are_not_safe_until_they_are_removed(cluster)
     cluster.transport.kill(MESSAGES)
     status = cluster.collector.collect()
 
-    assert (False, [status.reason]) == (status.safe, status.warnings)
+    assert status.safe is False
+    assert [status.reason] == status.warnings
     assert status.reason.startswith("no messages node evaluates")
-    assert ({"rules": 1, "evaluators": 0}, [Read]) == (cluster.metrics(), cluster.asked)
+    assert {"rules": 1, "evaluators": 0} == cluster.metrics()
+    assert [Read] == cluster.asked
     cluster.rules["a"] = None
     cluster.now_s += RECOUNT_S
     eventually(lambda: cluster.collector.collect().safe)

@@ -97,7 +97,9 @@ def test_a_cluster_without_hazelcast_is_safe(cluster):
     """Each node has its own journal, so the same rules hold for both engines."""
     found = cluster.collector.collect()
 
-    assert (True, "any two nodes may die", "embedded") == (found.safe, found.reason, found.engine)
+    assert found.safe is True
+    assert "any two nodes may die" == found.reason
+    assert "embedded" == found.engine
     assert [(TERM, [*NODES], 0, "")] * 3 == [
         (one.term, one.in_sync, one.unconfirmed, one.reason) for one in found.logging_nodes
     ]
@@ -129,7 +131,8 @@ def test_a_single_host_has_one_copy_while_it_is_healthy(cluster):
     ]
     cluster.reports[NODES[0]] = replica_report(in_sync=NODES[:1], reason="the disk is full")
 
-    assert (False, True) == (single.collect().one_copy, "the disk is full" in single.collect().reason)
+    assert single.collect().one_copy is False
+    assert "the disk is full" in single.collect().reason
 
 
 def test_a_process_that_does_not_answer_is_down(cluster):
@@ -144,11 +147,14 @@ def test_a_process_that_does_not_answer_is_down(cluster):
         (one.address, one.status, one.state, one.served) for one in found.logging_nodes
     ]
     assert [(MESSAGES, "up")] == [(one.address, one.status) for one in found.messages_nodes]
-    assert (False, f"{NODES[1]} is down", "embedded") == (found.safe, found.reason, found.engine)
+    assert found.safe is False
+    assert f"{NODES[1]} is down" == found.reason
+    assert "embedded" == found.engine
     assert {VERSION} == {one.version for one in found.logging_nodes if one.status == "up"}
     cluster.transport.kill(REGISTRY)
     without_registry = cluster.collector.collect()
-    assert (False, "no registry answers") == (without_registry.safe, without_registry.reason)
+    assert without_registry.safe is False
+    assert "no registry answers" == without_registry.reason
     assert [*NODES] == [one.address for one in without_registry.logging_nodes]
 
 
@@ -158,11 +164,14 @@ def test_a_replica_that_was_fenced_is_shown_with_its_reason(cluster):
     cluster.reports[NODES[2]] = replica_report(state=State.JOINING, in_sync=(), term=13, reason=reason, unconfirmed=7)
     found = cluster.collector.collect()
 
-    assert (False, f"{NODES[2]} is joining: {reason}") == (found.safe, found.reason)
+    assert found.safe is False
+    assert f"{NODES[2]} is joining: {reason}" == found.reason
     fenced = found.logging_nodes[2]
-    assert ("joining", reason, 13, [], 7) == (
-        *(fenced.state, fenced.reason, fenced.term, fenced.in_sync, fenced.unconfirmed),
-    )
+    assert "joining" == fenced.state
+    assert reason == fenced.reason
+    assert 13 == fenced.term
+    assert [] == fenced.in_sync
+    assert 7 == fenced.unconfirmed
 
 
 def test_a_suspect_is_shown_as_one(cluster):
@@ -188,7 +197,8 @@ def test_the_clocks_and_disks_of_nodes_are_in_the_status(cluster):
         f"the clock of {NODES[0]} is 5 minutes behind that of this facade",
         f"the disk of {NODES[0]} is full in about 9 days",
     ] == found.warnings
-    assert (True, "any two nodes may die") == (found.safe, found.reason)
+    assert found.safe is True
+    assert "any two nodes may die" == found.reason
     cluster.healths.clear()
     assert found.warnings == cluster.collector.collect().warnings
     cluster.transport.kill(NODES[0])
@@ -233,20 +243,23 @@ def test_the_status_combines_the_reports_of_nodes_and_registries(cluster):
         *(first.lease_age_s, first.listed, first.member, first.members),
         *(first.messages, first.journal_bytes, first.total),
     )
-    assert ("1970-01-01T00:00:00.001Z", "1970-01-01T00:00:01.000Z") == (first.synced, first.since)
+    assert "1970-01-01T00:00:00.001Z" == first.synced
+    assert "1970-01-01T00:00:01.000Z" == first.since
     assert (1.0, False, "", 0, "") == (
         *(second.lease_age_s, second.listed, second.member, second.messages, second.synced),
     )
     assert f"{NODES[1]} is not listed by a registry" == found.reason
     assert [(FACADE, "up", 0.5)] == [(one.address, one.status, one.lease_age_s) for one in found.facades]
-    assert (271, 7) == (found.hazelcast.partitions, found.hazelcast.entries)
+    assert 271 == found.hazelcast.partitions
+    assert 7 == found.hazelcast.entries
     assert [("m:1", NODES[0], 136, [*NODES[:2]]), ("m:2", "", 135, [NODES[0]]), ("m:3", "", 0, [])] == [
         (one.address, one.node, one.partitions, one.seen_by) for one in found.hazelcast.members
     ]
     other = HazelcastMember("u9", "m:9", 271), HazelcastMember("u1", "m:1", 0)
     cluster.reports[NODES[1]] = replica_report(engine="hazelcast", own_member="m:9", members=other)
     split = cluster.collector.collect().hazelcast
-    assert (271, 136) == (split.partitions, split.members[0].partitions)
+    assert 271 == split.partitions
+    assert 136 == split.members[0].partitions
 
 
 @pytest.mark.parametrize("late", [NODES[:1], NODES, (REGISTRY, OTHER_REGISTRY), (MESSAGES,)])
@@ -270,11 +283,14 @@ def test_a_listed_process_is_down_only_when_its_silence_lasts(cluster, late):
         for address in late:
             cluster.transport.hang(address)
         found, down = status(QUIET_S)
-        assert (True, set(), []) == (found.safe, down, found.events)
+        assert found.safe is True
+        assert set() == down
+        assert [] == found.events
         assert [7, 7, 7] == [node.messages for node in found.logging_nodes]
     found, down = status(SILENCE_S)
 
-    assert (late == (MESSAGES,), set(late)) == (found.safe, down)
+    assert (late == (MESSAGES,)) == found.safe
+    assert set(late) == down
 
 
 def test_a_slow_single_host_is_not_called_down(cluster):
@@ -352,12 +368,14 @@ def test_without_requests_the_nodes_of_a_healthy_cluster_are_rarely_asked(cluste
     assert 3 == watch(int(3 * QUIET_S))
     cluster.transport.kill(NODES[1])
     cluster.leases[1] = cluster.leases[1]._replace(listed=False)
-    assert (1, False) == (watch(1), cluster.collector.last.safe)
+    assert 1 == watch(1)
+    assert cluster.collector.last.safe is False
     assert 5 == watch(5)
     cluster.transport.revive(NODES[1])
     cluster.leases[1] = cluster.leases[1]._replace(listed=True)
 
-    assert (1, True) == (watch(2), cluster.collector.last.safe)
+    assert 1 == watch(2)
+    assert cluster.collector.last.safe is True
 
 
 def test_a_status_is_shared_for_a_while_and_has_the_last_events(cluster):

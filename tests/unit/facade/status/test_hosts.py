@@ -53,7 +53,8 @@ def test_calls_of_another_cluster_to_one_host_fail_only_a_cluster_of_few_hosts()
     """A typo elsewhere does not stop a rolling restart of three hosts."""
     profiles = {"h0:5005": Profile(name="logs", foreign_calls="it is listed")}
 
-    assert (["it is listed"], []) == (listed_elsewhere(profiles, 1), listed_elsewhere(profiles, 3))
+    assert ["it is listed"] == listed_elsewhere(profiles, 1)
+    assert [] == listed_elsewhere(profiles, 3)
 
 
 def test_three_hosts_that_another_cluster_lists_are_not_safe():
@@ -61,4 +62,5 @@ def test_three_hosts_that_another_cluster_lists_are_not_safe():
     nodes = ("h0:5002", "h1:5002", "h2:5002")
     profiles = {node: Profile(name="logs", address=node, nodes=nodes, foreign_calls="it is listed") for node in nodes}
 
-    assert (["it is listed"] * 3, []) == (listed_elsewhere(profiles, 3), listed_elsewhere(profiles, 4))
+    assert ["it is listed"] * 3 == listed_elsewhere(profiles, 3)
+    assert [] == listed_elsewhere(profiles, 4)

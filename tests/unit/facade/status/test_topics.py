@@ -67,7 +67,8 @@ def test_the_status_and_the_metrics_show_each_topic(capsys):
     output.cluster(status, "table")
 
     assert "audit\t2\t200\t1970-01-01T00:00:02.000Z\t400\tnone\tyes" in capsys.readouterr().out.splitlines()
-    assert (["default", "audit"], []) == ([topic["name"] for topic in status["topics"]], status["warnings"])
+    assert ["default", "audit"] == [topic["name"] for topic in status["topics"]]
+    assert [] == status["warnings"]
     assert 5 == status["hazelcast"]["messages"]
     assert b'threefold_topic_oldest_time_seconds{topic="audit"} 2.0' in FacadeMetrics(collector).text()
 
@@ -102,7 +103,8 @@ def test_a_difference_is_a_warning_and_the_status_shows_the_limit_in_effect(last
     (warning,) = status["warnings"]
 
     assert words in warning
-    assert (True, days) == (status["safe"], status["topics"][1]["retention_days"])
+    assert status["safe"] is True
+    assert days == status["topics"][1]["retention_days"]
     assert days == collector.retention_days("audit")
     assert days * 86_400 == metric_values(FacadeMetrics(collector).text().decode())[AUDIT_SECONDS]
 
@@ -125,7 +127,8 @@ def test_one_command_confirms_all_limits_that_wait_for_a_dead_host():
     (warning,) = status["warnings"]
     *program, host, first, second = shlex.split(warning.split("`")[1])
 
-    assert (["threefold", "cluster", "confirm-retention"], "gone:1") == (program, host)
+    assert ["threefold", "cluster", "confirm-retention"] == program
+    assert "gone:1" == host
     assert (("", "retention_gb", 1e-05), ("audit", "retention_days", 400)) == parse_limits(
         [first, second], ["", "audit"]
     )

@@ -48,7 +48,8 @@ async def test_each_query_gets_the_records_of_its_time(crash_after, monkeypatch)
             world.kill("a")
         await sleep(12)
 
-        assert (sorted(expected), []) == (reported(world, "chat"), reported(world))
+        assert sorted(expected) == reported(world, "chat")
+        assert [] == reported(world)
         assert 1 == len([*RULES.decode(message.msg for message in world.logs["c"].between(internal=True))])
 
 
@@ -84,7 +85,8 @@ async def test_a_query_that_cannot_be_evaluated_does_not_block_its_correction():
         posted = world.post("boom")
         await sleep(7)
 
-        assert ([posted], "") == (reported(world), world.report("r").error)
+        assert [posted] == reported(world)
+        assert "" == world.report("r").error
 
 
 @pytest.mark.parametrize(("away_s", "word"), [(2, "boom"), (10, "bang")])
@@ -267,4 +269,5 @@ async def test_an_absence_that_outlasts_a_split_ends_up_firing():
         world.start("c")
         await sleep(10)
 
-        assert (1, "firing") == (world.report("r").firing, world.receivers.received["ops"][-1].notification.occasion)
+        assert 1 == world.report("r").firing
+        assert "firing" == world.receivers.received["ops"][-1].notification.occasion

@@ -37,7 +37,8 @@ async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_
         await sleep(10)
 
         assert {"db": ["firing", "resolved"]} == world.told("r")
-        assert (4, 61) == (sent(world, "firing")[0].count, sent(world, "resolved")[0].count)
+        assert 4 == sent(world, "firing")[0].count
+        assert 61 == sent(world, "resolved")[0].count
 
 
 @pytest.mark.parametrize("kind", SLIDING)
@@ -80,7 +81,8 @@ async def test_a_burst_stays_whole_if_its_sender_lags_or_its_rule_is_edited(age_
             await sleep(2)
         await sleep(10)
 
-        assert ({"db": ["firing", "resolved"]}, 24) == (world.told("r"), sent(world, "resolved")[0].count)
+        assert {"db": ["firing", "resolved"]} == world.told("r")
+        assert 24 == sent(world, "resolved")[0].count
 
 
 @in_virtual_time
@@ -267,7 +269,8 @@ async def test_a_dead_host_outlasts_retention_an_edit_and_a_takeover():
         world.kill("a")
         await world.beat(["web"], 15)
 
-        assert ({"db": ["firing"]}, 1) == (world.told("r"), world.report("r").firing)
+        assert {"db": ["firing"]} == world.told("r")
+        assert 1 == world.report("r").firing
 
 
 @in_virtual_time

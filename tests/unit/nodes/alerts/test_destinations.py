@@ -111,7 +111,8 @@ def test_a_new_kind_comes_with_its_example_its_cause_and_a_link_to_its_messages(
     hook, ntfy = (delivered(receiver, kind, content) for kind in ("webhook", "ntfy"))
     link = dict(parse_qsl(urlsplit(hook.json["link"]).query))
 
-    assert ("new", "a.Error: why") == (hook.json["kind"], hook.json["values"]["cause"])
+    assert "new" == hook.json["kind"]
+    assert "a.Error: why" == hook.json["values"]["cause"]
     assert 'level>=error @service=shop @pattern="took <#> ms"' == link["q"]
     assert "to" not in link
     assert ntfy.body.decode().startswith("Took 5 ms [host=web-1]\nCause: a.Error: why\nPattern: Took <*> ms\n")
@@ -140,8 +141,12 @@ def test_the_webhook_gets_the_documented_json(receiver):
 
     assert set(re.findall(r'"(\w+)":', manual)) == {*body, *line, "host"}
     assert content.notification.id == body["id"] == request.headers["Idempotency-Key"]
-    assert ("payments", 1_234, {"host": "web-1"}) == (body["rule"], body["count"], body["group"])
-    assert (content.lines[0].id, MARKUP, {"host": "web-1"}) == (line["id"], line["msg"], line["fields"])
+    assert "payments" == body["rule"]
+    assert 1_234 == body["count"]
+    assert {"host": "web-1"} == body["group"]
+    assert content.lines[0].id == line["id"]
+    assert MARKUP == line["msg"]
+    assert {"host": "web-1"} == line["fields"]
     assert not line["truncated"]
     assert body["link"].startswith("http://127.0.0.1:5000/?q=")
 
@@ -210,7 +215,8 @@ def test_log_text_cannot_leave_its_block_in_a_chat(receiver, text):
 
     assert ["code", "/code", "pre", "/pre", "a", "/a"] == re.findall("<([^ >]*)", telegram.json["text"])
     assert len(html.unescape(re.sub("<.*?>", "", telegram.json["text"])).encode("utf-16-le")) <= 2 * 4_096
-    assert (f"/hook/bot{PRIVATE}/sendMessage", -100) == (telegram.path, telegram.json["chat_id"])
+    assert f"/hook/bot{PRIVATE}/sendMessage" == telegram.path
+    assert -100 == telegram.json["chat_id"]
 
     block, link = (embed["description"] for embed in discord.json["embeds"])
     assert re.fullmatch("`[^`]+`", discord.json["content"])
@@ -293,7 +299,8 @@ def test_a_refusal_has_the_reason_and_the_scope_that_the_service_gives(
 
     assert reason in error.reason
     assert len(error.reason) <= 300
-    assert (FailureScope[scope], wait_s) == (error.scope, error.retry_after_s)
+    assert FailureScope[scope] == error.scope
+    assert wait_s == error.retry_after_s
     assert error.status == status
 
 
@@ -513,7 +520,8 @@ def test_only_2xx_is_a_delivery(receiver, status, retry_after, wait_s):
     error = failure_of(destinations_of({"kind": "slack", "url": f"{receiver.url}/{PRIVATE}"}))
 
     assert str(status) in error.reason
-    assert (wait_s, 1) == (error.retry_after_s, len(receiver.requests))
+    assert wait_s == error.retry_after_s
+    assert 1 == len(receiver.requests)
 
 
 def test_a_date_in_retry_after_is_by_the_clock_of_the_server(receiver):
@@ -587,7 +595,8 @@ def test_https_is_verified(pair, tmp_path):
         table = {"kind": "webhook", "url": misnamed.url, "ca_file": str(other.certificate)}
         assert "mismatch" in failure_of(destinations_of(table)).reason
 
-    assert (1, 0) == (len(receiver.requests), len(misnamed.requests))
+    assert 1 == len(receiver.requests)
+    assert 0 == len(misnamed.requests)
 
 
 def test_an_email_is_plain_text_with_the_id_as_message_id():
@@ -599,7 +608,9 @@ def test_an_email_is_plain_text_with_the_id_as_message_id():
 
     for content, mail in zip(contents, server.mails, strict=True):
         message, text = mail.message, mail.message.get_content().replace("\r\n", "\n")
-        assert (MAIL["to"], "text/plain", None) == (mail.recipients, message.get_content_type(), message["Bcc"])
+        assert MAIL["to"] == mail.recipients
+        assert "text/plain" == message.get_content_type()
+        assert message["Bcc"] is None
         assert f"Message-ID: <{content.notification.id}@example.org>\r\n".encode() in mail.data
         assert message["Subject"].startswith(f"[Threefold] {'n' * 64}: ")
         assert message["Subject"].isprintable()

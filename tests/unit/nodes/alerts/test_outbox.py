@@ -75,7 +75,9 @@ async def test_one_refused_notification_does_not_hold_back_its_summary(scope, re
         notify(world, outbox, range(100))
         await sleep(30)
 
-        assert (99, 1, "ops: bad text") == (len(heard(world)), report(outbox).pending, report(outbox).error)
+        assert 99 == len(heard(world))
+        assert 1 == report(outbox).pending
+        assert "ops: bad text" == report(outbox).error
 
 
 @in_virtual_time
@@ -89,7 +91,8 @@ async def test_a_refused_state_is_passed_and_never_arrives_after_the_later_one()
         world.receivers.refusal = lambda _: None
         await sleep(40)
 
-        assert ([("a", "resolved")], 1) == (heard(world), report(outbox).failed)
+        assert [("a", "resolved")] == heard(world)
+        assert 1 == report(outbox).failed
 
 
 @in_virtual_time
@@ -103,7 +106,8 @@ async def test_a_state_outlasts_the_day_of_retries(monkeypatch):
         world.receivers.down.clear()
         await sleep(30)
 
-        assert ([("a", "firing")], 1) == (heard(world), report(outbox).failed)
+        assert [("a", "firing")] == heard(world)
+        assert 1 == report(outbox).failed
 
 
 @in_virtual_time
@@ -146,7 +150,8 @@ async def test_many_groups_wait_in_a_bounded_queue_and_lose_no_count(monkeypatch
         notify(world, outbox, range(60))
         await sleep(1)
 
-    assert (13, 60) == (len(heard(world)), world.receivers.counted())
+    assert 13 == len(heard(world))
+    assert 60 == world.receivers.counted()
 
 
 @in_virtual_time
@@ -208,7 +213,8 @@ async def test_a_state_that_always_gets_an_internal_error_does_not_hold_back_its
         notify(world, outbox, "a")
         await sleep(20)
 
-        assert ([("a", "resolved"), ("a", "firing")], 1) == (heard(world), report(outbox).failed)
+        assert [("a", "resolved"), ("a", "firing")] == heard(world)
+        assert 1 == report(outbox).failed
 
 
 @pytest.mark.parametrize("outage_s", [1.5, 7.5, 8.5, 15.5, 25])
@@ -235,7 +241,8 @@ async def test_a_destination_that_is_taken_off_a_rule_hears_the_end_of_its_group
         world.receivers.down["chat"] = 0
         world.put("r", by=("host",), **ABSENT)
         await sleep(RECONCILE_S + 2)
-        assert ("", 0) == (report(outbox).error, report(outbox).pending)
+        assert "" == report(outbox).error
+        assert 0 == report(outbox).pending
     world.receivers.down.clear()
     async with term(world):
         await sleep(RECONCILE_S + 2)
@@ -296,7 +303,8 @@ async def test_a_rule_shows_the_error_of_a_destination_that_another_rule_has_pau
         await sleep(3)
 
         assert len(world.receivers.attempts["ops"]) == 1
-        assert (report(outbox).pending, report(outbox).error) == (1, "ops: it is down")
+        assert report(outbox).pending == 1
+        assert report(outbox).error == "ops: it is down"
 
 
 @in_virtual_time

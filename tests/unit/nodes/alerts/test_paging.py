@@ -129,7 +129,8 @@ async def test_pagerduty_resolves_the_event_for_a_past_burst_when_it_has_had_tim
 
     envelopes = (Envelope([sent], "", "", 0, "http://l/", 0) for sent in world.receivers.received["ops"])
     trigger, resolve = (json.loads(SERVICES["pagerduty"].post(envelope).body) for envelope in envelopes)
-    assert (trigger["event_action"], resolve["event_action"]) == ("trigger", "resolve")
+    assert trigger["event_action"] == "trigger"
+    assert resolve["event_action"] == "resolve"
     assert trigger["dedup_key"] == resolve["dedup_key"]
     assert "already over" in trigger["payload"]["summary"]
 
@@ -163,7 +164,8 @@ async def test_an_alert_keeps_its_key_when_the_labels_of_its_rule_change(kind):
             await sleep(2)
 
     *opened, end, again = requests(world, kind)
-    assert (set(opened), end) == ({"open"}, "end")
+    assert set(opened) == {"open"}
+    assert end == "end"
     assert again == ("open" if kind == "pagerduty" else "other")
 
 

@@ -114,9 +114,11 @@ def test_ntfy_shows_groups_summaries_and_ends_and_explains_its_limit(tmp_path):
         error = failure_of(destinations)
         match, *summaries, end = map(json.loads, get(f"http://{address}/logs/json?poll=1").data.splitlines())
 
-    assert ("[critical] payments: 1,234 matches (city=Zürich)", 5) == (match["title"], match["priority"])
+    assert "[critical] payments: 1,234 matches (city=Zürich)" == match["title"]
+    assert 5 == match["priority"]
     assert "*down* [host=web-1]" in match["message"]
     assert RUNBOOK == match["actions"][0]["url"]
     assert 500 == len({host for summary in summaries for host in re.findall(r"web-\d+", summary["message"])})
     assert re.search("resolved.*host=web-0", end["title"])
-    assert (FailureScope.DESTINATION, True) == (error.scope, "daily message quota" in error.reason)
+    assert FailureScope.DESTINATION == error.scope
+    assert "daily message quota" in error.reason

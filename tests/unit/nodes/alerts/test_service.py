@@ -38,10 +38,14 @@ async def test_each_match_is_reported_once_and_soon():
             posted = world.post("boom", time_ms=now_ms() - number * 3_600_000)
             world.post("other")
             await sleep(1.3)
-            assert (number, posted) == (world.receivers.counted(), world.receivers.received["ops"][-1].lines[0].id)
+            assert number == world.receivers.counted()
+            assert posted == world.receivers.received["ops"][-1].lines[0].id
 
         report = world.report("r")
-        assert (["a"], 8, 0, "") == (world.evaluators(), len(report.history), report.lag_s, report.error)
+        assert ["a"] == world.evaluators()
+        assert 8 == len(report.history)
+        assert 0 == report.lag_s
+        assert "" == report.error
         assert posted == report.history[0].notification.ids[0]
 
 
@@ -58,7 +62,8 @@ async def test_takeover_and_handover_repeat_nothing_that_was_stored():
         world.kill("b")
         world.post("boom", count=4)
         await sleep(14)
-        assert (["c"], 7) == (world.evaluators(), world.receivers.counted())
+        assert ["c"] == world.evaluators()
+        assert 7 == world.receivers.counted()
 
         world.start("a")
         for _ in range(40):
@@ -81,7 +86,8 @@ async def test_matches_of_earlier_topics_are_reported_by_themselves():
             await sleep(8)
         world.put("r", cooldown_ms=60_000, topics=("",))
         await sleep(3)
-        assert (0, 0) == (world.report("r").last_fired_ms, world.report("r").firing)
+        assert 0 == world.report("r").last_fired_ms
+        assert 0 == world.report("r").firing
         world.post("boom", count=2)
         await sleep(3)
 
@@ -99,7 +105,8 @@ async def test_deliveries_about_earlier_topics_are_counted_apart():
             world.post("boom")
             await sleep(3)
 
-        assert (2, 1) == (world.report("r").pending, world.report("r").hidden_pending)
+        assert 2 == world.report("r").pending
+        assert 1 == world.report("r").hidden_pending
 
 
 @in_virtual_time
@@ -133,13 +140,15 @@ async def test_a_node_that_cannot_evaluate_blocks_no_other():
         world.blocked |= {("b", f"{host}:2") for host in HOSTS}
         world.post("boom")
         await sleep(30)
-        assert (["c"], 1) == (world.evaluators(), world.receivers.counted())
+        assert ["c"] == world.evaluators()
+        assert 1 == world.receivers.counted()
         assert "logging-service" in world.services["b"].report("").problem
 
         world.blocked = {pair for pair in world.blocked if pair[0] == "a"}
         world.post("boom")
         await sleep(20)
-        assert (["b"], 2) == (world.evaluators(), len(world.receivers.received["ops"]))
+        assert ["b"] == world.evaluators()
+        assert 2 == len(world.receivers.received["ops"])
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -170,7 +179,8 @@ async def test_no_match_is_lost_in_kills_splits_and_outages(seed, monkeypatch):
         await sleep(60)
 
         assert posted == {content.notification.group[0] for content in world.receivers.received["ops"]}
-        assert (["a"], 0) == (world.evaluators(), world.report("r").pending)
+        assert ["a"] == world.evaluators()
+        assert 0 == world.report("r").pending
         assert world.requests[Forget]
 
 
@@ -204,7 +214,8 @@ async def test_a_failing_heartbeat_is_reported_until_one_succeeds():
     async with AlertWorld() as world:
         world.receivers.down["heartbeat"] = 0
         await sleep(30)
-        assert (["a"], "it is down") == (world.evaluators(), world.services["a"].report("").heartbeat_error)
+        assert ["a"] == world.evaluators()
+        assert "it is down" == world.services["a"].report("").heartbeat_error
         world.receivers.down.clear()
         await sleep(15)
         assert "" == world.services["a"].report("").heartbeat_error
@@ -225,7 +236,8 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         report = world.report("r")
         assert 161 == receivers.counted("chat")
         assert 30 < len(receivers.received["chat"]) <= 42
-        assert (backlog.GATHER_MATCHES, "ops: it is down") == (report.pending, report.error)
+        assert backlog.GATHER_MATCHES == report.pending
+        assert "ops: it is down" == report.error
         assert not any("secret" in message.msg for message in world.logs["c"].between(internal=True))
 
         world.kill("a")
@@ -255,8 +267,10 @@ async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch
         def pauses_s(name):
             return [(later - first) // 1_000 for first, later in itertools.pairwise(world.receivers.attempts[name])]
 
-        assert ([1, 2, 4, 8, 16, 30, 30, 30], [45, 45, 45]) == (pauses_s("ops"), pauses_s("chat"))
-        assert (0, 3) == (world.report("r").pending, world.report("r").failed)
+        assert [1, 2, 4, 8, 16, 30, 30, 30] == pauses_s("ops")
+        assert [45, 45, 45] == pauses_s("chat")
+        assert 0 == world.report("r").pending
+        assert 3 == world.report("r").failed
 
 
 @in_virtual_time
@@ -293,7 +307,8 @@ async def test_an_idle_cluster_is_neither_written_nor_searched():
         matches = world.requests[Match]
         await sleep(130)
 
-        assert (1, matches) == (world.requests[Append], world.requests[Match])
+        assert 1 == world.requests[Append]
+        assert matches == world.requests[Match]
 
 
 @in_virtual_time
@@ -324,9 +339,11 @@ async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
             await sleep(1.1)
 
         assert len(changes) > 3
-        assert (changes[-1], None) == (world.rules()["changed"].rule.query, world.rules()["gone"].rule)
+        assert changes[-1] == world.rules()["changed"].rule.query
+        assert world.rules()["gone"].rule is None
         assert len(world.logs["c"].between(internal=True)) < 30
-        assert (61, 0) == (world.receivers.counted(), world.receivers.counted("chat"))
+        assert 61 == world.receivers.counted()
+        assert 0 == world.receivers.counted("chat")
         world.kill("a")
         await sleep(10)
         assert ledger.HISTORY == len(world.report("r").history)
@@ -347,7 +364,8 @@ async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read()
             log.error = "too costly"
         world.post("other")
         await sleep(9)
-        assert ("too costly", 2) == (world.report("r").error, len(world.receivers.received["ops"]))
+        assert "too costly" == world.report("r").error
+        assert 2 == len(world.receivers.received["ops"])
         assert world.report("r").lag_s > 8
         for log in world.logs.values():
             log.error, log.truncated = "", True
@@ -376,7 +394,8 @@ async def test_matching_is_paced_while_the_log_grows_fast(monkeypatch):
         assert world.report("r").behind > 500
         await sleep(5)
 
-        assert (0, 0) == (world.report("r").behind, world.report("r").lag_s)
+        assert 0 == world.report("r").behind
+        assert 0 == world.report("r").lag_s
 
 
 @in_virtual_time
@@ -402,7 +421,8 @@ async def test_a_backlog_is_read_once_although_a_rule_queries_the_log(monkeypatc
         await sleep(20)
 
         firing = [one.notification for one in world.receivers.received["ops"] if one.notification.occasion == "firing"]
-        assert (40, 40) == (world.receivers.counted("chat"), sum(notification.count for notification in firing))
+        assert 40 == world.receivers.counted("chat")
+        assert 40 == sum(notification.count for notification in firing)
         assert {1} == set(map(len, positions))
 
 
@@ -447,7 +467,8 @@ async def test_any_node_sends_a_test_of_a_new_rule():
         assert ["delivered", "failed", "failed"] == [delivery.state for delivery in sent.deliveries]
         assert "[notify.typo]" in sent.deliveries[2].error
         assert Occasion.TEST is world.receivers.received["ops"][0].notification.occasion
-        assert (Failure, Code.UNKNOWN_NAME) == (type(unknown), unknown.code)
+        assert Failure is type(unknown)
+        assert Code.UNKNOWN_NAME == unknown.code
 
 
 @in_virtual_time
@@ -572,7 +593,8 @@ async def test_a_waiting_notification_keeps_the_names_of_its_group():
         await sleep(10)
 
         (content,) = world.receivers.received["ops"]
-        assert (("site",), ("x",)) == (content.rule.by, content.notification.group)
+        assert ("site",) == content.rule.by
+        assert ("x",) == content.notification.group
 
 
 @in_virtual_time
@@ -701,7 +723,8 @@ async def test_a_match_that_is_refused_as_too_costly_is_retried_without_a_restar
             world.post("boom")
             await sleep(3)
 
-        assert ([], 1) == (refusals, world.receivers.counted())
+        assert [] == refusals
+        assert 1 == world.receivers.counted()
         assert not [line for line in lines if line["log_level"] == "error"]
 
 

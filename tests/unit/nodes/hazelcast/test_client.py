@@ -24,7 +24,8 @@ CLIENT = SerializationServiceV1(Config())
 def test_text_is_serialized_as_by_any_client(text):
     """Equal bytes and an equal hash mean that `map.get(id)` of another client finds the message."""
     made, expected = Text(text), CLIENT.to_data(text)
-    assert (made.buffer, made.partition(271)) == (expected.buffer, hash_to_index(expected.get_partition_hash(), 271))
+    assert made.buffer == expected.buffer
+    assert made.partition(271) == hash_to_index(expected.get_partition_hash(), 271)
     assert text == text_of(expected)
 
 
@@ -45,7 +46,8 @@ def test_anything_but_a_valid_string_is_no_text(data):
 async def test_without_a_member_a_put_fails_at_once():
     """Nothing waits for a member that may never come."""
     client = MapClient("nobody", ["127.0.0.1:9"])
-    assert (False, ()) == (client.is_connected, client.members())
+    assert client.is_connected is False
+    assert () == client.members()
     with pytest.raises(StoreError, match="no Hazelcast member is connected"):
         await client.put(new_entries("a"))
     with pytest.raises(StoreError, match="no Hazelcast member is connected"):

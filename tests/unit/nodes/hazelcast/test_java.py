@@ -22,7 +22,9 @@ def test_a_configured_java_and_jar_take_precedence(tmp_path):
         {"JAVA_HOME": str(home), "HAZELCAST_JAR": str(tmp_path / "hazelcast.jar"), "XDG_CACHE_HOME": str(tmp_path)}
     )
 
-    assert (home, 21, tmp_path / "hazelcast.jar") == (found.home, found.version, found.jar)
+    assert home == found.home
+    assert 21 == found.version
+    assert tmp_path / "hazelcast.jar" == found.jar
     assert tmp_path / "threefold" == found.archive.parent
     command = found.command("-Dx=y", heap_mb=128)
     assert str(home / "bin" / "java") == command[0]
@@ -38,7 +40,8 @@ def test_a_java_that_is_too_old_is_skipped(tmp_path):
     environ = {"JAVA_HOME": str(old), "PATH": str(new / "bin"), "HAZELCAST_JAR": str(tmp_path / "x.jar")}
     found = java.find(environ, packaged=lambda: None)
 
-    assert (new, 25) == (found.home, found.version)
+    assert new == found.home
+    assert 25 == found.version
     assert 17 == java.java_version(old)
     assert java.find(environ | {"PATH": ""}).version >= java.OLDEST_JAVA  # the Java that pip installed
 
@@ -72,7 +75,8 @@ def test_a_jar_in_the_cache_is_not_downloaded_again(tmp_path):
     environ = {"JAVA_HOME": str(java_home(tmp_path / "java", "25.0.2")), "XDG_CACHE_HOME": str(tmp_path)}
 
     found = java.find(environ)
-    assert (jar, b"") == (found.jar, jar.read_bytes())
+    assert jar == found.jar
+    assert b"" == jar.read_bytes()
     assert "--sun-misc-unsafe-memory-access=allow" in found.command(heap_mb=64)
     with pytest.raises(FatalError, match=r"HAZELCAST_JAR names .*none.jar, which is not a file"):
         java.find(environ | {"HAZELCAST_JAR": str(tmp_path / "none.jar")})

@@ -225,12 +225,15 @@ async def test_a_refill_reads_the_window_in_order_and_looks_up_no_id(foreign, pa
         expected = node.client.texts | map_items(newest)
         node.elect(elected=True)
         await asyncio.sleep(3)
-        assert (expected, 0) == (node.client.texts, node.log.looked_up)
+        assert expected == node.client.texts
+        assert 0 == node.log.looked_up
         assert node.log.pages <= passes * 11
         node.log.pages = 0
         del node.client.texts[newest[0].id], node.client.texts[newest[-1].id]
         await asyncio.sleep(10)
-        assert (expected, 0, 2) == (node.client.texts, node.log.looked_up, node.log.pages)
+        assert expected == node.client.texts
+        assert 0 == node.log.looked_up
+        assert 2 == node.log.pages
 
 
 @in_virtual_time
@@ -309,7 +312,8 @@ async def test_a_put_that_lands_after_an_erasure_is_taken_back():
         await node.map.put_if_occasional([message])
         node.log.erased.add(message.id)
         await asyncio.sleep(11)
-        assert (1, {}) == (node.client.puts, node.client.texts)
+        assert 1 == node.client.puts
+        assert {} == node.client.texts
 
 
 @in_virtual_time
@@ -340,7 +344,8 @@ async def test_foreign_entries_stay_and_are_not_counted():
         node.client.texts |= {**foreign, ids.new_id(): "removed from the log"}
         await asyncio.sleep(300)
         assert map_items(messages) | foreign == node.client.texts
-        assert (2, 2) == (node.map.entries(), node.client.puts)
+        assert 2 == node.map.entries()
+        assert 2 == node.client.puts
         assert node.client.busy_s < 1.5
 
 
@@ -351,7 +356,8 @@ async def test_a_message_that_may_yet_be_lost_is_not_put():
         node.confirmed.clear()
         messages = node.log.add(new_entries("a"))
         await asyncio.sleep(40)
-        assert ({}, True) == (node.client.texts, node.map.report().unverified_s > 39)
+        assert {} == node.client.texts
+        assert node.map.report().unverified_s > 39
         node.confirmed.set()
         await asyncio.sleep(1)
         assert map_items(messages) == node.client.texts
@@ -400,7 +406,8 @@ async def test_occasional_posts_are_put_before_they_are_answered_and_frequent_on
         node.log.erased.add(erased.id)
         await node.map.put_if_occasional([kept, erased])
         assert {"x", "kept"} == set(node.client.texts.values())
-        assert (-1, None) == (node.map.entries(), node.map.report())
+        assert -1 == node.map.entries()
+        assert node.map.report() is None
         await asyncio.sleep(1)
         assert len(node.client.texts) == node.map.entries()
 

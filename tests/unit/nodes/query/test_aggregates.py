@@ -48,7 +48,9 @@ def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_poi
         statistics = found.statistics(list(map(str, range(1, 100))))
         ranked = [numbers[math.ceil(len(numbers) * percent / 100) - 1] for percent in range(1, 100)]
         assert (len(set(numbers)) > exact_points) == found.is_sketched
-        assert (len(numbers), numbers[0], numbers[-1]) == (statistics["count"], statistics["min"], statistics["max"])
+        assert len(numbers) == statistics["count"]
+        assert numbers[0] == statistics["min"]
+        assert numbers[-1] == statistics["max"]
         assert float(sum(Decimal(str(number)) for number in numbers)) == statistics["sum"]
         assert pytest.approx(ranked, rel=0.01 if found.is_sketched else 0) == list(statistics.values())[5:]
 

@@ -153,9 +153,11 @@ async def test_a_watch_ends_exactly_at_until(is_packed):
     assert [40, 44, 0] == [counts_of(results).total() for results in (ended, endless, passed)]
     for result in (ended[-1], passed[-1]):
         rest, _ = await read_since(node.journal, node.vector, watch_of("", result.next))
-        assert (["new"] * 4, 0) == ([one.msg for one in rest], result.missing)
+        assert ["new"] * 4 == [one.msg for one in rest]
+        assert 0 == result.missing
     (results,) = await follow(lagging.journal, lagging.vector, watches[:1])
-    assert (38, 2) == (counts_of(results).total(), results[-1].missing)
+    assert 38 == counts_of(results).total()
+    assert 2 == results[-1].missing
     assert "not a position" in (await node.match(watch_of(until="nonsense")))[0].error
 
 
@@ -197,7 +199,8 @@ async def test_an_invalid_watch_does_not_stop_the_others():
     await node.add([message()])
     tree, position, valid = await node.match(Watch(position="", search=Search(tree="[")), watch_of("", "x"), watch_of())
 
-    assert (tree.next, position.next) == ("", "x")
+    assert tree.next == ""
+    assert position.next == "x"
     assert all([tree.error, position.error])
     assert {(): 1} == counts_of([valid])
 

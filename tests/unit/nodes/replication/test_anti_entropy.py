@@ -67,9 +67,12 @@ async def test_a_replica_copies_the_messages_that_its_journal_lacks():
         first.journal.tables.insert_all([*old, *many])
         second.journal.tables.insert_all([old[1]])
         found = await verified(second)
-        assert (len(many) + 3, len(many) + 2) == (found.messages, found.repaired)
+        assert len(many) + 3 == found.messages
+        assert len(many) + 2 == found.repaired
         again = await verified(first)
-        assert (found.messages, found.digest, 0) == (again.messages, again.digest, 0)
+        assert found.messages == again.messages
+        assert found.digest == again.digest
+        assert 0 == again.repaired
         assert sorted([*old, *many]) == sorted(second.journal.tables.entries.values())
 
 
@@ -192,7 +195,10 @@ async def test_a_changed_text_changes_the_digest_and_is_not_overwritten():
         first.journal.tables.insert_all([entry])
         second.journal.tables.insert_all([entry._replace(msg="y")])
         one, other = await verified(first), await verified(second)
-        assert (1, 0) == (one.messages, one.repaired) == (other.messages, other.repaired)
+        assert 1 == one.messages
+        assert 0 == one.repaired
+        assert 1 == other.messages
+        assert 0 == other.repaired
         assert one.digest != other.digest
         assert [["x"], ["y"]] == [await first.texts(), await second.texts()]
 
@@ -211,8 +217,10 @@ async def test_missing_erasures_are_copied_and_their_messages_are_not():
             one.journal.tables.insert_all([kept, *erased])
         await erase_only_at(first, erased)
         one, other = await verified(first), await verified(second)
-        assert (0, len(erased)) == (one.repaired, other.repaired)
-        assert (1, one.digest) == (other.messages, other.digest)
+        assert 0 == one.repaired
+        assert len(erased) == other.repaired
+        assert 1 == other.messages
+        assert one.digest == other.digest
         assert [kept] == await messages_in(first.journal) == await messages_in(second.journal)
         assert 0 == (await verified(second)).repaired
 

@@ -265,7 +265,9 @@ def test_a_forwarded_append_ends_as_its_owner_says(outcome, answer):
 
     assert outcome is finish.outcome
     if outcome is AppendOutcome.STORED:
-        assert ("first", 3, 9) == (finish.stored_as[1], finish.origin, finish.upto)
+        assert "first" == finish.stored_as[1]
+        assert 3 == finish.origin
+        assert 9 == finish.upto
 
 
 async def test_a_keyed_batch_is_one_append_at_each_owner(logged):
@@ -300,5 +302,6 @@ async def test_a_packed_batch_with_keys_is_stored_once_wherever_it_is_sent(key_f
         assert [first, first] == others
         stored_as, conflicts = await send(replicas[1], ["other", *texts[1:], "new"])
 
-        assert (first[0], (0,)) == (stored_as[:-1], conflicts)
+        assert first[0] == stored_as[:-1]
+        assert (0,) == conflicts
         await all_have(replicas, [*texts, "new"])

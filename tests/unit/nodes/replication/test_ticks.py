@@ -82,7 +82,8 @@ def test_a_late_tick_is_a_standstill(world, logged):
     ticks = len(world.core.ticks)
     world.process.resume(unnoticed=False)
     world.run(2.001)
-    assert (ticks + 1, [0.95]) == (len(world.core.ticks), world.core.stood_s)
+    assert ticks + 1 == len(world.core.ticks)
+    assert [0.95] == world.core.stood_s
     assert [("this process stood still", 0.95)] == [
         (line["event"], line["seconds"]) for line in logged if "seconds" in line
     ]

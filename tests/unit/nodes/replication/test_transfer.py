@@ -62,7 +62,8 @@ async def test_a_joiner_gets_the_log_but_not_the_identity_of_its_source(tmp_path
 
     with opened(tmp_path / "joiner") as copy:
         await check_journal(copy)
-        assert (ENTRIES, in_sync) == (await messages_in(copy), copy.opened.in_sync)
+        assert ENTRIES == await messages_in(copy)
+        assert in_sync == copy.opened.in_sync
         assert copy.name not in (source.name, joiner.name)
 
 

@@ -45,4 +45,5 @@ async def test_a_new_attribute_of_record_is_stored_in_every_tier(path, tmp_path)
     command = [sys.executable, "-c", PROGRAM, path]
     done = subprocess.run(command, cwd=tmp_path, env={"PYTHONPATH": ROOT}, capture_output=True, text=True, check=False)
 
-    assert (0, "") == (done.returncode, done.stderr)
+    assert 0 == done.returncode
+    assert "" == done.stderr

@@ -183,7 +183,8 @@ def test_an_in_sync_set_is_remembered_without_room_for_it(opening, no_room):
         await journal.commit([range_of(entries_of([1]), origin=ONE, after=1)], None)
 
     async def store(journal):
-        assert ({ONE: 2}, IN_SYNC._replace(members=())) == (journal.opened.vector, journal.opened.in_sync)
+        assert {ONE: 2} == journal.opened.vector
+        assert IN_SYNC._replace(members=()) == journal.opened.in_sync
         await journal.commit((), later[1])
 
     async def reopen(journal):
@@ -254,7 +255,8 @@ async def test_arrivals_are_in_the_order_of_the_commits(journal):
     await journal.commit([range_of(entries_of([0]), origin=13)], None)
     assert 4 == journal.last_arrival()
     found, reached = await journal.arrivals(0, 4)
-    assert (entries_of([3, 1, 2, 0]), 4) == (bare(found), reached)
+    assert entries_of([3, 1, 2, 0]) == bare(found)
+    assert 4 == reached
     assert ["a:1", "a:1", "b:2", ""] == [entry.node for entry in found]
     assert (found[1:3], 3) == await journal.arrivals(1, 3)
     assert ([], 9) == await journal.arrivals(4, 9)
@@ -318,11 +320,13 @@ async def test_a_search_finds_what_matches(journal):
     await journal.commit([range_of(entries, origin=ONE)], IN_SYNC)
     disk, level = Search("disk"), Search("disk", (("level", "1"),))
     found = await search_page(journal, "", 100, search=disk)
-    assert (entries[1::2], None) == (bare(found.entries), found.next)
+    assert entries[1::2] == bare(found.entries)
+    assert found.next is None
     assert {"a:1"} == {entry.node for entry in found.entries}
     assert [entries[1], entries[7]] == bare((await search_page(journal, "", 100, search=level)).entries)
     found = await search_page(journal, entries[1].id, 2, search=disk, before=entries[9].id, newest_first=True)
-    assert ([entries[7], entries[5]], entries[5].id) == (bare(found.entries), found.next)
+    assert [entries[7], entries[5]] == bare(found.entries)
+    assert entries[5].id == found.next
     assert [] == (await search_page(journal, "", 100, search=Search("tape"))).entries
 
 

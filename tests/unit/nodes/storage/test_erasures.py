@@ -35,7 +35,8 @@ async def test_a_forbidden_message_looks_like_a_missing_one_also_when_it_is_eras
         assert expected == await planned(journal)
         erased = await commit_own(journal, await journal.plan_erasure(*wanted))
         await replica.commit([await journal.load(erased.origin, 0, erased.upto)], None)
-        assert (expected, expected) == (await planned(journal), await planned(replica))
+        assert expected == await planned(journal)
+        assert expected == await planned(replica)
 
 
 async def test_one_batch_erases_messages_of_every_kind(tmp_path):
@@ -52,7 +53,8 @@ async def test_one_batch_erases_messages_of_every_kind(tmp_path):
         assert kept == [message.id for message in await everything(journal)]
         await journal.engine.compactor.compact()
         await check_journal(journal)
-        assert (kept, kept) == ([message.id for message in await everything(journal)], sealed_ids(path))
+        assert kept == [message.id for message in await everything(journal)]
+        assert kept == sealed_ids(path)
 
 
 async def test_a_segment_is_rewritten_once_for_all_batches(tmp_path):

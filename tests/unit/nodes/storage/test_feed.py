@@ -156,7 +156,8 @@ async def test_a_message_that_came_as_an_alias_does_not_come_again(replicas):
     await replicas[1].receive(*reversed(ranges))
     found, positions = await read_all(replicas[:1])
 
-    assert ([twice.id], []) == (found, (await read_all(replicas[1:], positions[-1]))[0])
+    assert [twice.id] == found
+    assert [] == (await read_all(replicas[1:], positions[-1]))[0]
 
 
 async def test_an_alias_is_delivered_when_its_message_is_not_covered(replicas):
@@ -178,7 +179,8 @@ async def test_a_position_passes_what_has_expired_or_does_not_match(replicas):
     await expire(replica.journal, ids_of(ranges)[-5])
     page = await replica.page("", search=Search("0 TEXT"))
 
-    assert (ids_of(ranges)[-4::2], False) == ([one.id for one in page.entries], page.more)
+    assert ids_of(ranges)[-4::2] == [one.id for one in page.entries]
+    assert page.more is False
     assert [] == (await replica.page(page.next)).entries
 
 

@@ -47,7 +47,8 @@ async def test_the_reserve_opens_and_seals_a_journal_and_is_taken_back(path):
     for _ in range(3):
         fill(path.parent)
         with opened(path) as journal:
-            assert ("disk full" in journal.health.why_full(), journal.health.is_in_memory) == (True, False)
+            assert "disk full" in journal.health.why_full()
+            assert journal.health.is_in_memory is False
             journal.maintenance.sealing = True
             await journal.engine.compactor.compact()
             assert 500 == (await journal.size()).sealed_messages
@@ -75,7 +76,8 @@ async def test_bulk_erasures_leave_a_part_of_the_reserve(path):
     with opened(path) as journal:
         fill(path.parent)
         await add(journal, 0, 1_000)
-        assert (True, None) == (bool(journal.health.why_full()), await erasure.room_refusal(journal))
+        assert bool(journal.health.why_full())
+        assert await erasure.room_refusal(journal) is None
         os.truncate(reserve_of(path), 500_000)
         fill(path.parent)
         assert "disk full" in (await erasure.room_refusal(journal)).reason
@@ -89,7 +91,8 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
     manifest, _ = backup.back_up(path, tmp_path / "backup")
     with opened(path, manifest.cluster) as journal:
         messages, _ = await journal.read("", 1_000)
-        assert (True, manifest.messages) == (journal.health.is_in_memory, (await journal.size()).messages)
+        assert journal.health.is_in_memory is True
+        assert manifest.messages == (await journal.size()).messages
         await check_journal(journal)
         with pytest.raises(StoreError, match="disk full"):
             await journal.new_incarnation()
@@ -99,7 +102,8 @@ async def test_a_journal_without_a_reserve_is_read_until_there_is_room(path, tmp
         (path.parent / "other").unlink()
         await asyncio.wait_for(room, 30)
     with opened(path, manifest.cluster) as journal:
-        assert (False, messages) == (journal.health.is_in_memory, (await journal.read("", 1_000))[0])
+        assert journal.health.is_in_memory is False
+        assert messages == (await journal.read("", 1_000))[0]
 
 
 def test_settings_are_rewritten_in_place_and_new_files_are_refused(path):

@@ -674,7 +674,8 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     assert [1_200] * 6 == [messages for messages, _ in bars.values()]
     assert {"web", "db"} == failures[0][1].keys()
     assert 7_199 == connections[0][0] + sum(levels["error"] for _, levels in bars.values())
-    assert (7_200, 1) == (messages, fields["service"][1]["classified"])
+    assert 7_200 == messages
+    assert 1 == fields["service"][1]["classified"]
 
 
 async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal):
@@ -708,7 +709,9 @@ async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
     with columns_read() as names:
         search = Search.of(tree.OneOf(service, ("web", "db")))
         steps = await counted(journal, Count(step_ms=ALL_MS, search=search, group=(service, level)))
-    assert (set(), 7_199, 4) == (names, steps[0][0], len(steps[0][1]))
+    assert set() == names
+    assert 7_199 == steps[0][0]
+    assert 4 == len(steps[0][1])
 
 
 async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(journal):
@@ -717,7 +720,8 @@ async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(j
 
     found = await searched(journal, Search.of(parse("service=*")), ids.first_id(START_MS + 250 * 2_900))
 
-    assert (1_000, True) == (len(found), journal.secret_id in found)
+    assert 1_000 == len(found)
+    assert journal.secret_id in found
 
 
 async def test_a_number_within_an_id_is_found_in_any_row_group():
@@ -769,7 +773,8 @@ async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
             with columns_read() as names:
                 assert [] == await searched(journal, Search.of(parse("nothing")))
             assert [messages[400].id] == await searched(journal, Search.of(parse("needle")))
-            assert (unindexed, unindexed > 0) == (len(names), await journal.engine.compactor.add_index())
+            assert unindexed == len(names)
+            assert (unindexed > 0) == await journal.engine.compactor.add_index()
         assert not await journal.lacking(messages)
 
 

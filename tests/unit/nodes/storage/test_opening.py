@@ -96,7 +96,8 @@ async def test_the_erasures_of_an_earlier_version_stay_in_force(path):
         twin = Message(previous(again[0].id), "a password")
         await journal.commit([range_of(again), range_of([twin], origin=12, key="secret")], None)
 
-        assert (2, "") == (len(again), (await claim_of_key(journal, "secret")).digest)
+        assert 2 == len(again)
+        assert "" == (await claim_of_key(journal, "secret")).digest
         assert await holds(journal, "b5032b9-erasure")
 
 

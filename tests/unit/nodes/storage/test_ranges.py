@@ -74,7 +74,8 @@ async def test_a_backlog_of_cutoffs_is_applied_in_small_transactions(count, leng
     assert entries[-1:] == await messages_in(journal)
     await journal.engine.compactor.settle()
 
-    assert (3, [entry.id for entry in entries[:-1]]) == (len(removals), sorted(itertools.chain(*removals)))
+    assert 3 == len(removals)
+    assert [entry.id for entry in entries[:-1]] == sorted(itertools.chain(*removals))
     assert entries[-1:] == await journal.get([entries[0].id, entries[-1].id])
     assert [(1,)] == journal.tables.query("SELECT count(*) FROM cutoffs")
 
@@ -114,7 +115,8 @@ async def test_keys_do_not_count_for_the_size():
     assert 0 < await expire(journal, ABOVE_ALL, above_bytes=300_000) < 1_000
     assert records[0].id == (await claim_of_key(journal, records[0].key)).message_id
     await journal.maintenance.forget_keys(KEY_S + 3)
-    assert (0, None) == (journal.maintenance.key_bytes, await claim_of_key(journal, records[0].key))
+    assert 0 == journal.maintenance.key_bytes
+    assert await claim_of_key(journal, records[0].key) is None
 
 
 @pytest.mark.parametrize("kind", [MemoryJournal, SealingJournal])

@@ -289,7 +289,8 @@ def test_an_archive_that_lacks_the_last_line_of_a_log_without_times_is_a_copy(ma
         machine.start()
     machine.run(3, 40)
 
-    assert (texts, []) == (machine.texts(), machine.reports())
+    assert texts == machine.texts()
+    assert [] == machine.reports()
 
 
 def test_a_log_that_was_rotated_unseen_into_the_old_folder_is_stored(machine):

@@ -126,7 +126,8 @@ def test_only_a_request_that_may_be_stored_can_outlive_its_key(machine, fault, r
     for machine.fault in (fault, None):
         machine.run(2, 86_400)
 
-    assert (["a"], reports) == (machine.texts(), len(machine.doubts()))
+    assert ["a"] == machine.texts()
+    assert reports == len(machine.doubts())
 
 
 def test_an_unfinished_line_waits_for_minutes(machine):
@@ -268,7 +269,8 @@ def test_no_history_follows_a_recent_line_in_later_chunks_or_runs(machine):
         machine.run(1)
     machine.run()
 
-    assert (201, []) == (len(machine.texts()), machine.losses())
+    assert 201 == len(machine.texts())
+    assert [] == machine.losses()
 
 
 def test_without_retention_only_history_and_the_lines_of_an_outage_keep_an_old_time(machine):
@@ -321,7 +323,8 @@ def test_what_0_4_0_has_left_unread_keeps_its_times_and_is_not_rejected(machine)
     machine.start()
     machine.run()
 
-    assert (2, []) == (len(machine.texts()), machine.losses())
+    assert 2 == len(machine.texts())
+    assert [] == machine.losses()
     assert machine.messages("kept")[0]["time"] < days_ago(99).isoformat()
 
 
@@ -434,7 +437,8 @@ def test_an_old_file_that_is_moved_into_a_pattern_is_history(machine, compress):
     os.utime(machine.write(compress(f"{OLD_ROW}\n".encode())), (1_600_000_000, 1_600_000_000))
     machine.run()
 
-    assert ([], 1) == (machine.texts(), len(machine.losses()))
+    assert [] == machine.texts()
+    assert 1 == len(machine.losses())
 
 
 def test_a_line_is_never_a_batch_a_request_or_a_late_header(machine):

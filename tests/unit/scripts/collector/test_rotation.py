@@ -110,7 +110,8 @@ def test_real_logrotate_compresses_twice_in_an_outage(machine, tmp_path, method)
     machine.fault = None
     machine.run()
 
-    assert (written, []) == (machine.texts(), machine.reports())
+    assert written == machine.texts()
+    assert [] == machine.reports()
 
 
 def zstd(data):
@@ -137,7 +138,8 @@ def test_the_rest_is_found_in_a_copy(machine, name, compress):
     machine.start("*.log", "old/*")
     machine.run()
 
-    assert (list("abcde"), []) == (machine.texts(), machine.losses())
+    assert list("abcde") == machine.texts()
+    assert [] == machine.losses()
 
 
 @pytest.mark.parametrize("compresses", [False, True])
@@ -152,7 +154,8 @@ def test_equal_files_are_all_stored(machine, copies, compresses):
             rotate(path, copies=copies, compresses=compresses)
         machine.run()
 
-    assert (["done"] * 6, []) == (machine.texts(), machine.losses())
+    assert ["done"] * 6 == machine.texts()
+    assert [] == machine.losses()
 
 
 @pytest.mark.parametrize("fault", [None, pytest.param("outage", marks=pytest.mark.slow)])
@@ -173,7 +176,8 @@ def test_equal_lines_are_all_stored_after_several_unseen_rotations(machine, copi
     machine.fault = None
     machine.run()
 
-    assert (51, []) == (len(machine.texts()), machine.losses())
+    assert 51 == len(machine.texts())
+    assert [] == machine.losses()
 
 
 def test_a_file_from_before_another_is_not_its_copy(machine):
@@ -218,7 +222,8 @@ def test_a_file_with_a_rotated_name_is_rotated_itself(machine):
     machine.start()
     machine.run()
 
-    assert (list("abc"), []) == (machine.texts(), machine.losses())
+    assert list("abc") == machine.texts()
+    assert [] == machine.losses()
 
 
 @pytest.mark.parametrize(("pattern", "expected"), [("*.log", ["new"]), ("*.log*", ["new", "old"])])
@@ -239,7 +244,8 @@ def test_lines_between_copy_and_truncation_are_not_repeated(machine):
     path.write_text("c\n")
     machine.run()
 
-    assert (list("abc"), []) == (machine.texts(), machine.losses())
+    assert list("abc") == machine.texts()
+    assert [] == machine.losses()
 
 
 def test_a_writer_without_append_leaves_holes(machine):
@@ -266,7 +272,8 @@ def test_files_that_are_deleted_in_an_outage_are_stored(machine):
     machine.fault = None
     machine.run()
 
-    assert (list("abc"), []) == (machine.texts(), machine.losses())
+    assert list("abc") == machine.texts()
+    assert [] == machine.losses()
 
 
 def test_a_file_that_is_replaced_by_a_longer_version_continues(machine):
@@ -277,7 +284,8 @@ def test_a_file_that_is_replaced_by_a_longer_version_continues(machine):
         machine.run(1, 1.5)
     machine.run()
 
-    assert (list("abc"), []) == (machine.texts(), machine.losses())
+    assert list("abc") == machine.texts()
+    assert [] == machine.losses()
 
 
 def test_positions_outlast_other_patterns_and_unusual_names(machine):
@@ -289,7 +297,8 @@ def test_positions_outlast_other_patterns_and_unusual_names(machine):
     machine.start()
     machine.run()
 
-    assert (list("abcd"), []) == (machine.texts(), machine.losses())
+    assert list("abcd") == machine.texts()
+    assert [] == machine.losses()
 
 
 @pytest.mark.parametrize("remove", [os.unlink, lambda path: os.truncate(path, 0)])
@@ -305,7 +314,8 @@ def test_a_log_that_vanishes_while_no_collector_runs_is_one_warning(machine, rem
         machine.run()
 
     (doubt,) = machine.doubts()
-    assert (["a", "b"], []) == (machine.texts(), machine.losses())
+    assert ["a", "b"] == machine.texts()
+    assert [] == machine.losses()
     assert "app.log" in doubt
     assert doubt in capsys.readouterr().err
 

@@ -46,7 +46,9 @@ def test_a_long_message_is_split(length):
     message = b"<1>" + b"x" * 600_000 + b"\n"
     *pieces, last = framed(length + message + b"<1>next", 50_000)
 
-    assert (message, MESSAGE_BYTES, b"<1>next") == (b"".join(pieces), max(map(len, pieces)), last)
+    assert message == b"".join(pieces)
+    assert MESSAGE_BYTES == max(map(len, pieces))
+    assert b"<1>next" == last
 
 
 def test_a_long_word_is_split_between_characters():

@@ -52,7 +52,9 @@ def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit)
     answer = get("compare", q="level>=error", **SINCE)
     assert queries(answer) == ["customer=acme version=2", '@pattern="quota <#> exceeded for acme"']
     first = answer["findings"][0]
-    assert (first["field"], first["value"], first["within"]) == ("customer", "acme", {"version": "2"})
+    assert first["field"] == "customer"
+    assert first["value"] == "acme"
+    assert first["within"] == {"version": "2"}
     for share, search, bounds in [
         ("share", "level>=error", SINCE),
         ("share_others", "level<error", SINCE),
@@ -68,10 +70,12 @@ def test_the_cause_comes_first_and_then_the_new_pattern(get, monkeypatch, limit)
 def test_each_reference_works_alone(get):
     """Without a query the range is compared with the time before, and without that time the matches with the rest."""
     dragged = get("compare", **SINCE)
-    assert (dragged["against"], dragged["findings"][0]["value"]) == ("before", "quota <*> exceeded for acme")
+    assert dragged["against"] == "before"
+    assert dragged["findings"][0]["value"] == "quota <*> exceeded for acme"
     for parameters in ({}, {"from": "2020-01-01T00:00Z"}, {"against": "others", **SINCE}):
         answer = get("compare", q="level>=error", **parameters)
-        assert (answer["against"], answer["before"]) == ("others", None)
+        assert answer["against"] == "others"
+        assert answer["before"] is None
         assert queries(answer)[:3] == ["customer=acme version=2", "customer=noisy", "status=500"]
     assert get("compare")["against"] == "before"
 
@@ -83,7 +87,8 @@ def test_extracted_fields_are_compared_and_limits_are_reported(get, monkeypatch)
     monkeypatch.setattr(counting, "MOST_FORMS", 3)
     answer = get("compare", q='level>=error | extract " for <tenant>"', top=2, **SINCE)
     assert set(queries(answer)) == {"customer=acme version=2", "tenant=acme version=2"}
-    assert (answer["more_findings"], answer["approximate"]) == (True, True)
+    assert answer["more_findings"] is True
+    assert answer["approximate"] is True
     assert "rarer patterns" in " ".join(answer["notes"])
 
 
@@ -142,4 +147,5 @@ def test_a_term_selects_its_value_whatever_it_contains(name):
         term = Terms(has_topics=False).query((Trait(name, text),))
         matcher = Matcher(query.search({"q": term}))
         messages = [Message(ids.first_id(1), "text", json.dumps({name: value})) for value in (text, "other")]
-        assert (term.isprintable(), *map(matcher.matches, messages)) == (True, True, False)
+        assert term.isprintable() is True
+        assert [matcher.matches(message) for message in messages] == [True, False]

@@ -22,7 +22,8 @@ def test_one_node_refuses_a_costly_search_for_all(system, http, store, path):
     store([{"_msg": long_text()}])
     response = http.simulate_get(f"/v1/{path}{'&' if '?' in path else '?'}q={COSTLY_QUERY}")
 
-    assert (400, 1) == (response.status_code, len(system.attempts()))
+    assert 400 == response.status_code
+    assert 1 == len(system.attempts())
     assert response.json["type"].endswith(":costly-query")
 
 
@@ -41,7 +42,8 @@ def test_the_limit_on_highlighting_is_for_the_whole_page(get, store):
     store([{"_msg": long_text()[:3_000]}] * 50)
     messages = get("messages", q=f"blob OR {COSTLY_QUERY}", **{"with": "matches"})["messages"]
 
-    assert (50, True) == (len(messages), messages[-1]["matches"]["incomplete"])
+    assert 50 == len(messages)
+    assert messages[-1]["matches"]["incomplete"] is True
 
 
 def test_a_slow_search_is_not_resumed_when_its_client_has_left():

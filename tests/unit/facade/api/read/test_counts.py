@@ -27,10 +27,14 @@ def test_the_most_frequent_value_is_first_although_it_comes_last(store, get):
     (step,), (field,) = get("counts", by="client")["counts"], get("fields", name="client")["fields"]
 
     assert ("flood", 5_000) == next(iter(step["by"].items()))
-    assert (20, True, None) == (len(step["by"]), step["more_values"], step.get("approximate"))
-    assert ({"value": "flood", "messages": 5_000}, False) == (field["values"][0], field["approximate"])
+    assert 20 == len(step["by"])
+    assert step["more_values"] is True
+    assert step.get("approximate") is None
+    assert {"value": "flood", "messages": 5_000} == field["values"][0]
+    assert field["approximate"] is False
     (field,) = get("fields")["fields"]  # among all fields, fewer values are kept
-    assert ("flood", True) == (field["values"][0]["value"], field["approximate"])
+    assert "flood" == field["values"][0]["value"]
+    assert field["approximate"] is True
 
 
 def test_groups_are_the_stored_values_of_the_first_field(store, get):
@@ -41,7 +45,8 @@ def test_groups_are_the_stored_values_of_the_first_field(store, get):
     assert {"error": 2} == get("counts", by="@level")["counts"][0]["by"]
     assert get("counts", by="url")["counts"][0]["approximate"]
     n, _, url = get("fields", top=3)["fields"]
-    assert (4, ["", "1.0", "2"]) == (n["messages"], [value["value"] for value in n["values"]])
+    assert 4 == n["messages"]
+    assert ["", "1.0", "2"] == [value["value"] for value in n["values"]]
     assert [{"value": "é" * 100, "messages": 1, "truncated": True}] == url["values"]
 
 
@@ -63,7 +68,8 @@ def test_a_slow_step_with_statistics_is_never_split(system, store):
     store({"n": number} for number in numbers)
     ((step,),) = answers(system, 0.5, of="n", percentiles="1,25,50,99")
 
-    assert (min(numbers), max(numbers)) == (step.stats["min"], step.stats["max"])
+    assert min(numbers) == step.stats["min"]
+    assert max(numbers) == step.stats["max"]
     assert pytest.approx(sum(numbers)) == step.stats["sum"]
     for percent in (1, 25, 50, 99):
         assert pytest.approx(sorted(numbers)[60 * percent - 1], rel=0.01) == step.stats[f"p{percent}"]
@@ -76,7 +82,9 @@ def test_partial_answers_add_up_and_say_what_they_lack(system, store):
     """Top values of a step that is split between answers are marked, and so is an unfinished field list."""
     store({"n": number % 30} for number in range(3_000))
     parts = list(itertools.chain(*answers(system, by="n", top="1")))
-    assert (3_000, True, True) == (sum(part.messages for part in parts), parts[0].approximate, parts[-1].approximate)
+    assert 3_000 == sum(part.messages for part in parts)
+    assert parts[0].approximate is True
+    assert parts[-1].approximate is True
     for seconds in (0.7, 1, 2):
         steps = itertools.chain(*answers(system, seconds, step="1s", of="n"))
         assert [1_000] * 3 == [step.stats["count"] for step in steps]
@@ -91,7 +99,8 @@ def test_a_field_list_says_that_rare_names_are_left_out(store, get):
     store({f"rare{number}": 1, "host": "a"} for number in range(500))
     answer = get("fields")
 
-    assert (200, True) == (len(answer["fields"]), answer["approximate"])
+    assert 200 == len(answer["fields"])
+    assert answer["approximate"] is True
     assert answer["fields"][0].items() >= {"name": "host", "messages": 500, "approximate": False}.items()
 
 
@@ -112,7 +121,8 @@ def test_steps_follow_the_clocks_of_a_time_zone(store, get, tz, step, begin, hou
     store([{}] * sum(hours), every_ms=3_600_000, begin_ms=int(datetime.fromisoformat(f"{begin}Z").timestamp()) * 1_000)
     steps = get("counts", step=step, tz=tz)["counts"]
 
-    assert (f"{begin}:00.000Z", hours) == (steps[0]["time"], [step["messages"] for step in steps])
+    assert f"{begin}:00.000Z" == steps[0]["time"]
+    assert hours == [step["messages"] for step in steps]
 
 
 @pytest.mark.parametrize("step", ["1s", "1h"])
@@ -131,4 +141,5 @@ def test_many_steps_take_several_answers(system, store, step):
 def test_an_invalid_parameter_is_named(http, given):
     """With status 400."""
     answer = http.simulate_get(f"/v1/counts?{given}").json
-    assert (400, given.partition("=")[0]) == (answer["status"], answer["detail"].split()[0])
+    assert 400 == answer["status"]
+    assert given.partition("=")[0] == answer["detail"].split()[0]

@@ -30,7 +30,9 @@ def test_all_shippers_have_one_service_and_host(store, get, found):
     store([*SHIPPED, {"_msg": "a", "@service": "-", "service": "shop"}, {"_msg": "b"}])
 
     assert found("@service=SHOP @host=web-*") == "text" * 8
-    assert (found("@service!=shop"), found("-@service=*"), found('"@service"=*')) == ("ab", "b", "a")
+    assert found("@service!=shop") == "ab"
+    assert found("-@service=*") == "b"
+    assert found('"@service"=*') == "a"
     assert found(group_query("", {"@service": "-", "@host": None})) == "a"
     assert get("counts", step="all", by="@service")["counts"][0]["by"] == {"shop": 8, "-": 1}
     assert get("counts", step="all", group="@service,@host")["counts"][0]["groups"][0]["messages"] == 8

@@ -66,7 +66,10 @@ class Network:
         sent, load = len(self.scans), self._system.client.scan_load
         for _ in range(20):
             self._system.scheduler.sleep(0.0)
-        assert (sent, 0, 0, set()) == (len(self.scans), self._running, load.ahead, {*load.running.values()} - {0})
+        assert sent == len(self.scans)
+        assert 0 == self._running
+        assert 0 == load.ahead
+        assert set() == {*load.running.values()} - {0}
 
 
 @pytest.fixture(autouse=True)
@@ -183,7 +186,8 @@ def test_a_long_scan_uses_each_node_once_at_a_time_and_a_short_one_takes_one_req
     """A page that the first matches will soon fill is not divided either."""
     journal = journal_of(ordered_batches(20, 20))
     assert 400 == get("counts", q="text", step="all")["counts"][0]["messages"]
-    assert (set(NODES), 3) == ({address for address, _ in network.scans}, network.most_running)
+    assert set(NODES) == {address for address, _ in network.scans}
+    assert 3 == network.most_running
 
     network.most_running = 0
     assert 15 == len(get("messages", q="text", limit=15)["messages"])
@@ -273,7 +277,9 @@ def test_patterns_wait_for_no_split_after_their_time_limit(system, network, jour
     search = patterns.PatternSearch(system.client, Timing(), bool, clock=times_s.__next__)
     answer = search.answer(patterns.parse({}))
 
-    assert (20, True, 3) == (answer.messages, answer.approximate, network.most_running)
+    assert 20 == answer.messages
+    assert answer.approximate is True
+    assert 3 == network.most_running
     network.assert_idle()
 
 
@@ -292,7 +298,8 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
 
     assert answers[0] == answers[1]
     assert network.most_running > 1
-    assert (1_000, ids.last_id(BEGIN_MS + 999_999)) == (len(answers[0].counts), answers[0].next)
+    assert 1_000 == len(answers[0].counts)
+    assert ids.last_id(BEGIN_MS + 999_999) == answers[0].next
 
 
 @pytest.mark.parametrize("options", [{}, {"by": "user", "top": 2}, {"by": "user"}])
@@ -332,7 +339,9 @@ def test_a_short_count_of_many_values_stays_exact(system, network, journal_of):
     (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0].counts
 
     assert [True, False] == [request.brief for _, request in network.scans]
-    assert ({"0": 2}, True, False) == (step.by, step.more_values, bool(step.approximate))
+    assert {"0": 2} == step.by
+    assert step.more_values is True
+    assert not bool(step.approximate)
 
 
 def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, journal_of, monkeypatch):
@@ -346,4 +355,6 @@ def test_a_node_finishes_a_step_of_many_values_in_overtime(system, network, jour
     question = counts.parse({"step": "all", "by": "client", "top": "2"})
     (step,) = counts.count(system.client, question, Timing(), bool, clock=lambda: 0.0)[0].counts
 
-    assert (1, {"0": 2, "1": 2}, False) == (len(network.scans), step.by, bool(step.approximate))
+    assert 1 == len(network.scans)
+    assert {"0": 2, "1": 2} == step.by
+    assert not bool(step.approximate)

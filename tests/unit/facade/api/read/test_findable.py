@@ -69,8 +69,11 @@ def test_pairs_change_nothing_that_the_line_or_its_sender_says(http, get):
     ingest(http, line, env="prod", app="shop", instance="web-1")
 
     (message,) = get("messages", q="@service=shop @host=web-1 env=prod service=ledger", **{"with": "level"})["messages"]
-    assert (line, "2025-11-24T08:00:00.000Z", "warn") == (message["msg"], message["time"], message["level"])
-    assert (3, "dev") == (message["fields"]["level_2"], message["fields"]["env_extracted"])
+    assert line == message["msg"]
+    assert "2025-11-24T08:00:00.000Z" == message["time"]
+    assert "warn" == message["level"]
+    assert 3 == message["fields"]["level_2"]
+    assert "dev" == message["fields"]["env_extracted"]
     assert not any(name.startswith("threefold.") for name in message["fields"])
 
 

@@ -82,7 +82,8 @@ def test_groups_equal_those_of_a_naive_model(system, store, get, seed):
         query = rng.choice(["", "level=error"])
         answer = get("counts", q=query, group=",".join(names), of="n", sort=sort, top=top, step=step, bins=7)
 
-        assert (None, math.ceil(900 / size)) == (answer["next"], len(answer["counts"]))
+        assert answer["next"] is None
+        assert math.ceil(900 / size) == len(answer["counts"])
         for index, counted in enumerate(answer["counts"]):
             within = [it for it in records[index * size :][:size] if not query or it.get("level") == "error"]
             members = defaultdict(list)
@@ -95,18 +96,22 @@ def test_groups_equal_those_of_a_naive_model(system, store, get, seed):
             assert sorted(ranks.values(), reverse=True)[:top] == [ranks[(*it["values"],)] for it in counted["groups"]]
             for listed in counted["groups"]:
                 group = members.pop(tuple(listed["values"]))
-                assert (len(group), statistics_of(group)) == (listed["messages"], listed.get("stats"))
+                assert len(group) == listed["messages"]
+                assert statistics_of(group) == listed.get("stats")
             rest = [record for group in members.values() for record in group]
             listed = counted.get("rest", {"messages": 0})
-            assert (len(rest), statistics_of(rest)) == (listed["messages"], listed.get("stats"))
-            assert (bool(rest), False) == (counted.get("more_values", False), counted.get("approximate", False))
+            assert len(rest) == listed["messages"]
+            assert statistics_of(rest) == listed.get("stats")
+            assert bool(rest) == counted.get("more_values", False)
+            assert counted.get("approximate", False) is False
             numbers = [record["n"] for record in within if "n" in record]
             assert len(numbers) == sum(it["messages"] for it in counted["distribution"])
             for it in counted["distribution"]:
                 assert it["messages"] == sum(it["from"] <= number < it["to"] for number in numbers)
     for shape, messages in get("counts", by="@shape(path)", step="all")["counts"][0]["by"].items():
         found = get("counts", q=f'@shape(path)="{shape}"', step="all")
-        assert (messages, None) == (found["counts"][0]["messages"], found.get("hint"))
+        assert messages == found["counts"][0]["messages"]
+        assert found.get("hint") is None
 
 
 @pytest.mark.slow
@@ -120,8 +125,10 @@ def test_a_rare_slow_group_is_first_among_very_many(system, store, get, scan_s):
     (step,) = answer["counts"]
 
     assert ("~slow", 1) == next(iter(step["by"].items()))
-    assert ("p99.9", 900) == (answer["sort"], step["stats_by"]["~slow"]["p99.9"])
-    assert (44_000 - sum(step["by"].values()), 6) == (step["rest"]["stats"]["count"], step["rest"]["stats"]["max"])
+    assert "p99.9" == answer["sort"]
+    assert 900 == step["stats_by"]["~slow"]["p99.9"]
+    assert 44_000 - sum(step["by"].values()) == step["rest"]["stats"]["count"]
+    assert 6 == step["rest"]["stats"]["max"]
 
 
 def test_extracted_fields_are_dimensions(store, get):
@@ -130,7 +137,8 @@ def test_extracted_fields_are_dimensions(store, get):
     query = '* | extract "<verb> <url> took <ms> ms" | @shape(url)="/a/*" ms>1'
     (group,) = get("counts", q=query, group="verb,@shape(url),@shape(msg)", of="ms")["counts"][0]["groups"]
 
-    assert (["GET", "/a/*", "GET /a/* took * ms"], 9) == (group["values"], group["stats"]["sum"])
+    assert ["GET", "/a/*", "GET /a/* took * ms"] == group["values"]
+    assert 9 == group["stats"]["sum"]
 
 
 def test_the_rest_of_by_includes_the_messages_without_a_value(store, get):
@@ -139,8 +147,10 @@ def test_the_rest_of_by_includes_the_messages_without_a_value(store, get):
     for by, value in (("path", "/a/1"), ("@shape(path)", "/a/*")):
         (step,) = get("counts", by=by, of="n", top=1)["counts"]
 
-        assert ({value: 2}, None) == (step["by"], step.get("more_values"))
-        assert (4, 28) == (step["rest"]["messages"], step["rest"]["stats"]["sum"])
+        assert {value: 2} == step["by"]
+        assert step.get("more_values") is None
+        assert 4 == step["rest"]["messages"]
+        assert 28 == step["rest"]["stats"]["sum"]
 
 
 @pytest.mark.usefixtures("short_scans")
@@ -192,4 +202,5 @@ def test_an_invalid_grouping_is_refused(http, given, named):
     """The error names what to change."""
     response = http.simulate_get("/v1/counts", params=given)
 
-    assert (400, True) == (response.status_code, named in response.text)
+    assert 400 == response.status_code
+    assert named in response.text

@@ -94,14 +94,16 @@ def test_each_query_finds_exactly_the_messages_of_its_pattern(system, store, get
     for kind in answer["patterns"]:
         messages = get("messages", q=kind["query"], limit=1_000)["messages"]
         assert kind["messages"] == len(messages) == sum(kind["trend"])
-        assert (kind["first"], kind["last"]) == (messages[0]["time"], messages[-1]["time"])
+        assert kind["first"] == messages[0]["time"]
+        assert kind["last"] == messages[-1]["time"]
         assert kind["example"]["id"] == messages[-1]["id"]
         follower = Matcher(query.search({"q": kind["query"]}))
         last = get(f"messages/{messages[-1]['id']}")  # without extracted fields
         assert follower.matches(Message(last["id"], last["msg"], json.dumps(last["fields"])))
         found += messages
     assert [message["id"] for message in matches] == sorted(message["id"] for message in found)
-    assert (len(matches), False) == (answer["messages"], answer["approximate"])
+    assert len(matches) == answer["messages"]
+    assert answer["approximate"] is False
     assert search or any("<*>" in kind["query"] for kind in answer["patterns"])
 
 
@@ -147,10 +149,15 @@ def test_similar_texts_are_one_pattern_with_a_level_and_a_trend(store, get):
     answer = get("patterns", top=4, to=ids.text_of_ms(BEGIN_MS + 1_200_000))
     first = answer["patterns"][0]
 
-    assert ("User <*> left", 601, "warn") == (first["pattern"], first["messages"], first["level"])
-    assert ([31] + [30] * 19 + [0] * 20, 30) == (first["trend"], answer["trend"]["step_s"])
+    assert "User <*> left" == first["pattern"]
+    assert 601 == first["messages"]
+    assert "warn" == first["level"]
+    assert [31] + [30] * 19 + [0] * 20 == first["trend"]
+    assert 30 == answer["trend"]["step_s"]
     assert BEGIN_MS == 1_000 * datetime.fromisoformat(answer["trend"]["from"]).timestamp()
-    assert (4, True, False) == (len(answer["patterns"]), answer["more_patterns"], answer["approximate"])
+    assert 4 == len(answer["patterns"])
+    assert answer["more_patterns"] is True
+    assert answer["approximate"] is False
 
 
 def test_counts_group_by_the_same_patterns_in_every_step(store, get):
@@ -180,7 +187,8 @@ def test_new_kinds_are_neither_merged_into_old_ones_nor_lost_among_them(store, g
     answer = get("patterns", new_since=LATER, top=4, **{"from": LATER})
 
     assert {"ledger of <*> is locked": 34, new[2]: 5, new[0]: 1, new[1]: 1} == listed(answer)
-    assert (True, False) == (answer["more_patterns"], answer["approximate"])
+    assert answer["more_patterns"] is True
+    assert answer["approximate"] is False
     for kind in answer["patterns"]:
         assert kind["messages"] == len(get("messages", q=kind["query"])["messages"])
     assert [] == get("patterns", new_since=LATER, q="payment -bank")["patterns"]
@@ -205,7 +213,8 @@ def test_a_node_ends_a_reply_before_it_drops_a_form(system, store):
     first = asyncio.run(Scanner(journal).scan(Classify()))
     second = asyncio.run(Scanner(journal).scan(Classify(before=first.next)))
 
-    assert (2_200, None) == (len(first.forms) + len(second.forms), second.next)
+    assert 2_200 == len(first.forms) + len(second.forms)
+    assert second.next is None
 
 
 @pytest.mark.usefixtures("short_scans")
@@ -230,7 +239,8 @@ def test_a_later_response_of_a_count_says_that_it_may_merge_other_forms(store, g
     monkeypatch.setattr(patterns, "NAMES_S", 0.0)
     [step] = get("counts", by="@pattern", after=ids.last_id(BEGIN_MS + 3_599_999))["counts"]
 
-    assert (["user zed left"], True) == (list(step["by"]), step["approximate"])
+    assert ["user zed left"] == list(step["by"])
+    assert step["approximate"] is True
 
 
 def test_a_search_that_fits_no_query_is_reported(store, get):
@@ -239,7 +249,8 @@ def test_a_search_that_fits_no_query_is_reported(store, get):
 
     for long in ("-" + "x" * 3_995, "t " * 100):
         answer = get("patterns", q=long)
-        assert ('@pattern="text"', True) == (answer["patterns"][0]["query"], answer["approximate"])
+        assert '@pattern="text"' == answer["patterns"][0]["query"]
+        assert answer["approximate"] is True
 
 
 @pytest.mark.parametrize("params", [{"new_since": "then"}, {"top": "0"}, {"step": "1m"}, {"q": "@pattern=took"}])
@@ -252,4 +263,6 @@ def test_an_empty_range_has_no_patterns(get):
     """And it is complete."""
     answer = get("patterns", new_since="1h")
 
-    assert (0, [], False) == (answer["messages"], answer["patterns"], answer["approximate"])
+    assert 0 == answer["messages"]
+    assert [] == answer["patterns"]
+    assert answer["approximate"] is False

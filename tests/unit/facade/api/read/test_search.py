@@ -156,7 +156,8 @@ def test_a_live_stream_is_filtered_by_a_query():
             for text in ("INFO up", "ERROR cron", f"ERROR {number}"):
                 system.store_message(text)
             event = json.loads(next(chunk for chunk in chunks if b"data: " in chunk).partition(b"data: ")[2])
-            assert (f"ERROR {number}", "error") == (event["msg"], event["level"])
+            assert f"ERROR {number}" == event["msg"]
+            assert "error" == event["level"]
 
 
 @pytest.mark.usefixtures("short_scans")

@@ -31,7 +31,8 @@ def test_the_documented_stages_make_their_fields(http, get, store):
         for params in ({"q": q}, {"q": q, "position": ""}):
             lines = http.simulate_get("/v1/messages", params=params, headers={"Accept": "application/x-ndjson"})
             for messages in (get("messages", **params)["messages"], list(map(json.loads, lines.text.splitlines()))):
-                assert (found, stored | json.loads(made)) == (numbers(messages), messages[0]["fields"]), q
+                assert found == numbers(messages), q
+                assert stored | json.loads(made) == messages[0]["fields"], q
 
 
 @pytest.mark.parametrize(
@@ -84,9 +85,11 @@ def test_extracted_fields_are_counted_listed_and_highlighted(get, store):
     counts = get("counts", q=TOOK, by="host", of="ms", step="all")
 
     fields = [{"n": 1.0, "ms": "5", "host": "web"}, {"ms": "700", "host": "DB"}, {"host": "kept"}]
-    assert (fields, 1) == ([message["fields"] for message in page["messages"]], page["unmatched"])
+    assert fields == [message["fields"] for message in page["messages"]]
+    assert 1 == page["unmatched"]
     assert {"msg": [[7, 11]], "fields": {"ms": [[0, 3]]}} == page["messages"][1]["matches"]
-    assert ({"web": 1, "DB": 1, "kept": 1}, 705) == (counts["counts"][0]["by"], counts["counts"][0]["stats"]["sum"])
+    assert {"web": 1, "DB": 1, "kept": 1} == counts["counts"][0]["by"]
+    assert 705 == counts["counts"][0]["stats"]["sum"]
     assert 2 == counts["unmatched"] == get("fields", q=f"{TOOK} ms>9")["unmatched"]
     assert not {"hint", "unmatched"} & (page.keys() - {"unmatched"} | get("messages", q="took").keys())
 

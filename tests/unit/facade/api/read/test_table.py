@@ -72,7 +72,8 @@ def test_a_table_over_a_limit_is_refused_with_advice(get, store):
 
     answer = get("table", q=f"| stats {', '.join(f'last(msg) as c{number}' for number in range(64))}")
 
-    assert (400, "table-limit") == (answer["status"], answer["type"].rpartition(":")[2])
+    assert 400 == answer["status"]
+    assert "table-limit" == answer["type"].rpartition(":")[2]
     assert "fewer columns" in answer["message"]
 
 
@@ -204,4 +205,5 @@ def test_random_tables_equal_a_plain_reference(system, seed, monkeypatch):
         answer = http.simulate_post("/v1/table", json=given).json
 
         assert table.columns == answer.get("columns"), (given, answer)
-        assert (table.rows, table.skipped) == (answer["rows"], answer.get("skipped", {})), given
+        assert table.rows == answer["rows"], given
+        assert table.skipped == answer.get("skipped", {}), given

@@ -22,7 +22,8 @@ def test_a_set_of_a_higher_term_is_stored_before_it_is_used():
     driven.confirms(C)
     driven.disk_waits = True
     driven.registry_renews(set_of(6, B, C))
-    assert (5, []) == (driven.core.in_sync.term, driven.finished())
+    assert 5 == driven.core.in_sync.term
+    assert [] == driven.finished()
     driven.flush()
 
     assert 6 == driven.core.in_sync.term
@@ -336,4 +337,5 @@ def test_an_answer_to_the_former_incarnation_does_not_count_for_the_new_one():
 
     (message,) = [send.message for send in driven.effects_of(Send) if send.address == C]
     assert isinstance(message, Heartbeat)
-    assert (NEW, True) == (message.incarnation, message.whole)
+    assert NEW == message.incarnation
+    assert message.whole is True

@@ -65,7 +65,8 @@ def test_records_in_another_set_of_the_same_term_are_refused():
     reply = driven.replicates(A, term=6, origin=A, upto=1)
 
     assert isinstance(reply, Replicated)
-    assert (0, own) == (reply.upto, reply.in_sync)
+    assert 0 == reply.upto
+    assert own == reply.in_sync
 
 
 def test_records_after_a_gap_are_refused():
@@ -357,7 +358,8 @@ def test_a_large_batch_is_committed_in_parts(count, characters, most):
     records.append(1, [Message(id_of(number), "x" * characters) for number in range(count)])
     commits = [sum(len(one.records) for one in ranges) for ranges in iter(records.take_writes, ())]
 
-    assert (count, most) == (sum(commits), max(commits))
+    assert count == sum(commits)
+    assert most == max(commits)
 
 
 def packed(first, count):

@@ -71,7 +71,10 @@ def test_another_process_at_an_address_starts_without_reports():
     assert {DEAD: 3} == replica.peer_of(A, INCARNATION[A]).vector
 
     assert peer is replica.peer_of(A, 99)
-    assert (99, {}, {}, False) == (peer.incarnation, peer.vector, peer.sent, peer.complete)
+    assert 99 == peer.incarnation
+    assert {} == peer.vector
+    assert {} == peer.sent
+    assert peer.complete is False
 
 
 def test_a_member_gets_only_the_old_records_from_its_peers():

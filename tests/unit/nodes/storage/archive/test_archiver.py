@@ -67,7 +67,9 @@ async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
     """The nodes had them in rows and in segments."""
     for one in await archived(node):
         assert ENTRIES == await everything(one.journal)
-        assert (0, 50, 0) == (one.local_bytes(), (report := await one.report()).messages, report.waiting)
+        assert 0 == one.local_bytes()
+        assert 50 == (report := await one.report()).messages
+        assert 0 == report.waiting
         await check_journal(one.journal)
     assert IDS == archived_ids(tmp_path)
 
@@ -87,10 +89,12 @@ async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
     for read in (everything(first.journal), first.journal.known_ids(IDS[:1]), first.journal.plan_cutoffs(IDS[3])):
         with pytest.raises(StoreError, match="needs archived messages, but the bucket is away"):
             await read
-    assert ("the bucket is away", 1) == ((report := await first.report()).problem, report.waiting)
+    assert "the bucket is away" == (report := await first.report()).problem
+    assert 1 == report.waiting
     first.bucket.requests_left = float("inf")
     await first.archiver.step()
-    assert ("", messages(51)) == ((await first.report()).problem, await everything(first.journal))
+    assert "" == (await first.report()).problem
+    assert messages(51) == await everything(first.journal)
 
 
 async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
@@ -227,7 +231,8 @@ async def test_of_two_uploaders_one_wins_and_no_orphan_stays(node, tmp_path):
     await second.archiver.flush()
     second.now_s += BEHIND_S + 1
     await second.archiver.flush()
-    assert (IDS[:20], ENTRIES[10:20]) == (archived_ids(tmp_path), await everything(second.journal))
+    assert IDS[:20] == archived_ids(tmp_path)
+    assert ENTRIES[10:20] == await everything(second.journal)
     assert "has records that this node lacks" in (await second.report()).problem
 
     await first.catch_up(second)
@@ -291,7 +296,8 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
         first.leads, second.leads = False, True
         for one in (second, first):
             await one.settle()
-            assert (expected, 0) == (await everything(one.journal), one.local_bytes())
+            assert expected == await everything(one.journal)
+            assert 0 == one.local_bytes()
             await check_journal(one.journal)
             one.close()
         assert [message.id for message in expected] == archived_ids(tmp_path)
@@ -319,7 +325,8 @@ async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_
             await first.settle()
         first.open()
         await first.settle()
-        assert (IDS[25:], ENTRIES[25:]) == (archived_ids(tmp_path), await everything(first.journal))
+        assert IDS[25:] == archived_ids(tmp_path)
+        assert ENTRIES[25:] == await everything(first.journal)
         first.close(), second.close()
         for folder in tmp_path.iterdir():
             shutil.rmtree(folder)
@@ -336,14 +343,18 @@ async def test_keys_of_archived_messages_need_no_bucket(node):
 
     assert {} == await first.journal.find_keys(["key-1"])
     claim = await claim_of_key(first.journal, "key-2")
-    assert (IDS[1], True, False) == (claim.message_id, claim.matches(ENTRIES[1]), claim.matches(ENTRIES[2]))
+    assert IDS[1] == claim.message_id
+    assert claim.matches(ENTRIES[1]) is True
+    assert claim.matches(ENTRIES[2]) is False
     await first.journal.commit([range_of(ENTRIES[1:2], after=3, key="key-2")], None, listed=[ORIGIN])
     first.open()
     assert ENTRIES[:3] == await everything(first.journal)
     await first.journal.engine.compactor.settle()
-    assert (3, 0) == ((report := await first.report()).messages, report.waiting)
+    assert 3 == (report := await first.report()).messages
+    assert 0 == report.waiting
     await first.journal.maintenance.forget_keys(BEGIN_S + 3 * 86_400)
-    assert ({}, 0) == (await first.journal.find_keys(["key-0"]), first.journal.maintenance.key_bytes)
+    assert {} == await first.journal.find_keys(["key-0"])
+    assert 0 == first.journal.maintenance.key_bytes
 
 
 async def test_damage_is_never_served(node, tmp_path):
@@ -352,7 +363,8 @@ async def test_damage_is_never_served(node, tmp_path):
     copy = min(segments_of(first.path).rglob("*.parquet"))
     copy.write_bytes(b"p" + copy.read_bytes()[1:])
     await check_journal(first.journal)
-    assert (False, ENTRIES) == (copy.exists(), await everything(first.journal))
+    assert not copy.exists()
+    assert ENTRIES == await everything(first.journal)
 
     objects(tmp_path)[0].unlink()
     objects(tmp_path)[0].write_bytes(b"cut")
@@ -360,8 +372,10 @@ async def test_damage_is_never_served(node, tmp_path):
     second = node("second", leads=True)
     await second.journal.commit([range_of(messages(51)[50:], after=50)], None)
     await second.archiver.flush()
-    assert (0, messages(51)) == ((await second.report()).waiting, await everything(second.journal))
-    assert (0, [*IDS, messages(51)[50].id]) == (second.local_bytes(), archived_ids(tmp_path))
+    assert 0 == (await second.report()).waiting
+    assert messages(51) == await everything(second.journal)
+    assert 0 == second.local_bytes()
+    assert [*IDS, messages(51)[50].id] == archived_ids(tmp_path)
 
 
 async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
@@ -404,7 +418,8 @@ async def test_the_erasure_of_a_keyed_message_reads_only_its_own_object(node):
     first.bucket.get_ranges = lambda name, ranges: fetched.add(name) or get_ranges(name, ranges)
     await erase(first.journal, ENTRIES[:1])
 
-    assert (1, ENTRIES[1:5]) == (len(fetched), await everything(first.journal))
+    assert 1 == len(fetched)
+    assert ENTRIES[1:5] == await everything(first.journal)
 
 
 async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
@@ -418,7 +433,8 @@ async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
         await first.archiver.step()
     first.now_s += 7
 
-    assert (0, 7) == ((report := await first.report()).waiting, report.lag_s)
+    assert 0 == (report := await first.report()).waiting
+    assert 7 == report.lag_s
     assert ENTRIES[1:] == await everything(first.journal)
 
 
@@ -431,7 +447,8 @@ async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
     first.is_in_sync = first.leads = True
     await first.archiver.step()
     await first.archiver.step()
-    assert (True, 0) == ((head := await first.head()).number > 0, head.until_ms)
+    assert (head := await first.head()).number > 0
+    assert 0 == head.until_ms
     await first.archiver.flush()
     assert (await first.head()).until_ms
 
@@ -465,7 +482,8 @@ async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tm
     third, head = await restored(node, tmp_path)
 
     expected = [message for message in messages(52)[2:] if message not in (ENTRIES[30], ENTRIES[32])]
-    assert (expected, 0) == (await everything(third.journal), third.local_bytes())
+    assert expected == await everything(third.journal)
+    assert 0 == third.local_bytes()
     assert began_ms <= head.until_ms <= ids.now_ms()
     await check_journal(third.journal)
     await third.journal.commit(
@@ -542,7 +560,9 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     """A joiner downloads only the newest object. Without [archive], reads fail instead of being short."""
     first, _ = await archived(node, local_bytes=10**9)
     made, copied = backup.back_up(first.path, tmp_path / "backup")
-    assert (50, 50, 0) == (made.messages, made.archived, copied)
+    assert 50 == made.messages
+    assert 50 == made.archived
+    assert 0 == copied
     backup.restore(tmp_path / "backup", tmp_path / "third" / "journal.sqlite")
     with sealing(tmp_path / "third" / "journal.sqlite") as journal, pytest.raises(StoreError, match="url is not set"):
         await everything(journal)

@@ -64,7 +64,8 @@ def test_objects_are_created_read_listed_and_deleted(any_bucket, s3):
     assert all(any_bucket.create(name, b"abcdef") for name in [*names, "manifest/1"])
 
     assert names == sorted(any_bucket.names("history"))
-    assert (b"abcdef", 6) == (any_bucket.get(names[0]), any_bucket.size(names[0]))
+    assert b"abcdef" == any_bucket.get(names[0])
+    assert 6 == any_bucket.size(names[0])
     assert [b"ef", b"ab"] == any_bucket.get_ranges(names[0], [(4, 6), (0, 2)])
     for _ in range(2):
         any_bucket.delete(names[0])
@@ -79,7 +80,8 @@ def test_create_says_whether_the_object_has_our_bytes(any_bucket):
     assert b"1" == any_bucket.get("a")
     with ThreadPoolExecutor(16) as threads:
         created = list(threads.map(lambda number: any_bucket.create("b", b"%d" % number), range(16)))
-    assert (1, b"%d" % created.index(True)) == (sum(created), any_bucket.get("b"))
+    assert 1 == sum(created)
+    assert b"%d" % created.index(True) == any_bucket.get("b")
 
 
 def test_the_counters_are_exact_with_many_threads(any_bucket):
@@ -91,7 +93,8 @@ def test_the_counters_are_exact_with_many_threads(any_bucket):
 
     with ThreadPoolExecutor(16) as threads:
         assert [(b"abcdef", [b"a", b"de"])] * 160 == list(threads.map(read, range(160)))
-    assert (1 + 3 * 160, 9 * 160) == (any_bucket.requests, any_bucket.received_bytes)
+    assert 1 + 3 * 160 == any_bucket.requests
+    assert 9 * 160 == any_bucket.received_bytes
 
 
 def test_threads_do_not_wait_for_each_other(bucket, s3):
@@ -133,7 +136,8 @@ def test_a_malformed_variable_is_named(bucket, s3, variable, value, flaw):
         (message,) = {error_of(operation, bucket) for operation in OPERATIONS.values()}
 
     assert all(part in message for part in (f"{variable} ", flaw, "such as"))
-    assert (message, {}) == (bucket.failure, s3.requests)
+    assert message == bucket.failure
+    assert {} == s3.requests
     assert bucket.create("a", b"1")
 
 
@@ -188,7 +192,8 @@ def test_a_failed_or_stalled_download_is_retried(bucket, s3, fault):
     s3.fail_next("GET", fault)
 
     assert DATA == bucket.get("a", timeout_s=3)
-    assert (True, "") == (s3.requests["GET"] > 1, bucket.failure)
+    assert s3.requests["GET"] > 1
+    assert "" == bucket.failure
 
 
 @pytest.mark.slow
@@ -237,7 +242,8 @@ def test_a_silent_store_times_out(bucket, s3):
 def test_create_succeeds_despite_faults(bucket, s3, faults):
     """A 409 does not mean that the name is taken, and the 412 of a retry may be caused by the first attempt."""
     s3.fail_next("PUT", *faults)
-    assert (True, b"ours") == (bucket.create("a", b"ours"), bucket.get("a"))
+    assert bucket.create("a", b"ours") is True
+    assert b"ours" == bucket.get("a")
 
 
 @pytest.mark.parametrize("fault", [CONFLICT, INTERNAL])
@@ -245,7 +251,8 @@ def test_create_loses_to_another_writer_despite_faults(bucket, s3, fault):
     """Their object has the same size."""
     s3.objects[f"{PREFIX}/a"] = b"them"
     s3.fail_next("PUT", fault)
-    assert (False, b"them") == (bucket.create("a", b"ours"), bucket.get("a"))
+    assert bucket.create("a", b"ours") is False
+    assert b"them" == bucket.get("a")
 
 
 @pytest.mark.parametrize(

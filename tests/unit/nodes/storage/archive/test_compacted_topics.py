@@ -68,7 +68,8 @@ async def test_outdated_copies_leave_the_spool_within_an_hour(node, tmp_path):
     assert outdated[0].id not in spooled_text(tmp_path)
     await cluster.first.settle()
 
-    assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
+    assert "" == spooled_text(tmp_path)
+    assert copies == await restored_messages(node, tmp_path)
 
 
 async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
@@ -85,7 +86,8 @@ async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
     await second.catch_up(first)
     await second.settle()
 
-    assert ("", copies) == (spooled_text(tmp_path), await restored_messages(node, tmp_path))
+    assert "" == spooled_text(tmp_path)
+    assert copies == await restored_messages(node, tmp_path)
 
 
 async def test_a_node_that_has_missed_a_compaction_keeps_the_originals(node, tmp_path):

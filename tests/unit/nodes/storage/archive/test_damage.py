@@ -73,7 +73,8 @@ async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tm
 
     damaged.write_bytes(intact)
     await work(first)
-    assert (IDS[2:20], "") == (archived_ids(tmp_path), (await first.report()).problem)
+    assert IDS[2:20] == archived_ids(tmp_path)
+    assert "" == (await first.report()).problem
     await check_journal(first.journal)
 
 
@@ -111,7 +112,8 @@ async def test_an_uploader_goes_on_beside_an_object_that_it_cannot_adopt(node, t
     assert expected == await everything(second.journal)
     damaged.write_bytes(intact)
     await work(second)
-    assert (expected, 0) == (await everything(second.journal), second.local_bytes())
+    assert expected == await everything(second.journal)
+    assert 0 == second.local_bytes()
 
 
 async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_path):
@@ -122,12 +124,15 @@ async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_p
     damage(damaged := files(first.path)[0])
     await work(first)
     await work(first)
-    assert (IDS[20:], 0, 20) == (archived_ids(tmp_path), (await first.head()).until_ms, (await first.report()).waiting)
+    assert IDS[20:] == archived_ids(tmp_path)
+    assert 0 == (await first.head()).until_ms
+    assert 20 == (await first.report()).waiting
 
     await first.journal.repairs.rebuild(damaged.name, [range_of(ENTRIES)])
     await first.settle()
     third, head = await restored(node, tmp_path)
-    assert (ENTRIES, True) == (await everything(third.journal), head.until_ms > 0)
+    assert ENTRIES == await everything(third.journal)
+    assert head.until_ms > 0
 
 
 async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_ones(node, tmp_path):
@@ -141,7 +146,8 @@ async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_o
     await erase(journal, [erased])
     await cluster.rounds()
 
-    assert (True, False) == (kept.id in spooled_text(tmp_path), erased.id in spooled_text(tmp_path))
+    assert kept.id in spooled_text(tmp_path)
+    assert erased.id not in spooled_text(tmp_path)
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -152,7 +158,9 @@ async def test_a_copy_repairs_its_object_before_it_is_deleted(node, tmp_path, fa
     FAULTS[fault](damaged)
     second.close()
     await work(second := node("second"))
-    assert (intact, 0, "") == (damaged.read_bytes(), second.local_bytes(), (await second.report()).problem)
+    assert intact == damaged.read_bytes()
+    assert 0 == second.local_bytes()
+    assert "" == (await second.report()).problem
 
 
 async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
@@ -163,7 +171,8 @@ async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
     before = damaged.read_bytes()
     second.close()
     await work(second := node("second"))
-    assert (before, 0) == (damaged.read_bytes(), second.local_bytes())
+    assert before == damaged.read_bytes()
+    assert 0 == second.local_bytes()
     assert damaged.name in (await second.report()).problem
 
 
@@ -201,5 +210,6 @@ async def test_a_late_message_within_a_damaged_object_holds_up_no_upload(node, t
     await work(third)
     assert ENTRIES == await everything(third.journal)
     await work(first)
-    assert (IDS, False) == (archived_ids(tmp_path), bool((await first.head()).spool))
+    assert IDS == archived_ids(tmp_path)
+    assert not bool((await first.head()).spool)
     await check_journal(first.journal)

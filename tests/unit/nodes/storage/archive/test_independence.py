@@ -80,7 +80,8 @@ async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
             while not (published := manifest.read(bucket, "test", number + 1)):
                 await asyncio.sleep(0.05)
 
-        assert ([], 1) == (published.slots, len(published.removals))
+        assert [] == published.slots
+        assert 1 == len(published.removals)
     finally:
         may_go_on.set()
         running.cancel()

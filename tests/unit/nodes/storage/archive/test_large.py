@@ -44,7 +44,8 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
         pass
     assert [80, 20, 20] == await lengths(first)
     await second.archiver.flush()
-    assert ([80, 20, 20], ALL) == (await lengths(second), await everything(second.journal))
+    assert [80, 20, 20] == await lengths(second)
+    assert ALL == await everything(second.journal)
     assert not [file for file in files(second.path) if file.is_file()]
 
     await erase(first.journal, [ALL[50]])
@@ -53,7 +54,8 @@ async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
     await second.archiver.flush()
     assert [one.id for one in ALL[:50] + ALL[51:]] == archived_ids(tmp_path)
     for one in (first, second):
-        assert ([79, 40], ALL[:50] + ALL[51:]) == (await lengths(one), await everything(one.journal))
+        assert [79, 40] == await lengths(one)
+        assert ALL[:50] + ALL[51:] == await everything(one.journal)
         await check_journal(one.journal)
 
 
@@ -126,7 +128,8 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     execute(first.path, "DELETE FROM segment_states")
     first.open()
     await first.settle()
-    assert (3, set()) == (len(objects(tmp_path)), {*earlier} & {*objects(tmp_path)})
+    assert 3 == len(objects(tmp_path))
+    assert set() == {*earlier} & {*objects(tmp_path)}
 
     first.open()
     first.journal.scan_s, first.bucket.requests_left = 600, 3

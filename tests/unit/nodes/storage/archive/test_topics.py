@@ -116,7 +116,8 @@ async def test_quiet_topics_beside_a_flood_get_no_objects_and_are_restored(node,
     assert ["", *["debug"] * 3] == topics_in(tmp_path)
     assert 1 == len(list((tmp_path / "bucket" / "spool").iterdir()))
     for one in (cluster.first, cluster.second, third):
-        assert (cluster.sent, 0) == (await everything(one.journal), one.local_bytes())
+        assert cluster.sent == await everything(one.journal)
+        assert 0 == one.local_bytes()
         await check_journal(one.journal)
     assert quiet[0].id == (await claim_of_key(third.journal, f"audit k{cluster.sent.index(quiet[0]) + 1}")).message_id
 
@@ -137,8 +138,10 @@ async def test_spooled_messages_get_objects_when_they_are_overdue(node, tmp_path
             pass
         one.now_s += GRACE_S
 
-    assert (["", "audit", "debug", "other"], "") == (topics_in(tmp_path), spooled_text(tmp_path))
-    assert ([message.id for message in cluster.sent], 0) == (archived_ids(tmp_path), (await one.report()).waiting)
+    assert ["", "audit", "debug", "other"] == topics_in(tmp_path)
+    assert "" == spooled_text(tmp_path)
+    assert [message.id for message in cluster.sent] == archived_ids(tmp_path)
+    assert 0 == (await one.report()).waiting
 
 
 @pytest.mark.slow
@@ -233,7 +236,8 @@ async def test_small_objects_are_merged_within_their_topic(node, tmp_path):
     await cluster.rounds()
 
     assert ["", "audit", "debug"] == topics_in(tmp_path)
-    assert (cluster.sent, 0) == (await everything(cluster.second.journal), cluster.second.local_bytes())
+    assert cluster.sent == await everything(cluster.second.journal)
+    assert 0 == cluster.second.local_bytes()
 
 
 @pytest.mark.slow
@@ -246,7 +250,8 @@ async def test_quiet_topics_that_fill_the_disk_are_uploaded_together(node, tmp_p
     await cluster.first.journal.engine.sealer.seal_all()
     await cluster.rounds()
 
-    assert (9, before + 1) == (len(topics_in(tmp_path)), len(list(tmp_path.rglob("manifest/*"))))
+    assert 9 == len(topics_in(tmp_path))
+    assert before + 1 == len(list(tmp_path.rglob("manifest/*")))
 
 
 @pytest.mark.slow
@@ -260,7 +265,9 @@ async def test_a_flood_does_not_push_out_the_copies_of_a_small_topic(node):
 
     for one in (cluster.first, cluster.second):
         copies = [topic_of(file.name) for file in (segments_of(one.path) / "history").iterdir()]
-        assert (1, True, True) == (copies.count("audit"), 0 < copies.count("debug") < 5, one.local_bytes() <= 30_000)
+        assert 1 == copies.count("audit")
+        assert 0 < copies.count("debug") < 5
+        assert one.local_bytes() <= 30_000
 
 
 @pytest.mark.slow
@@ -272,7 +279,8 @@ async def test_a_backup_needs_the_archive_for_internal_records_but_does_not_coun
         await cluster.first.settle()
         made, _ = backup.back_up(cluster.first.path, tmp_path / "backup")
 
-        assert (count, count) == (made.messages, made.archived)
+        assert count == made.messages
+        assert count == made.archived
         assert made.needs_archive
 
 
@@ -331,7 +339,8 @@ async def test_only_manifests_with_topics_have_the_new_format(node, tmp_path):
     await first.archiver.flush()
     manifests = [json.loads(gzip.decompress(file.read_bytes())) for file in sorted(tmp_path.glob("bucket/manifest/*"))]
 
-    assert (1, 7) == (manifests[1]["format"], len(manifests[1]["removals"][0]))
+    assert 1 == manifests[1]["format"]
+    assert 7 == len(manifests[1]["removals"][0])
     assert not any("spool" in one["head"] for one in manifests)
     assert [".audit." in str(one) for one in manifests] == [
         one["format"] == manifest.TOPICS_FORMAT for one in manifests
@@ -352,4 +361,5 @@ async def test_many_topics_are_uploaded_in_one_round(node, tmp_path):
 
     assert len(topics) == len(manifest.require(Bucket(f"file://{tmp_path}/bucket"), "test", before + 1).slots)
     assert ["", "debug", *topics] == topics_in(tmp_path)
-    assert (cluster.sent, 0) == (await everything(cluster.second.journal), (await cluster.second.report()).waiting)
+    assert cluster.sent == await everything(cluster.second.journal)
+    assert 0 == (await cluster.second.report()).waiting

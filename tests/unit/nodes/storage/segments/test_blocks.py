@@ -35,13 +35,16 @@ async def test_a_batch_is_one_block_until_it_is_sealed(path, make):
     """Packed or not, with keys or without. Earlier versions refuse the journal from then on."""
     with sealing(path, SIZES) as journal:
         await journal.commit([batch := make(ALL[:10])], None)
-        assert ((0, 1), "6") == (rows_and_blocks(path), meta(path)["format"])
+        assert (0, 1) == rows_and_blocks(path)
+        assert "6" == meta(path)["format"]
         await journal.commit([range_of(ALL[10:12], after=10)], None)
         for _ in range(2):
-            assert (ALL[:12], 12) == (await everything(journal), journal.last_arrival())
+            assert ALL[:12] == await everything(journal)
+            assert 12 == journal.last_arrival()
             assert tuple(batch.records) == (await journal.load(ORIGIN, 0, 10)).records
             await journal.engine.sealer.seal()
-    assert ((0, 0), 1) == (rows_and_blocks(path), len(files(path)))
+    assert (0, 0) == rows_and_blocks(path)
+    assert 1 == len(files(path))
 
 
 async def test_packed_keys_have_the_same_claims_before_and_after_sealing(path):
@@ -64,7 +67,8 @@ async def test_a_journal_that_does_not_seal_has_rows(path):
         journal.maintenance.sealing = False
         await journal.commit([packed_range(ALL[:10])], None)
         assert ALL[:10] == await everything(journal)
-    assert ((10, 0), "3") == (rows_and_blocks(path), meta(path)["format"])
+    assert (10, 0) == rows_and_blocks(path)
+    assert "3" == meta(path)["format"]
 
 
 @pytest.mark.parametrize("earlier", ["row", "block", "segment", "same commit", "same batch", "erased"])
@@ -132,7 +136,8 @@ async def test_blocks_with_erased_messages_are_rewritten_together(path):
         await journal.commit([packed_range(ALL[start : start + 5], after=start) for start in range(0, 30, 5)], None)
         await erase(journal, ALL[::5])
         await journal.engine.compactor.rewrite()
-    assert ((0, 0), 2) == (rows_and_blocks(path), len(files(path)))
+    assert (0, 0) == rows_and_blocks(path)
+    assert 2 == len(files(path))
     assert [message.id for message in ALL if message not in ALL[::5]] == sealed_ids(path)
 
 
@@ -186,10 +191,8 @@ async def test_a_backup_has_the_blocks(path, tmp_path):
     backup.restore(tmp_path / "backup", restored := tmp_path / "restored.sqlite")
     with sealing(restored, SIZES) as journal:
         await journal.commit([Range(12, 0, 1, (Record.of(ALL[10], 1),))], None)
-        assert ([message.id for message in ALL[9:11]], 11) == (
-            [message.id for message in (await journal.arrivals(9, 11))[0]],
-            journal.last_arrival(),
-        )
+        assert [message.id for message in ALL[9:11]] == [message.id for message in (await journal.arrivals(9, 11))[0]]
+        assert 11 == journal.last_arrival()
 
 
 async def test_a_journal_from_before_blocks_gets_their_table(path):
@@ -203,7 +206,8 @@ async def test_a_journal_from_before_blocks_gets_their_table(path):
     with sealing(path, SIZES) as journal:
         await journal.commit([packed_range(ALL[3:10], after=3)], None)
         await check_journal(journal)
-        assert (ALL[:10], False) == (await everything(journal), journal.cluster.inherited)
+        assert ALL[:10] == await everything(journal)
+        assert journal.cluster.inherited is False
 
 
 @in_virtual_time

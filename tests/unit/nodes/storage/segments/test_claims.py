@@ -34,7 +34,8 @@ def test_an_unknown_key_reads_no_page(stored):
     index.load(connection)
     connection.set_trace_callback(queries.append)
 
-    assert ([], []) == (index.find(connection, ["new", "key -1"]), queries)
+    assert [] == index.find(connection, ["new", "key -1"])
+    assert [] == queries
     assert [("key 700", Claim.implied_by(RECORDS[700]))] == index.find(connection, ["key 700"])
     assert 1 == len(queries)
 

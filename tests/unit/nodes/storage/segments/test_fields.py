@@ -36,7 +36,8 @@ def test_fields_come_back_exactly(count):
         for row, fields in enumerate(objects)
         for name, value in fields.items()
     ]
-    assert (texts, []) == (field_arrays.join(parsed, count).to_pylist(), inexact)
+    assert texts == field_arrays.join(parsed, count).to_pylist()
+    assert [] == inexact
 
 
 @pytest.mark.parametrize("text", ["{}", "é", '{"}', '{"a": 1}', '{"a":"\\u0041"}', '{"a":["b"]}', '{"a":"\\ud800"}'])
@@ -50,4 +51,6 @@ def test_a_batch_has_the_columns_of_its_messages():
     batch = MessageBatch([Message(ids.first_id(5), "x"), Message(ids.last_id(ids.HIGHEST_MS), "y", '{"a":1.0}')])
 
     assert [5, ids.HIGHEST_MS] == batch.times().to_pylist()
-    assert ([None, "1.0"], None, ["a"]) == (batch.field("a").to_pylist(), batch.field("b"), batch.names())
+    assert [None, "1.0"] == batch.field("a").to_pylist()
+    assert batch.field("b") is None
+    assert ["a"] == batch.names()

@@ -56,7 +56,8 @@ async def test_only_history_is_merged_until_compact(path, monkeypatch):
         assert [80, 80, 20, 20, 20] == await lengths(journal)
         await journal.engine.compactor.compact()
 
-        assert ([80, 80, 60], 3) == (await lengths(journal), len(files(path)))
+        assert [80, 80, 60] == await lengths(journal)
+        assert 3 == len(files(path))
         assert range_of(ALL) == await journal.load(ORIGIN, 0, 220)
         await check_journal(journal)
 
@@ -69,7 +70,8 @@ async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch
         await merge_all(journal)
         seen, select = set(), catalog._select
         monkeypatch.setattr(catalog, "_select", lambda *query: (seen.add(one.name) or one for one in select(*query)))
-        assert (False, set()) == (await journal.engine.compactor.merge(), seen)
+        assert await journal.engine.compactor.merge() is False
+        assert set() == seen
         await journal.commit([range_of(ALL[200:], after=200)], None)
         await journal.engine.sealer.seal_all()
         seen.clear()
@@ -137,7 +139,8 @@ async def test_an_erasure_leaves_a_large_segment_large(path):
         await erase(journal, [secret])
         await journal.engine.compactor.rewrite()
 
-        assert ([79], ALL[1:80]) == (await lengths(journal), await everything(journal))
+        assert [79] == await lengths(journal)
+        assert ALL[1:80] == await everything(journal)
         assert b"secret" not in files(path)[0].read_bytes()
 
 
@@ -150,10 +153,12 @@ async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
             assert await journal.engine.compactor.merge()
         await erase(journal, [ALL[3]])
         await journal.engine.compactor.rewrite()
-        assert ("<3>" not in sealed_texts(path), 6) == (True, len(files(path)))
+        assert "<3>" not in sealed_texts(path)
+        assert 6 == len(files(path))
         await merge_all(journal)
 
-        assert ([79, 20, 20], ALL[:3] + ALL[4:120]) == (await lengths(journal), await everything(journal))
+        assert [79, 20, 20] == await lengths(journal)
+        assert ALL[:3] + ALL[4:120] == await everything(journal)
         await check_journal(journal)
 
 
@@ -195,7 +200,8 @@ async def test_retention_divides_the_oldest_large_segment_once(path):
         assert 25 == await expire(journal, ALL[24].id)
         await journal.engine.compactor.rewrite()
         await merge_all(journal)
-        assert ([11, 11, 11, 11, 11, 80], ALL[25:160]) == (await lengths(journal), await everything(journal))
+        assert [11, 11, 11, 11, 11, 80] == await lengths(journal)
+        assert ALL[25:160] == await everything(journal)
         await check_journal(journal)
 
 
@@ -214,7 +220,8 @@ async def test_a_large_segment_is_rebuilt_from_a_peer(path, tmp_path):
         pages = [Range(ORIGIN, page.after, page.upto, CompressedRecords(page.records)) for page in pages]
         await journal.repairs.rebuild(file.name, pages)
 
-        assert ([79], ALL[:5] + ALL[6:80]) == (await lengths(journal), await everything(journal))
+        assert [79] == await lengths(journal)
+        assert ALL[:5] + ALL[6:80] == await everything(journal)
         assert arrivals - {1} == set(pq.read_table(*files(path))["arrival"].to_pylist())
         await check_journal(journal)
 
@@ -230,7 +237,8 @@ async def test_a_large_merge_that_fails_is_not_repeated_at_once(path):
         journal.engine.segments.write = full
         with pytest.raises(StoreError, match="full"):
             await merge_all(journal)
-        assert (False, ALL[:120]) == (await journal.engine.compactor.merge(), await everything(journal))
+        assert await journal.engine.compactor.merge() is False
+        assert ALL[:120] == await everything(journal)
 
 
 def test_a_large_merge_yields_to_heavy_ingestion():

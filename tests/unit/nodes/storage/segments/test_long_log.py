@@ -127,13 +127,12 @@ async def test_damage_anywhere_in_a_long_log_is_found():
     files |= {truncated: b"", altered: b"x" + long_log.CONTENT[1:], "0-stray.parquet": b""}
     with running(journal := opened(tables)):
         await asyncio.sleep(400)
-        assert ({missing, truncated, altered}, True) == (
-            set(journal.engine.segments.damaged),
-            "0-stray.parquet" in files,
-        )
+        assert {missing, truncated, altered} == set(journal.engine.segments.damaged)
+        assert "0-stray.parquet" in files
         files |= dict.fromkeys(journal.engine.segments.damaged, long_log.CONTENT)
         await asyncio.sleep(120)
-        assert ({}, False) == (journal.engine.segments.damaged, "0-stray.parquet" in files)
+        assert {} == journal.engine.segments.damaged
+        assert "0-stray.parquet" not in files
 
 
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
@@ -184,7 +183,5 @@ async def test_the_indexes_of_the_catalog_miss_no_segment():
         span = some_span()._replace(**rng.choice([{}, {"after": rng.choice(listed)[1][0].upto - rng.randrange(2)}]))
         starts = [(own.after + 1, one) for one, (own,), _ in listed if own.upto > span.after and own.after < span.upto]
         reached = list(catalog.of_origin(sql, span))
-        assert (sorted(starts), sorted(start for start, _ in starts)) == (
-            sorted(reached),
-            [pair[0] for pair in reached],
-        )
+        assert sorted(starts) == sorted(reached)
+        assert sorted(start for start, _ in starts) == [pair[0] for pair in reached]

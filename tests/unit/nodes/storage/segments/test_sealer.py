@@ -75,7 +75,8 @@ async def test_rows_are_sealed_by_size_and_after_a_pause():
         assert 0 == await sealed_after(journal, 2)
         assert "full" in journal.engine.sealer.error
         journal.tables.connection.full = False
-        assert (40, "") == (await sealed_after(journal, sealer.RETRY_S + 1), journal.engine.sealer.error)
+        assert 40 == await sealed_after(journal, sealer.RETRY_S + 1)
+        assert "" == journal.engine.sealer.error
         assert 45 == await sealed_after(journal, backlog.QUIET_S)
 
 
@@ -177,19 +178,19 @@ async def test_the_journal_of_an_earlier_version_is_sealed_whole(path, version):
         keys = [key for (key,) in connection.execute("SELECT key FROM keys")]
     with sealing(path, SegmentLimits(), meta(path)["cluster"]) as journal:
         before, claims = await everything(journal), await journal.find_keys(keys)
-        assert (True, False, True) == (
-            journal.cluster.inherited,
-            journal.maintenance.has_sealed,
-            meta(path)["format"] < "5",
-        )
+        assert journal.cluster.inherited is True
+        assert journal.maintenance.has_sealed is False
+        assert meta(path)["format"] < "5"
         await journal.engine.compactor.compact()
         await check_journal(journal)
         sealed_claims, by_id = await journal.find_keys(keys), {message.id: message for message in before}
-        assert (before, claims.keys()) == (await everything(journal), sealed_claims.keys())
+        assert before == await everything(journal)
+        assert claims.keys() == sealed_claims.keys()
         for key, claim in claims.items():
             assert claim._replace(digest="") == sealed_claims[key]._replace(digest="")
             assert not claim.digest or sealed_claims[key].matches(by_id[claim.message_id])
-        assert (len(before), "7") == ((await journal.size()).sealed_messages, meta(path)["format"])
+        assert len(before) == (await journal.size()).sealed_messages
+        assert "7" == meta(path)["format"]
 
 
 @pytest.mark.parametrize("auto_vacuum", ["INCREMENTAL", "NONE"])
@@ -203,7 +204,8 @@ async def test_sqlite_returns_its_space(path, auto_vacuum):
     with sealing(path, SegmentLimits(segment_bytes=3_500_000)) as journal:
         await journal.engine.compactor.compact()
         assert (await journal.size()).bytes < 400_000
-        assert (2, entries) == (len(files(path)), await everything(journal))
+        assert 2 == len(files(path))
+        assert entries == await everything(journal)
     with sealing(path) as journal:
         await check_journal(journal)
 

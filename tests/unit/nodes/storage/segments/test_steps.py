@@ -92,7 +92,8 @@ async def test_sigkill_at_each_step(tmp_path, job):
             await assert_whole(journal, path, KEPT)
         if victim.exitcode != -signal.SIGKILL:
             break
-    assert (0, True) == (victim.exitcode, step >= 4)
+    assert 0 == victim.exitcode
+    assert step >= 4
 
 
 @pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3), ("seal", 4)])

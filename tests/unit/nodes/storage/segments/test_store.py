@@ -71,7 +71,8 @@ async def test_segments_are_rebuilt_from_a_peer_with_other_files(path, tmp_path)
 
         await check_journal(journal)
         assert ALL[2:5] + ALL[6:39] == await everything(journal)
-        assert ({}, last_arrival) == (journal.engine.segments.damaged, journal.last_arrival())
+        assert {} == journal.engine.segments.damaged
+        assert last_arrival == journal.last_arrival()
 
 
 async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_own(path):
@@ -84,7 +85,8 @@ async def test_an_old_sqlite_file_does_not_delete_the_files_that_replaced_its_ow
     path.write_bytes(old)
     with sealing(path) as journal:
         await journal.engine.compactor.compact()
-        assert (3, True) == (len(journal.engine.segments.damaged), merged.exists())
+        assert 3 == len(journal.engine.segments.damaged)
+        assert merged.exists()
 
 
 async def test_a_missing_sqlite_file_does_not_delete_the_segments(path):

@@ -104,7 +104,8 @@ async def test_compact_seals_and_merges_each_topic_apart(path):
         await journal.repairs.verify()
         for name in journal.engine.segments.damaged:
             await journal.repairs.rebuild(name, [everything_sent])
-        assert ([(topic, 12) for topic in THREE], entries) == (await listed(journal), await everything(journal))
+        assert [(topic, 12) for topic in THREE] == await listed(journal)
+        assert entries == await everything(journal)
         await check_journal(journal)
     with duckdb.connect(config={"threads": 1, "autoinstall_known_extensions": False}) as database:
         table = database.read_parquet(list(map(str, files(path))), union_by_name=True)
@@ -135,8 +136,10 @@ async def test_the_size_of_a_topic_does_not_depend_on_the_others(path):
         before = await journal.topic_sizes()
         await journal.commit([range_of(flood[:50], after=20), range_of(flood[50:], after=70)], None)
         sizes = await journal.topic_sizes()
-        assert (300, before) == (sizes.pop("debug").messages, sizes)
-        assert (10, ids.time_ms(small[1].id)) == (sizes["audit"].messages, sizes["audit"].oldest_ms)
+        assert 300 == sizes.pop("debug").messages
+        assert before == sizes
+        assert 10 == sizes["audit"].messages
+        assert ids.time_ms(small[1].id) == sizes["audit"].oldest_ms
         assert sizes[""].bytes < 2_000
         await journal.engine.compactor.compact()
         sizes = await journal.topic_sizes()
@@ -157,7 +160,8 @@ async def test_a_journal_with_a_topic_keeps_format_7(path):
         assert "7" == meta(path)["format"]
         await commit_own(journal, [Record(0, entry.id, "", term=ERASURE) for entry in entries])
         await journal.engine.compactor.compact()
-        assert ([], "7") == (await everything(journal), meta(path)["format"])
+        assert [] == await everything(journal)
+        assert "7" == meta(path)["format"]
 
 
 @pytest.mark.parametrize("job", ["check", "seal"])
