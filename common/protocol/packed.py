@@ -28,7 +28,7 @@ Runs = Annotated[
     msgspec.Meta(max_length=PACKED_MESSAGES),
 ]
 
-_ID_SHAPE = b"00000000-0000-0000-0000-000000000000"
+_ID_OF_ZEROS = b"00000000-0000-0000-0000-000000000000"
 _VISIBLE = bytes(range(0x21, 0x7F))
 _DIGITS_AS_ZERO = bytes.maketrans(b"123456789abcdef", b"0" * 15)
 # The fields of many messages, separated by a byte that UTF-8 does not use. Escapes are those that `canonical` writes.
@@ -95,7 +95,7 @@ class Packed(Sequence[Message]):
             raise ValueError(f"a packed batch is not valid: {error}") from error
         if not 1 <= len(message_ids) == len(texts) == len(fields) <= PACKED_MESSAGES:
             raise ValueError(f"the columns of a packed batch must have one length, from 1 to {PACKED_MESSAGES}")
-        if " ".join(message_ids).encode().translate(_DIGITS_AS_ZERO) != b" ".join([_ID_SHAPE] * len(message_ids)):
+        if " ".join(message_ids).encode().translate(_DIGITS_AS_ZERO) != b" ".join([_ID_OF_ZEROS] * len(message_ids)):
             raise ValueError("the ids of a packed batch must be lower-case UUIDs")
         for name, values, limit in (("msg", texts, MESSAGE_BYTES), ("fields", fields, FIELDS_BYTES)):
             if max(map(len, values)) > limit // 4 and max(map(len, map(str.encode, values))) > limit:
@@ -170,7 +170,7 @@ class Packed(Sequence[Message]):
     @property
     def content_bytes(self) -> int:
         """The size of the texts and fields, with up to 6 bytes more for each message."""
-        return self.unpacked_bytes - len(self) * (len(_ID_SHAPE) + 2)
+        return self.unpacked_bytes - len(self) * (len(_ID_OF_ZEROS) + 2)
 
     @property
     def unpacked_bytes(self) -> int:

@@ -13,11 +13,11 @@ from common.query.message import DecodedMessage
 from common.query.plan import StagedQuery
 from common.query.rows import Cells, Rows
 from common.query.schema import ID, NOW, TIME, Cell, as_shown, is_internal
+from common.query.skeletons import skeleton_of
 from common.query.stages.base import RowStage
 from common.query.stages.where import Where
 from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
-from common.query.value_shapes import shape_of
 
 
 def is_found(message: DecodedMessage, search: StagedQuery) -> bool:
@@ -202,9 +202,9 @@ class MessageRow(Rows):
             return self._message.id
         if subject == dimensions.PATTERN:
             return masking.spelled(self._message.form)
-        if isinstance(subject, str) and (shaped := dimensions.shaped_field(subject)):
-            text = self._stored_text(Builtin.TEXT) if shaped == dimensions.TEXT else self.field(shaped)
-            return None if text is None else shape_of(text)
+        if isinstance(subject, str) and (field_name := dimensions.skeleton_field(subject)):
+            text = self._stored_text(Builtin.TEXT) if field_name == dimensions.TEXT else self.field(field_name)
+            return None if text is None else skeleton_of(text)
         return self._stored_text(sources.DERIVED.get(subject, subject) if isinstance(subject, str) else subject)
 
     def _stored_text(self, subject: Subject) -> str | None:

@@ -17,8 +17,8 @@ from msgspec import Meta, Struct
 
 from common.formats.colours import mentions_colours, without_colours
 from common.query import arrays, masking, networks, quantities
+from common.query.skeletons import skeleton_of
 from common.query.text import composed, folded
-from common.query.value_shapes import shape_of
 
 NUMBER = quantities.NUMBER
 EXACT_FLOATS = 2**53  # from here on, different integers may be equal as floats
@@ -280,13 +280,16 @@ class Pattern(Term, frozen=True):
         return masking.fits(masking.with_error(masking.form_of(value), error and masking.form_of(error)), self.template)
 
 
-class HasShape(Term, frozen=True):
-    """The value has a shape of `common.query.value_shapes`. Case matters, as it does for the groups of a count."""
+class HasSkeleton(Term, frozen=True, tag="hasshape"):
+    """The value has a given skeleton (`common.query.skeletons`). Case matters, as it does for the groups of a count.
 
-    shape: str
+    Its syntax is `@shape(NAME)="/api/orders/*"`. The tag is the name by which nodes of all releases know the term.
+    """
+
+    skeleton: str
 
     def accepts(self, value: str) -> bool:
-        return shape_of(value) == self.shape
+        return skeleton_of(value) == self.skeleton
 
 
 class Not(Expression, frozen=True):
@@ -321,7 +324,7 @@ Condition = (
     | HasElement
     | InNetwork
     | Unreadable
-    | HasShape
+    | HasSkeleton
     | Pattern
     | Not
     | And
@@ -334,7 +337,7 @@ EVERYTHING = And(())
 def ignores_colours(term: Term) -> bool:
     """True if a term tests values without their colours."""
     match term:
-        case OneOf() | HasShape() | Pattern() | IsNumber():  # they find what a count has grouped, or no text at all
+        case OneOf() | HasSkeleton() | Pattern() | IsNumber():  # they find what a count has grouped, or no text at all
             return False
         case Contains(text=wanted) | Equals(text=wanted) | Regex(pattern=wanted):
             return is_read_without_colours(term.subject, wanted)

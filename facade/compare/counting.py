@@ -16,7 +16,7 @@ from common.protocol.messages import Sample, Sampled, Survey, Surveyed
 from common.protocol.search import NO_SEARCH, Search, staged_of
 from common.protocol.tables import Tabulate, encoded_plan
 from common.query import sources
-from common.query.dimensions import LEVEL, PATTERN, TOPIC, shaped_field
+from common.query.dimensions import LEVEL, PATTERN, TOPIC, skeleton_field
 from common.query.expressions import Aggregate
 from common.query.plan import Plan, StagedQuery
 from common.query.reducers import templates
@@ -263,7 +263,7 @@ class _SampleMerger(Merger[Sampled]):
         for chunk in self._paced(reply.chunks):
             side = self.matches if chunk.matches else self.others
             for name, column in self._paced(zip(side, chunk.columns, strict=True)):
-                known, key_of = self._spellings[name], str if shaped_field(name) else folded
+                known, key_of = self._spellings[name], str if skeleton_field(name) else folded
                 size, indices = len(known), column.indices()
                 values = [text and known.setdefault(key_of(text), text) for text in column.values]
                 side[name] += [values[index] for index in indices]

@@ -8,7 +8,7 @@ from typing import cast
 
 from common.protocol.samples import SAMPLED_CHARACTERS
 from common.query import masking, parser
-from common.query.dimensions import PATTERN, shaped_field
+from common.query.dimensions import PATTERN, skeleton_field
 from common.query.tree import Condition
 from facade.compare.model import Group, Trait
 
@@ -65,7 +65,7 @@ def _term(value: Trait) -> str:
     name, text = value
     if name == PATTERN:
         return f"{name}={_quoted(masking.spelled(text))}"
-    if shaped_field(name):
+    if skeleton_field(name):
         return f"{name}={_quoted(text)}"
     if name in ("level", "msg") or not _BARE_NAME.fullmatch(name):
         name = _quoted(name)

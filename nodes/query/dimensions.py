@@ -17,7 +17,7 @@ from common.query.dimensions import (
     TOPIC,
     characters_of,
     is_field,
-    shaped_field,
+    skeleton_field,
 )
 from common.query.labels import may_read_text
 from nodes.query import grouping, masking, sources
@@ -35,7 +35,7 @@ def cost_of(dimensions: Sequence[str]) -> int:
 def reads_texts(dimensions: Sequence[str]) -> bool:
     """True if any of the dimensions is computed from the texts."""
     return any(
-        shaped_field(name) == TEXT or name in (PATTERN, FORM_WITH_CAUSE) or may_read_text(name) for name in dimensions
+        skeleton_field(name) == TEXT or name in (PATTERN, FORM_WITH_CAUSE) or may_read_text(name) for name in dimensions
     )
 
 
@@ -54,7 +54,7 @@ def keys(batch: Batch, dimensions: Sequence[str], mask: pa.Array) -> pa.Array:
 
 def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
     """The values of the selected messages, as plain strings or with a dictionary that may have duplicates."""
-    shaped = shaped_field(dimension)
+    skeleton_source = skeleton_field(dimension)
     if dimension == PATTERN:
         return masking.of_batch(batch, mask)
     if dimension == FORM_WITH_CAUSE:
@@ -63,14 +63,14 @@ def column(batch: Batch, dimension: str, mask: pa.Array) -> pa.Array:
         columns = [batch.levels()]
     elif dimension == TOPIC:
         columns = [batch.topics()]
-    elif shaped:
-        columns = [batch.texts()] if shaped == TEXT else columns_named(batch, shaped)
+    elif skeleton_source:
+        columns = [batch.texts()] if skeleton_source == TEXT else columns_named(batch, skeleton_source)
     else:
         columns = sources.columns_of(batch, dimension)
     values = first_of(columns, mask)
-    if shaped:
+    if skeleton_source:
         values = _encoded(values)
-        return pa.DictionaryArray.from_arrays(values.indices, strings.value_shapes(values.dictionary), safe=False)
+        return pa.DictionaryArray.from_arrays(values.indices, strings.skeletons(values.dictionary), safe=False)
     return values
 
 

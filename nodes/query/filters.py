@@ -272,8 +272,8 @@ class Evaluator:
                     results = pa.array(value is not None and term.accepts(value) for value in values.to_pylist())
                 case tree.Wildcard() | tree.WildWord() | tree.Regex():
                     results = self._test_expression(term, values)
-                case tree.HasShape(shape=shape):
-                    results = pc.equal(strings.value_shapes(values), shape)
+                case tree.HasSkeleton(skeleton=skeleton):
+                    results = pc.equal(strings.skeletons(values), skeleton)
                 case tree.ParsingTerm():
                     results = parsing_terms.accepted(term, values)
         return results

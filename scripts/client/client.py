@@ -207,8 +207,8 @@ class Client:
 
         Raises: see `send_many`.
         """
-        shape = {"msg_field": MSG, "time_field": TIME, "key_field": KEY, "results": "all"}
-        path = self._path("messages", shape if are_records else None)
+        record_params = {"msg_field": MSG, "time_field": TIME, "key_field": KEY, "results": "all"}
+        path = self._path("messages", record_params if are_records else None)
         for body in batches(lines):
             headers = {"Content-Type": LINES}
             try:

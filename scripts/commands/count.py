@@ -16,8 +16,8 @@ from rich.table import Column, Table
 
 from common import ids
 from common.query.dimensions import is_field
+from common.query.skeletons import skeleton_of
 from common.query.steps import EXAMPLES, parse_step, step_at
-from common.query.value_shapes import shape_of
 from common.times import zone_of
 from scripts.client import Counts, Fields, Step
 from scripts.client.search import Parameters
@@ -195,7 +195,7 @@ def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:
         values = {group.values[place] or "" for group in groups} - {""}
         if not values and not has_more:
             notify("note", f"no matching message has a value for {name}; `threefold fields` lists the fields")
-        elif has_more and is_field(name) and any("/*" in shape_of(value) for value in values):
+        elif has_more and is_field(name) and any("/*" in skeleton_of(value) for value in values):
             notify("note", f"'@shape({name})' counts paths that differ only in an id together")
 
 

@@ -23,8 +23,8 @@ _MASKS = (
 
 def parsed(text, only=""):
     """The part of an answer that holds a body or an output: its `json`, its `lines`, or what `only` selects."""
-    if only == "shape":
-        return {"has": sorted(set(_shape(json.loads(text), "")))}
+    if only == "names":
+        return {"has": sorted(set(_property_names(json.loads(text), "")))}
     if only:
         return {"has": sorted(set(masked(re.findall(only, text, re.MULTILINE))))}
     lines = [_json_or_text(line) for line in text.removesuffix("\n").split("\n")] if text else []
@@ -79,13 +79,13 @@ def _json_or_text(line):
         return line
 
 
-def _shape(value, path):
+def _property_names(value, path):
     """The paths of all properties in a document."""
     if isinstance(value, dict):
         for name, item in value.items():
             yield path + name
             if name not in INCIDENTAL:
-                yield from _shape(item, f"{path}{name}.")
+                yield from _property_names(item, f"{path}{name}.")
     elif isinstance(value, list):
         for item in value:
-            yield from _shape(item, path)
+            yield from _property_names(item, path)

@@ -134,7 +134,7 @@ class Player:
         return {"notifications": [body | {"id": "<id>"} for body in bodies]}
 
     def _has_full_status(self):
-        """True once the processes have registered, so that the status has the same shape in each run."""
+        """True once the processes have registered, so that the status has the same properties in each run."""
         status = self._pool.request("GET", f"{self._url}/v1/cluster", headers=ADMIN).json()
         return all(status.get(name, True) for name in ("facades", "logging_nodes", "messages_nodes", "traffic"))
 

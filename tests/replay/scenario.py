@@ -30,7 +30,7 @@ class Case:
         line: the method and the target, or the command.
         headers: of a request.
         body: of a request, or the input of a command.
-        only: "shape" or a regular expression, if only that part of the answer is the same in each run.
+        only: "names" or a regular expression, if only that part of the answer is the same in each run.
         broken_in: a release whose answer contradicts the earlier ones, which count instead.
     """
 

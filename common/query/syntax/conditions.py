@@ -28,7 +28,7 @@ from common.query.tree import (
     Condition,
     Contains,
     Equals,
-    HasShape,
+    HasSkeleton,
     Not,
     Or,
     Pattern,
@@ -103,8 +103,8 @@ class ConditionParser:
                 self.fail("this parenthesis is not closed", "(disk OR memory) full", start)
             return condition
         self._count_term()
-        if shaped := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
-            return self._shape(shaped[1], shaped[2])
+        if skeleton_term := self.take(rf'@shape\(([^"()]+)\)({_OPERATOR})'):
+            return self._skeleton(name=skeleton_term[1], operator=skeleton_term[2])
         return self._term()
 
     def _is_at_formula(self) -> bool:
@@ -219,13 +219,15 @@ class ConditionParser:
             self.fail(reason, '@pattern="took <*> ms"', start)
         return Pattern(Builtin.TEXT, template)
 
-    def _shape(self, name: str, operator: str) -> Condition:
+    def _skeleton(self, name: str, operator: str) -> Condition:
+        """Parse the value after `@shape(NAME)=` or `@shape(NAME)!=`."""
         start = self.position
-        shape = self.quoted()
-        shape = (self._word() or None) if shape is None else shape
-        if shape is None or operator not in ("=", "!=") or not self.take(self._word_end):
+        skeleton = self.quoted()
+        if skeleton is None:
+            skeleton = self._word() or None  # Only a quoted skeleton may be empty.
+        if skeleton is None or operator not in ("=", "!=") or not self.take(self._word_end):
             self.fail("expected = or != and one shape", '@shape(path)="/api/orders/*"', start)
-        term = HasShape(Builtin.TEXT if name == "msg" else composed(name), shape)
+        term = HasSkeleton(Builtin.TEXT if name == "msg" else composed(name), skeleton)
         return term if operator == "=" else Not(term)
 
     def _regex(self, subject: Subject) -> Condition:

@@ -423,11 +423,11 @@ class StageParser(ConditionParser, ABC):
             self.fail(f"expected =, !=, ~, <, <=, > or >= after {column}; use math to compute", _WHERE_EXAMPLE)
         return self._test(column, operator[1].replace("==", "="))
 
-    def _shape(self, name: str, operator: str) -> Condition:
+    def _skeleton(self, name: str, operator: str) -> Condition:
         column = f"@shape({name})"
         if column in self.schema.columns:
             return self._test(column, operator)
-        return super()._shape(name, operator)
+        return super()._skeleton(name, operator)
 
     def _test(self, column: str, operator: str) -> Condition:
         """The condition on a column, with the value that starts here."""

@@ -37,7 +37,7 @@ _RANGE: Named = {
 _LIST_RANGE: Named = _RANGE | {
     "end": (str, "By default now; if it equals `start`, the range is the five-minute interval that contains it")
 }
-_SHAPE: Named = {
+_RESULT_OPTIONS: Named = {
     "step": (str, "Between two samples: seconds or a duration; by default a 250th of the range"),
     "limit": (Annotated[int, Meta(ge=1, le=MOST_LINES)], f"Maximum lines, by default {DEFAULT_LINES}"),
     "direction": (Literal["backward", "forward"], "By default the newest lines come first"),
@@ -50,7 +50,7 @@ _VOLUME: Named = {
 }
 _SAMPLE: Named = {
     "query": (str, 'A log query, such as `{job="web"} |= "GET"`'),
-    "line_limit": (_SHAPE["limit"][0], f"The lines to examine, by default {DEFAULT_LINES}"),
+    "line_limit": (_RESULT_OPTIONS["limit"][0], f"The lines to examine, by default {DEFAULT_LINES}"),
     "limit": (_Items, f"Maximum fields or values, by default {DEFAULT_FIELDS}"),
     "field_limit": (_Items, "An older name of `limit`"),
 }
@@ -89,7 +89,7 @@ LOKI_ROUTES = {
         "lokiQueryRange",
         "The lines or the series of a LogQL query",
         LokiResult,
-        _QUERY | _RANGE | _SHAPE,
+        _QUERY | _RANGE | _RESULT_OPTIONS,
         headers=_TENANTS | _FLAGS,
         required=("query",),
     ),
@@ -131,7 +131,7 @@ LOKI_ROUTES = {
         "lokiVolumeRange",
         "The bytes of the largest series in each step",
         LokiResult,
-        _SELECTOR | _RANGE | _VOLUME | {"step": _SHAPE["step"]},
+        _SELECTOR | _RANGE | _VOLUME | {"step": _RESULT_OPTIONS["step"]},
         required=("query",),
     ),
     "/loki/api/v1/detected_labels": _route(

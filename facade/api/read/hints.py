@@ -14,7 +14,7 @@ from common.errors import ServiceError
 from common.protocol.messages import Page, Survey, Surveyed
 from common.protocol.search import Search, staged_of
 from common.query import dialects, networks, parser, reference, stages
-from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
+from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
 from common.query.parts import joined, read_pipeline
 from common.query.plan import StagedQuery, is_changed
 from common.query.schema import TIME, is_internal
@@ -295,7 +295,7 @@ def fields_behind(names: Iterable[Subject]) -> Iterator[str]:
     """The stored fields that some names of a stage or of a grouping stand for. `@host` and the like need none."""
     for name in names:
         if isinstance(name, str) and name not in (*SUBJECTS, TIME, f"@shape({TEXT})") and not is_internal(name):
-            yield from filter(None, [name if is_field(name) else shaped_field(name)])
+            yield from filter(None, [name if is_field(name) else skeleton_field(name)])
 
 
 def _required_fields(condition: Condition) -> set[Subject]:

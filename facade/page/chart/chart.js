@@ -19,7 +19,7 @@ function Menu({ label, value, options, onChoose }) {
 function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }) {
   const sorted = [...fields].sort((a, b) => a.name.localeCompare(b.name));
   const measures = sorted.map((field) => [chartable(field, search), field.name]).filter(([measure]) => measure);
-  const hasShapes = (field) =>
+  const hasSkeletons = (field) =>
     !chartable(field, search) &&
     !/[()]|^msg$/.test(field.name) &&
     (field.values.some(({ value }) => /[\d/]/.test(value)) || by === `@shape(${field.name})`);
@@ -27,7 +27,7 @@ function FieldMenus({ fields, search, hasTopics, display: { by, of, stat }, go }
     .filter(({ name }) => isDimension(name) && !SOURCES.includes(name))
     .flatMap((field) => [
       [field.name, field.name === "level" ? "level as stored" : field.name],
-      ...(hasShapes(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
+      ...(hasSkeletons(field) ? [[`@shape(${field.name})`, `shape of ${field.name}`]] : []),
     ]);
   dimensions.unshift(...SOURCES.map((name) => [name, name]));
   if (hasTopics) dimensions.unshift(["@topic", "@topic"]);

@@ -94,7 +94,7 @@ def _typed(search: str) -> str:
 
 def _term(dimension: str, value: str | None) -> str:
     """The condition for the value of a dimension; "" if there is none."""
-    field = dimensions.shaped_field(dimension)
+    field = dimensions.skeleton_field(dimension)
     if dimensions.is_field(dimension) and dimension not in sources.SUBJECTS:
         name = _field_name(dimension)
     else:

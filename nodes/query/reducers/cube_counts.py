@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from common.protocol.search import Search, condition_of
 from common.query import tree
-from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, shaped_field
+from common.query.dimensions import LEVEL, TEXT, TOPIC, is_field, skeleton_field
 from common.query.labels import Label, label_of, may_read_text
+from common.query.skeletons import skeleton_of
 from common.query.sources import SUBJECTS
 from common.query.tree import Builtin
-from common.query.value_shapes import shape_of
 from common.topics import shown_name
 from nodes.query import labels, pruning, sources
 from nodes.query.pushed import subjects as pushed_subjects
@@ -50,7 +50,7 @@ class CubeCounter:
     ) -> None:
         self._step_at = step_at
         self._includes_ends = includes_ends
-        self._dimensions = [(_subject_of(name), bool(shaped_field(name))) for name in dimensions]
+        self._dimensions = [(_subject_of(name), bool(skeleton_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
         self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.passes) for term in terms}
@@ -171,10 +171,10 @@ class CubeCounter:
     def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
         """For each combination an index into a list of groups, and that list, in which a group may repeat."""
         columns: list[tuple[bytes, list[str | None]]] = []
-        for subject, is_shaped in self._dimensions:
+        for subject, by_skeleton in self._dimensions:
             if subject in axes:
                 values = cube.values[axis := axes.index(subject)]
-                columns.append((cube.codes[axis], [*(map(shape_of, values) if is_shaped else values), None]))
+                columns.append((cube.codes[axis], [*(map(skeleton_of, values) if by_skeleton else values), None]))
             else:
                 columns.append((bytes(len(cube.counts)), [None]))
         if not columns:
@@ -208,4 +208,4 @@ def _subject_of(dimension: str) -> tree.Subject:
         return Builtin.LEVEL
     if dimension == TOPIC:
         return Builtin.TOPIC
-    return name if (name := shaped_field(dimension)) not in ("", TEXT) else Builtin.TEXT
+    return name if (name := skeleton_field(dimension)) not in ("", TEXT) else Builtin.TEXT

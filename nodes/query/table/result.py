@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 from common.errors import TableLimitError
 from common.query.arrow import columns
 from common.query.caveats import Caveats
-from common.query.dimensions import TEXT, shaped_field
+from common.query.dimensions import TEXT, skeleton_field
 from common.query.expressions import Aggregate, Dimension
 from common.query.readability import unreadable_tests
 from common.query.rows import WholeTable
@@ -129,15 +129,15 @@ class ResultTable(WholeTable):
                 rows.note_unreadable(stage, texts)
 
     def _add_columns(self, subjects: Sequence[Subject]) -> None:
-        """Give a table of messages the names that it has not collected: shapes, and fields that a stage has removed."""
+        """Add the columns that a table of messages has not collected: skeletons, and fields that a stage removed."""
         for subject in subjects:
             if isinstance(subject, str) and subject not in (NOW, *self._rows.column_names):
                 cells = [columns.plain(rows.read(subject)) for rows in self._slices()]
                 self.set_column(subject, pa.chunked_array(cells, pa.string()))
 
     def _transform(self, stage: RowStage, output_schema: Schema) -> None:
-        shapes = [name for name in self._rows.column_names if shaped_field(name) and self.schema.is_open]
-        outdated = [name for name in shapes if shaped_field(name) != TEXT and stage.changes(shaped_field(name))]
+        skeletons = [name for name in self._rows.column_names if skeleton_field(name) and self.schema.is_open]
+        outdated = [name for name in skeletons if skeleton_field(name) != TEXT and stage.changes(skeleton_field(name))]
         if any(stage.changes(key.column) or key.column in outdated for key in self.order):
             self.replace(self.in_order())
         self._rows = self._rows.drop_columns(outdated)

@@ -1,4 +1,4 @@
-"""Generated log records, shaped like those of a Kubernetes log shipper, and a sender for them."""
+"""Generated log records, like those of a Kubernetes log shipper, and a sender for them."""
 
 import itertools
 import random

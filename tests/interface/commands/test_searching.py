@@ -148,13 +148,13 @@ def test_context_is_what_grep_would_show(log, client, lines):
     near = [at for at in range(80) if any(abs(at - hit) <= lines for hit in hits)]
     expected = [(at, at not in hits, at != near[0] and at - 1 not in near) for at in near]
 
-    def shape(messages):
+    def numbers_and_marks(messages):
         return [(int(message["msg"].split()[0]), "context" in message, "gap" in message) for message in messages]
 
-    assert expected == shape(objects(run(log, "read", word, f"-C{lines}", "-o", "ndjson").stdout))
-    assert expected == shape(objects(run(log, "tail", word, "-n12", f"-C{lines}", "-o", "ndjson").stdout))
+    assert expected == numbers_and_marks(objects(run(log, "read", word, f"-C{lines}", "-o", "ndjson").stdout))
+    assert expected == numbers_and_marks(objects(run(log, "tail", word, "-n12", f"-C{lines}", "-o", "ndjson").stdout))
     arriving = arriving_context(client.page_since, position, {"q": word}, lines)
-    assert expected == shape(itertools.islice(arriving, len(near)))
+    assert expected == numbers_and_marks(itertools.islice(arriving, len(near)))
     backwards = client.read(word, context_lines=lines, newest_first=True)
     assert [row[:2] for row in expected[::-1]] == [(int(one.text.split()[0]), one.context) for one in backwards]
     marks = [line[:2] for line in run(log, "read", word, "-C", str(lines)).stdout.splitlines()]

@@ -30,12 +30,12 @@ from common.query.omissions import omissions_of
 from common.query.parser import parse
 from common.query.plan import StagedQuery, combined
 from common.query.reducers.summaries import Summary
+from common.query.skeletons import skeleton_of
 from common.query.stages.extract import from_template
 from common.query.stages.regexp import from_regexp
 from common.query.stages.where import Where
 from common.query.steps import ALL_MS
 from common.query.text import as_text, composed, folded
-from common.query.value_shapes import shape_of
 from nodes.query import pruning
 from nodes.query.omissions import OmissionCheck
 from nodes.query.scanner import Scanner
@@ -195,7 +195,7 @@ def random_condition(rng, messages, depth=0):
             tree.Compare(rng.choice(["status", "took"]), rng.choice(["<", ">="]), rng.choice(["0", "500"])),
             tree.Equals(tree.Builtin.LEVEL, rng.choice(["error", "warn", "fatal"])),
             tree.WildWord(tree.Builtin.ANY_TEXT, (folded(part[:2]), folded(part[4:]))),
-            tree.HasShape(subject, shape_of(value)),
+            tree.HasSkeleton(subject, skeleton_of(value)),
             tree.Equals(tree.Builtin.SERVICE, rng.choice(["web", "db-1", "/web", ""])),
             tree.Contains(tree.Builtin.HOST, ""),
             *[numbers.word(rng.choice([*map(as_text, stored_numbers), "-1.50", "500.0"]))] * 2,

@@ -1,11 +1,14 @@
-"""The shape of a value: `/api/orders/13802?full=1` has the shape `/api/orders/*`.
+"""The skeleton of a value has `*` for each number and id: `/api/orders/13802?full=1` becomes `/api/orders/*`.
+
+Users group and search by it with `@shape(NAME)`, and the manual follows that spelling. In the code, a *shape* is
+always that of the search index (`nodes.storage.index`), which has other rules.
 
 Facades apply the rules to single values, and nodes to columns. Both use RE2, so they agree.
 """
 
 import re2
 
-SHAPE_CHARACTERS = 1_000  # a shape is made of this many first characters of a value
+SKELETON_CHARACTERS = 1_000  # Only the start of a longer value is used.
 
 
 def _with_digit(letter: str, length: int) -> str:
@@ -40,9 +43,9 @@ RULES = (
 _COMPILED = [(re2.compile(expression), replacement) for expression, replacement in RULES]
 
 
-def shape_of(value: str) -> str:
+def skeleton_of(value: str) -> str:
     """A value without its query string, and with `*` for each number and id."""
-    value = value[:SHAPE_CHARACTERS]
+    value = value[:SKELETON_CHARACTERS]
     for expression, replacement in _COMPILED:
         value = expression.sub(replacement, value)
     return value
