@@ -5,12 +5,15 @@ import textwrap
 import msgspec
 
 from common import config
-from common.query import reference
+from common.formats import wrappers
+from common.query import reference, sources
 from scripts.launcher.processes import ROOT
 
 CONFIGURATION = ROOT / "common" / "config" / "KEYS.md"
 
 LANGUAGE = ROOT / "docs" / "language.md"
+
+FIELD_NAMES = ROOT / "docs" / "field-names.md"
 
 COLUMNS = 120  # of a line of a document
 
@@ -23,7 +26,38 @@ _LANGUAGE_HEAD = """# Stages and functions
 
 [Tables](tables.md) explains how they work together. The stages for each row also work in
 [searches](search.md#stages-in-a-search). `make docs` generates this page from the code; do not edit it.
-[Your own stage or function](../common/query/DESIGN.md) takes one file.
+Contributors can [add a stage or a function](../common/query/DESIGN.md) in one file.
+"""
+_FIELD_NAMES = """# Field names that Threefold knows
+
+Loggers and shippers disagree on what to call the text, the time, the service and the host. In each list, the first name
+that a record has counts. Levels have [rules of their own](parsing-details.md#levels). `make docs` generates this page
+from the code; do not edit it.
+
+## The text
+
+The properties of a [JSON line](parsing.md#json) that hold its text:
+
+{text}
+
+## The time
+
+The properties of a JSON line that hold its time:
+
+{time}
+
+## The service
+
+The fields behind [`@service`](search.md#services-and-hosts). The application knows its name best, so its fields come
+first, then those of what runs it, and last those of what has shipped its log:
+
+{service}
+
+## The host
+
+The fields behind `@host`. Kubernetes' node precedes `hostname`, because in a pod that is the name of the pod:
+
+{host}
 """
 _LIMITS = {"minimum": "at least", "exclusiveMinimum": "over", "maximum": "at most"}
 
@@ -42,6 +76,21 @@ def language():
         "Functions of values": reference.scalars(),
     }
     return _LANGUAGE_HEAD + "".join(f"\n## {title}\n\n{_entries(entries)}" for title, entries in sections.items())
+
+
+def field_names():
+    """The document: the names that stand for a record's text, time, service and host."""
+    lists = {
+        "text": wrappers.TEXT_NAMES,
+        "time": wrappers.TIME_NAMES,
+        "service": sources.FIELDS[sources.SUBJECTS["@service"]],
+        "host": sources.FIELDS[sources.SUBJECTS["@host"]],
+    }
+    return _FIELD_NAMES.format_map({kind: _listed(names) for kind, names in lists.items()})
+
+
+def _listed(names):
+    return textwrap.fill(", ".join(f"`{name}`" for name in names), COLUMNS, break_on_hyphens=False)
 
 
 def _entries(entries):
@@ -89,3 +138,4 @@ def _toml(value):
 if __name__ == "__main__":
     CONFIGURATION.write_text(configuration())
     LANGUAGE.write_text(language())
+    FIELD_NAMES.write_text(field_names())

@@ -143,6 +143,11 @@ def test_the_stages_and_functions_are_those_of_the_code():
     assert reference.language() == reference.LANGUAGE.read_text()
 
 
+def test_the_field_names_are_those_of_the_code():
+    """docs/field-names.md is what `make docs` writes."""
+    assert reference.field_names() == reference.FIELD_NAMES.read_text()
+
+
 def test_every_resource_is_documented():
     """The table of paths in docs/http.md covers the API. The OpenAPI description has the details."""
     documented = tuple(re.findall(r"`(/[^`]+)`", section(HTTP, "## Paths")))
