@@ -1,4 +1,4 @@
-"""The tables and keys of config.toml, with their types and defaults. KEYS.md is generated from it."""
+"""The tables and keys of config.toml, with their types and defaults. It generates docs/config-keys.md."""
 
 from collections.abc import Mapping
 from pathlib import Path

@@ -9,7 +9,7 @@ from common.formats import wrappers
 from common.query import reference, sources
 from scripts.launcher.processes import ROOT
 
-CONFIGURATION = ROOT / "common" / "config" / "KEYS.md"
+CONFIGURATION = ROOT / "docs" / "config-keys.md"
 
 LANGUAGE = ROOT / "docs" / "language.md"
 
@@ -19,8 +19,7 @@ COLUMNS = 120  # of a line of a document
 
 _HEAD = """# Configuration keys
 
-[The manual](../../docs/configuration.md) says how to set them. `make docs` generates this page from
-[schema.py](schema.py); do not edit it.
+[Configuration](configuration.md) says how to set them. `make docs` generates this page from the code; do not edit it.
 """
 _LANGUAGE_HEAD = """# Stages and functions
 

@@ -34,7 +34,6 @@ DOCUMENTS = sorted(
         *ROOT.glob("*/DESIGN.md"),
         *ROOT.glob("*/*/DESIGN.md"),
         *ROOT.glob("nodes/*/*/DESIGN.md"),
-        reference.CONFIGURATION,
         ROOT / "tests" / "tools" / "surface.md",
     }
 )
@@ -134,7 +133,7 @@ def test_the_changelog_starts_with_this_version():
 
 
 def test_the_configuration_is_that_of_the_code():
-    """common/config/KEYS.md is what `make docs` writes."""
+    """docs/config-keys.md is what `make docs` writes."""
     assert reference.configuration() == reference.CONFIGURATION.read_text()
 
 
