@@ -1,13 +1,19 @@
-"""Tests of facade.api.routes: what holds for every route that stores messages."""
+"""Tests of facade.api.routes: the scope of each route, and what holds for all that store messages."""
+
+import re
 
 import pytest
 
 from common.security.tokens import Scope, Token, Tokens, digest_of
 from facade.auth.access import Access
 from scripts import tokens
+from tests.support import route_walk
 from tests.support.facade import NODES
 from tests.support.ingest import stored
 
+OPEN_PATHS = ("/v1/session", "/v1/limits", "/livez", "/readyz", "/ready", "/openapi.json")
+WRITE_PATHS = ("/v1/logs", "/v1/ingest", "/v1/collect", "/loki/api/v1/push", "/elastic")
+ADMIN_PATHS = ("/v1/erasures", "/v1/tokens", "/v1/cluster", "/v1/history", "/metrics")
 BODIES = {
     "POST /v1/messages": '{"msg":"a"}',
     "POST /v1/logs": '{"resourceLogs":[{"scopeLogs":[{"logRecords":[{"body":{"stringValue":"a"}}]}]}]}',
@@ -69,3 +75,32 @@ def test_requests_count_in_the_history(system, http, send):
     send(http)
 
     assert system.collector.request_rate.last().p50_ms is not None
+
+
+def promised_scope(method, path):
+    """The scope that the manual names for an operation; None if it is open to all."""
+    if path in OPEN_PATHS:
+        return None
+    if path.startswith(WRITE_PATHS) or (method, path) in (("POST", "/facade"), ("POST", "/v1/messages")):
+        return Scope.WRITE
+    if path.startswith(ADMIN_PATHS) or (method, path) == ("DELETE", "/v1/messages/{message_id}"):
+        return Scope.ADMIN
+    changes_a_rule = path.startswith("/v1/alerts/") and method != "GET" and not path.endswith("/preview")
+    return Scope.ADMIN if changes_a_rule else Scope.READ
+
+
+def test_each_operation_refuses_the_tokens_that_lack_its_scope(system, tmp_path):
+    """Reading and writing together do not make an admin. A refused request reaches no node."""
+    lacking = {Scope.READ: (Scope.WRITE,), Scope.WRITE: (Scope.READ,), Scope.ADMIN: (Scope.READ, Scope.WRITE)}
+    made = [Token(f"no-{scope}", others, digest_of(f"no-{scope}")) for scope, others in lacking.items()]
+    tokens.write(tmp_path / "tokens", made)
+    http = system.http(access=Access(Tokens(tmp_path / "tokens")))
+
+    for method, path, operation in route_walk.operations():
+        scope = promised_scope(method, path)
+        assert scope == operation.scope, f"{method} {path}"
+        if scope:
+            url = re.sub("{.+?}", "name", path)
+            response = http.simulate_request(method, url, headers={"Authorization": f"Bearer no-{scope}"})
+            assert 403 == response.status_code, f"{method} {path}"
+    assert [] == system.attempts()

@@ -83,7 +83,9 @@ def test_a_cookie_expires_and_cannot_be_extended_or_made_from_the_hash(http, clo
     assert 401 == status(http, {"Cookie": f"{cookie.NAME}={cookie.issue(ADA, ADA.sha256, clock())}"})
     assert b"sesame" not in base64.urlsafe_b64decode(encrypted)
 
-    clock.now_s += cookie.LIFETIME_S
+    clock.now_s += cookie.LIFETIME_S - 1
+    assert 200 == status(http, signed_in)
+    clock.now_s += 1
     assert 401 == status(http, signed_in)
 
 
@@ -91,6 +93,32 @@ def test_a_cookie_counts_after_an_invalid_one_and_from_a_host_whose_clock_is_ahe
     cookies = [cookie.issue(ADA, "of another cluster", clock()), cookie.issue(ADA, "sesame", clock() + 3_600)]
 
     assert 200 == status(http, {"Cookie": "; ".join(f"{cookie.NAME}={value}" for value in cookies)})
+
+
+def test_a_cookie_counts_only_under_its_own_name_and_that_of_its_token(http, clock):
+    value = cookie.issue(ADA, "sesame", clock())
+
+    assert 200 == status(http, {"Cookie": f"{cookie.NAME}={value}"})
+    assert 401 == status(http, {"Cookie": f"my_{cookie.NAME}={value}"})
+    assert 401 == status(http, {"Cookie": f"{cookie.NAME}=x{value}"})
+
+
+def test_scripts_and_other_sites_cannot_use_the_cookie_and_a_sign_out_removes_it(http):
+    attributes = sign_in(http).headers["Set-Cookie"].split("; ")
+    signed_out = http.simulate_delete("/v1/session").headers["Set-Cookie"]
+
+    assert {"HttpOnly", "SameSite=Strict", "Max-Age=2592000"} <= set(attributes)
+    assert signed_out.startswith(f"{cookie.NAME}=; Max-Age=0;")
+
+
+def test_the_session_names_the_sender_and_the_scopes(http, signed_in):
+    def session(headers):
+        return http.simulate_get("/v1/session", headers=headers).json
+
+    nobody = {"required": True, "name": None, "via": None, "scopes": [], "proxy_error": None}
+    assert nobody == session({})
+    assert nobody | {"name": "bob", "via": "proxy", "scopes": ["read"]} == session(PROXIED)
+    assert nobody | {"name": "ada", "via": "cookie", "scopes": ["read", "write", "admin"]} == session(signed_in)
 
 
 def test_the_cookie_is_secure_if_the_browser_uses_https(http):

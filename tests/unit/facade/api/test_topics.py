@@ -127,7 +127,48 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
     assert min(statuses) < 300 or statuses == {403} or not operation.id, "give tests.support.route_walk a valid example"
 
 
-@pytest.mark.parametrize("url", ["/v1/cluster", "/v1/history", "/metrics", "/readyz?verbose"])
+def test_no_read_shows_a_limited_token_anything_of_other_topics(facade):
+    """This is the plainest request of each operation. All other topics have the word `hidden` in their messages."""
+    send = facade()
+
+    for method, path, operation in route_walk.operations():
+        if method == "GET" and operation.scope is Scope.READ:
+            url, headers, body = next(route_walk.requests(path, operation))
+            response = send("auditor", url, headers, body)
+            assert "hidden" not in response.text, url
+            assert "salary" not in response.text, url
+
+
+def test_a_limited_admin_can_neither_read_nor_erase_a_message_of_another_topic_by_its_id(facade):
+    send = facade()
+    own, foreign = f"/v1/messages/{OWN[0].id}", f"/v1/messages/{OTHERS[0].id}"
+
+    assert 200 == send("auditor", own).status_code
+    assert 404 == send("auditor", foreign).status_code
+    send("auditor", foreign, method="DELETE")
+    send("auditor", "/v1/erasures/ids", body=json.dumps({"ids": [OTHERS[0].id]}), method="POST")
+    send("auditor", "/v1/erasures", body='{"query":"login","confirm":true}', method="POST")
+    assert 200 == send("root", foreign).status_code
+    assert 200 != send("root", own).status_code
+
+
+@pytest.mark.parametrize(
+    ("path", "rule"), [("/v1/searches", '{"query":"login"}'), ("/v1/alerts", '{"query":"login","notify":["ops"]}')]
+)
+def test_a_limited_admin_neither_sees_nor_changes_a_search_or_rule_that_also_covers_another_topic(facade, path, rule):
+    send = facade()
+    assert 201 == send("root", f"{path}/foreign?topic=audit,payroll", (), rule, "PUT").status_code
+    assert 201 == send("root", f"{path}/own?topic=audit", (), rule, "PUT").status_code
+
+    assert 200 == send("auditor", f"{path}/own").status_code
+    assert 404 == send("auditor", f"{path}/foreign").status_code
+    assert "foreign" not in send("auditor", path).text
+    assert 403 == send("auditor", f"{path}/foreign", (), rule, "PUT").status_code
+    send("auditor", f"{path}/foreign", method="DELETE")
+    assert 200 == send("root", f"{path}/foreign").status_code
+
+
+@pytest.mark.parametrize("url", ["/v1/cluster", "/v1/history", "/v1/tokens", "/metrics", "/readyz?verbose"])
 def test_the_state_of_the_cluster_needs_an_unlimited_token(facade, url):
     """It counts the messages and requests of all topics."""
     send = facade()

@@ -80,6 +80,30 @@ def test_an_unknown_token_is_refused(file, header):
         Access(Tokens(file)).check(Scope.READ, sent(header), "127.0.0.1")
 
 
+@pytest.mark.parametrize("secret", ["bos", "boss2", "BOSS", "boss reader", digest_of("boss")])
+def test_a_similar_token_is_refused(file, secret):
+    """Neither a part of a token counts, nor another case, nor its hash from the token file."""
+    with pytest.raises(UnauthenticatedError):
+        Access(Tokens(file)).check(Scope.READ, sent(f"Bearer {secret}"), "127.0.0.1")
+
+
+def test_the_scheme_may_have_any_case_but_no_other_name(file):
+    access = Access(Tokens(file))
+
+    assert access.is_allowed(Scope.READ, sent("bEARER boss"))
+    assert not access.is_allowed(Scope.READ, sent("Bearers boss"))
+    assert not access.is_allowed(Scope.READ, sent("Digest boss"))
+
+
+def test_a_stream_is_not_allowed_any_more_when_its_token_loses_a_topic(file):
+    tokens.write(file, [Token("reader", (Scope.READ,), digest_of("reader"), ("web",))])
+    may_follow = partial(Access(Tokens(file)).is_allowed, Scope.READ, sent("Bearer reader"))
+
+    assert may_follow(("web",))
+    assert not may_follow(("web", "audit"))
+    assert not may_follow(None)
+
+
 def test_without_a_token_file_every_request_is_allowed():
     """Tokens are optional."""
     for scope in Scope:
@@ -187,7 +211,10 @@ def test_browsers_are_answered_for_known_hosts(host):
 
 @pytest.mark.parametrize(
     "host",
-    ["attacker.example", "localhost.attacker.example", "127.0.0.1.attacker.example", "192.0.2.8", "a:b", "", "127.1"],
+    [
+        *("attacker.example", "localhost.attacker.example", "127.0.0.1.attacker.example", "a:b", "", "127.1"),
+        *("notlocalhost", "mylogs.example", "www.logs.example", "logs.example.org", "192.0.2.8", "192.0.2.70"),
+    ],
 )
 def test_browsers_are_refused_for_other_hosts(host):
     """A page of another site that gave its name the address of this facade reads nothing but health and metrics."""
@@ -261,14 +288,28 @@ def test_requests_of_this_site_and_of_other_programs_are_taken(origin, site):
         ("http://localhost:5001", None),
         ("http://[", None),
         ("https://app.example.attacker.example", "cross-site"),
+        ("https://app.example:8443", "cross-site"),
+        ("http://app.example", "cross-site"),
+        ("https://app.exam", "cross-site"),
+        (f"http://not{LOCAL}", None),
+        (f"http://{LOCAL}1", None),
     ],
 )
-@pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
-def test_pages_of_other_sites_change_nothing(method, origin, site):
+def test_pages_of_other_sites_change_nothing(origin, site):
     """Whatever changes something is refused; reading is refused by the browser itself."""
     check(HOME, "GET", LOCAL, origin, site)
-    with pytest.raises(CrossSiteError, match="cors_origins"):
-        check(HOME, method, LOCAL, origin, site)
+    for method in ("POST", "PUT", "DELETE"):
+        with pytest.raises(CrossSiteError, match="cors_origins"):
+            check(HOME, method, LOCAL, origin, site)
+
+
+def test_a_page_of_another_site_opens_no_websocket():
+    """It begins with a GET, but a browser lets any page read it."""
+    headers = {"Host": LOCAL, "Upgrade": "WebSocket"}
+
+    HOME.check("GET", (headers | {"Origin": f"http://{LOCAL}"}).get)
+    with pytest.raises(CrossSiteError):
+        HOME.check("GET", (headers | {"Origin": OTHER}).get)
 
 
 def test_a_page_of_another_site_stores_nothing(system):
