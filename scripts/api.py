@@ -1,22 +1,20 @@
 """The client of earlier releases, which programs may import; new ones use `threefold.Client` (docs/python.md)."""
 
 import contextlib
-import json
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, AnyStr, Protocol
+from typing import Any, AnyStr
 
 from common import batches, files
 from common.errors import FatalError
-from scripts.client import Client, Error
+from scripts.client import Client, Error, flags, sending
 from scripts.client import client as defaults
-from scripts.client.keys import new_key
 
 BATCH_MESSAGES, BATCH_BYTES = defaults.BATCH_MESSAGES, defaults.BATCH_BYTES
 PAUSE_S = 0.5  # before the first retry
-LINE_BYTES = 262_144  # four times the longest message: a longer line is not sent
+LINE_BYTES = sending.LINE_BYTES
 TRIES_S = 10.0  # for which `follow` waits for a server
 
 Message = dict[str, Any]  # id, time, msg, and perhaps fields and node
@@ -24,15 +22,6 @@ Message = dict[str, Any]  # id, time, msg, and perhaps fields and node
 
 class ApiError(FatalError):
     """Raised when no server can be reached, or one refuses a request; the text is the reason."""
-
-
-class Destination(Protocol):
-    """Where lines of JSON are sent: a Client, or a dry run."""
-
-    def store(
-        self, lines: Iterable[bytes], *, are_records: bool = False, may_repeat: bool = True
-    ) -> Iterator[dict[str, Any]]:
-        """See `Client.store`."""
 
 
 class Api:
@@ -82,12 +71,14 @@ class Api:
             fields: of each message.
             retry_s: how long to send a request again, with keys, so that none is stored twice.
         """
+        # A lone surrogate passes here, so that only its own line is refused.
         encoded = [line.encode(errors="surrogatepass") if isinstance(line, str) else line for line in lines or texts]
         with own_errors(), self._new_client(retry_s=retry_s) as client:
-            results = stored(client, encoded, fields or {}, may_repeat=retry_s > 0)
-            return [
-                result | {"index": first + at} if "message" in result else result for at, result in enumerate(results)
-            ]
+            results = list(stored(client, encoded, fields or {}, may_repeat=retry_s > 0))
+        for index, result in enumerate(results, first):
+            if "message" in result:
+                result["index"] = index
+        return results
 
     def page(self, query: Mapping[str, str]) -> list[dict[str, Any]]:
         """The first messages of a query, at most its `limit`."""
@@ -138,12 +129,8 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
 
 def field_options(given: Iterable[str]) -> dict[str, str]:
     """Fields by name, each given as NAME=VALUE; raises ApiError if one has another form."""
-    found: dict[str, str] = {}
-    for field in given:
-        name, equals, found[name] = field.partition("=")
-        if not (name and equals):
-            raise ApiError(f"--field must be NAME=VALUE, not {field}")
-    return found
+    with own_errors():
+        return flags.field_values(given)
 
 
 def batched(lines: Iterable[AnyStr] = (), *, texts: Iterable[AnyStr] | None = None) -> Iterator[list[AnyStr]]:
@@ -152,29 +139,10 @@ def batched(lines: Iterable[AnyStr] = (), *, texts: Iterable[AnyStr] | None = No
 
 
 def stored(
-    client: Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
+    client: sending.Destination, lines: Sequence[bytes], fields: Mapping[str, str], *, may_repeat: bool
 ) -> Iterator[dict[str, Any]]:
-    """Store messages, each a line in UTF-8; yield the id and time of each, or a `message` if it is not stored.
-
-    Those that may be sent again have keys, so that none is stored twice.
-    """
-    errors = [
-        f"the line has {LINE_BYTES} bytes or more, which exceeds the message size limit"
-        if len(line) >= LINE_BYTES
-        else "the line " + reason
-        if (reason := files.why_no_text(line))
-        else ""
-        for line in lines
-    ]
-    more = {"fields": dict(fields)} if fields else {}
-    sent = (
-        json.dumps({"msg": line.decode(), **more, **({"key": new_key()} if may_repeat else {})}).encode() + b"\n"
-        for line, error in zip(lines, errors, strict=True)
-        if not error
-    )
-    results = client.store(sent, may_repeat=may_repeat)
-    for error in errors:
-        yield {"message": error} if error else next(results)
+    """Store each line as a message, like `sending.store_lines`, with the server's diagnosis of wrong encodings."""
+    return sending.store_lines(client, lines, fields, may_repeat=may_repeat, why_no_text=files.why_no_text)
 
 
 @contextlib.contextmanager

@@ -7,15 +7,18 @@ Those that talk to a server are in `scripts.commands`. The others are imported o
 # ruff: noqa: E402
 from common import startup
 from scripts import shortcut
+from scripts.client.printing import FORMATS, Format
 
 if __name__ == "__main__":
     shortcut.serve_if_named()
 startup.speed_up_imports()
 
 import contextlib
+import copy
 import importlib
 import os
 import re
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -44,7 +47,8 @@ from scripts.commands.send import bench, send
 from scripts.commands.status import DEGRADED, REFRESH_S, status, top
 from scripts.commands.table import table
 from scripts.commands.terminal import NAME, Duration, Terminal, connection_options, form_option
-from scripts.shared import output, selection
+from scripts.shared import selection
+from scripts.shared.groups import CommandGroup
 from scripts.shared.trust import PinnedContext, pinned_context
 
 __all__ = [
@@ -62,10 +66,33 @@ __all__ = [
 ]
 
 SHELLS = ("bash", "zsh", "fish")
+# The sections of `threefold --help`. Each command is in one of them.
+TASKS = {
+    "Store messages": ("send", "collect"),
+    "Read messages": ("read", "search", "tail", "get"),
+    "Analyse messages": ("count", "query", "fields", "patterns", "compare", "alerts", "mcp"),
+    "Run and watch a cluster": ("serve", "status", "top", "config", "cluster"),
+    "Control access": ("tokens", "keys"),
+    "Back up, move and erase messages": ("backup", "restore", "export", "import", "erase"),
+    "Try it out": ("demo", "bench"),
+    "Get help": ("help", "completion"),
+}
+
+
+def _alias(name: str, command: click.Command) -> click.Command:
+    """The same command under another name."""
+    alias = copy.copy(command)
+    alias.name = name
+    alias.params = list(command.params)  # Options are added to each command below.
+    alias.short_help = f"The same as `{command.name}`."
+    return alias
+
+
 CLIENT_COMMANDS = (
     send,
     collect,
     read,
+    _alias("search", read),
     tail,
     count,
     table,
@@ -107,23 +134,30 @@ class LazyCommand(click.Command):
     ) -> click.Context:
         """The context of the imported command, which then runs instead of this one."""
         command: click.Command = importlib.import_module(self.module).main
-        options = parent.params if parent else {}
-        if engine := options.get("engine"):
-            args = ["--engine", engine, *args]
-        if self.name == "serve" and options.get("data"):
-            args = ["--data", str(options["data"]), *args]
+        # These options stood before the command's name, as in `threefold --data DIR serve`.
+        program_options = parent.params if parent else {}
+        if program_options.get("engine"):
+            args = ["--engine", program_options["engine"], *args]
+        if self.name == "serve" and program_options.get("data"):
+            args = ["--data", str(program_options["data"]), *args]
+
+        data = program_options.get("data")
+        if self.name in (*FIND_HOST, *ON_SERVED_HOST):
+            later_data, args = process.take_option("--data", args)
+            if later_data:
+                data = Path(later_data)
         if self.name in FIND_HOST:
-            data, args = process.take_option("--data", args)
-            options["data"] = Path(data) if data else options.get("data")
-        if self.name == "tokens" and parent:  # with --cluster, it talks to a server
-            parent.meta[f"{NAME}.data"] = options["data"]
-        if self.name in ON_SERVED_HOST:
-            data, args = process.take_option("--data", args)
-            if not set(args) & set(process.HELP["help_option_names"]):
-                subcommand = [word for word in args if word in getattr(command, "commands", ())][:1]
-                given, _ = process.take_option("--config", args)
-                path = expanded(given) if given else _config_path()
-                selection.select(path, Path(data) if data else options.get("data"), " ".join([self.name, *subcommand]))
+            program_options["data"] = data  # `selection.data_option` reads it from there.
+        if self.name == "tokens" and parent:
+            parent.meta[f"{NAME}.data"] = data  # With --cluster it talks to a server, and `new_client` reads this.
+
+        wants_help = any(name in args for name in process.HELP["help_option_names"])
+        if self.name in ON_SERVED_HOST and not wants_help:
+            subcommands = [word for word in args if word in getattr(command, "commands", ())]
+            full_name = " ".join([self.name, *subcommands[:1]])  # such as "cluster wipe"
+            config_option, _ = process.take_option("--config", args)
+            path = expanded(config_option) if config_option else _config_path()
+            selection.select(path, data, full_name)
         return command.make_context(info_name, args, parent, **extra)
 
 
@@ -134,7 +168,8 @@ def configured_url(data: Path | str | None = None) -> str:
 
 def configured_facade(data: Path | str | None = None) -> tuple[str, PinnedContext | None]:
     """The URL of `configured_url`, and for HTTPS a context that accepts the certificate of that server."""
-    settings = config.load(path := selection.served_config(_client_config_path(), data), os.environ)
+    path = selection.served_config(_client_config_path(), data)
+    settings = config.load(path, os.environ)
     return settings.facade.local_url, pinned_context(settings, path.parent)
 
 
@@ -160,8 +195,12 @@ def _is_foreign(path: Path) -> bool:
         return True
 
 
-class Program(click.Group):
-    """The program; an error of the client is one sentence."""
+class Program(CommandGroup):
+    """The program. It lists its commands by task, and reports an error of the client as one sentence."""
+
+    def sections(self, ctx: click.Context) -> Mapping[str, Sequence[str]]:  # noqa: ARG002
+        """The names of the commands for each task."""
+        return TASKS
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run a command. If the server of this machine does not run, say where it was looked for."""
@@ -223,7 +262,7 @@ def _with_connection_options(command: click.Command) -> click.Command:
     "-o",
     "--output",
     "form",
-    type=click.Choice([*output.FORMATS, "csv"]),
+    type=click.Choice([*FORMATS, "csv"]),
     default="table",
     show_default=True,
     help="Output format; csv only for `query`.",
@@ -237,7 +276,7 @@ def main(
     urls: tuple[str, ...],
     ca_file: Path | None,
     token: str,
-    form: output.Format,
+    form: Format,
     data: Path | None,
     engine: str | None,
 ) -> None:
@@ -249,26 +288,24 @@ def main(
     name = context.invoked_subcommand
     if engine and name not in WITH_ENGINE:
         raise click.UsageError(f"--engine applies to {', '.join(WITH_ENGINE)}, not to {name}")
-    if form not in output.FORMATS and name != table.name:
+    if form not in FORMATS and name != table.name:
         raise click.UsageError(f"-o {form} applies to {table.name}, not to {name}")
     if data and name not in ("serve", *ON_SERVED_HOST, *FIND_HOST, *(command.name for command in CLIENT_COMMANDS)):
         raise click.UsageError(f"--data does not apply to {name}")
-    # A later option takes precedence over an earlier one, which may come from a shell alias.
-    if context.get_parameter_source("urls") is ParameterSource.COMMANDLINE:
-        urls = urls[::-1]
     if os.environ.get("NO_COLOR"):
         context.color = False
 
     def new_client(retry_s: float) -> Client:
-        later_urls = context.meta.get(f"{NAME}.url", ())[::-1]
-        is_option = context.get_parameter_source("urls") is ParameterSource.COMMANDLINE
-        all_urls = (*later_urls, *urls) if is_option else later_urls or urls
+        # Options after the command's name are parsed later than this function is defined. `connection_options` puts
+        # them into `meta`, and they take precedence over those before the name.
         certificates = context.meta.get(f"{NAME}.ca_file", ca_file)
-        url, pinned = " ".join(all_urls), None
-        if not url:
-            context.meta[LOCAL] = context.meta.get(f"{NAME}.data", data)
-            selection.check_no_other_cluster(selection.served_config(_client_config_path(), context.meta[LOCAL]))
-            url, pinned = configured_facade(context.meta[LOCAL])
+        url = " ".join(_urls_in_order(context, urls))
+        pinned = None
+        if not url:  # Use the server on this machine.
+            data_option = context.meta.get(f"{NAME}.data", data)
+            context.meta[LOCAL] = data_option
+            selection.check_no_other_cluster(selection.served_config(_client_config_path(), data_option))
+            url, pinned = configured_facade(data_option)
         return Client(
             url,
             context.meta.get(f"{NAME}.token", token),
@@ -280,6 +317,16 @@ def main(
         )
 
     context.obj = Terminal(new_client, form)
+
+
+def _urls_in_order(context: click.Context, urls: tuple[str, ...]) -> Sequence[str]:
+    """The URLs in the order in which they are tried. `urls` are from --url before the command, or from FACADE_URL."""
+    options = list(context.meta.get(f"{NAME}.url", ()))  # those after the command's name
+    if context.get_parameter_source("urls") is ParameterSource.COMMANDLINE:
+        options = [*urls, *options]
+    if options:
+        return options[::-1]  # The last one is tried first, because an earlier one may come from a shell alias.
+    return urls
 
 
 @main.command("help")
@@ -295,8 +342,8 @@ def show_help(context: click.Context, names: tuple[str, ...]) -> None:
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
     """Print the completion script of a shell."""
-    if found := get_completion_class(shell):
-        click.echo(found(main, {}, NAME, f"_{NAME.upper()}_COMPLETE").source())
+    if completion_class := get_completion_class(shell):
+        click.echo(completion_class(main, {}, NAME, f"_{NAME.upper()}_COMPLETE").source())
 
 
 def run() -> None:

@@ -24,6 +24,7 @@ from scripts.launcher import confirmation
 from scripts.launcher.cluster import ENGINES, Cluster, are_equal
 from scripts.prepare import prepare
 from scripts.shared import output
+from scripts.shared.groups import CommandGroup
 
 DEMO = ".demo"  # a file that marks the folder of a demo, which `down` removes
 TABLE_COLUMNS = 110  # maximum width of the table of `status` for addresses on one machine
@@ -55,7 +56,7 @@ def _refuse_served(cluster: Cluster) -> None:
         )
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 @config_option
 @_engine
 @click.pass_context

@@ -15,10 +15,12 @@ from common.process import printable
 from common.security import tokens
 from facade.server import certificate
 from nodes.alerts.destinations import Destinations
+from scripts.client.printing import FORMATS, Format
 from scripts.shared import output, selection
+from scripts.shared.groups import CommandGroup
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def main() -> None:
     """Check and show the configuration, including overrides from environment variables."""
 
@@ -41,9 +43,9 @@ def check(path: Path, data: Path | None = None) -> None:
 @main.command()
 @selection.data_option
 @config_option
-@click.option("-o", "--output", "form", type=click.Choice(output.FORMATS), help="Output format.")
+@click.option("-o", "--output", "form", type=click.Choice(FORMATS), help="Output format.")
 @click.pass_context
-def show(context: click.Context, path: Path, form: output.Format | None, data: Path | None = None) -> None:
+def show(context: click.Context, path: Path, form: Format | None, data: Path | None = None) -> None:
     """Show each setting with its value and source: `default`, `file:PATH`, or an environment variable.
 
     If a host runs and the file has not changed since its start, these are the values of that host.

@@ -17,11 +17,12 @@ from common.security.tokens import Scope
 from scripts import tokens
 from scripts.launcher import secret as shared
 from scripts.shared import output
+from scripts.shared.groups import CommandGroup
 
 FOLDER = "keys"  # beside config.toml, unless [security] keys names another folder
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def main() -> None:
     """Create the secrets of `threefold serve`, or manage one key pair per process of a hand-configured cluster.
 

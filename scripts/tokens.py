@@ -20,6 +20,7 @@ from scripts.commands.search import notify
 from scripts.commands.terminal import NAME as PROGRAM
 from scripts.commands.terminal import Terminal, connection_options
 from scripts.shared import output, selection
+from scripts.shared.groups import CommandGroup
 
 FILE = "tokens.toml"  # beside config.toml, unless [security] tokens names another file
 
@@ -37,7 +38,7 @@ _secrets = click.option(
 )
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def main() -> None:
     """Add, list and remove tokens: in the token file of this host, or with --cluster at all hosts."""
 

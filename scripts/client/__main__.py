@@ -1,51 +1,98 @@
-"""The command `threefold` of an installation without the server. It has only `collect`."""
+"""The program `threefold` of the light client, an installation without the server. Its commands are in `light`."""
 
 import argparse
-import os
+import contextlib
+import itertools
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, NoReturn
 
-from .client import Client, connection_of
-from .collector.options import HELP, OPTIONS
-from .collector.plan import plan_of
-from .collector.run import collect
+from . import light
+from .collector.options import HELP
 from .errors import Error
+from .printing import escaped
+
+
+class LightCommand(NamedTuple):
+    """A command. `run` returns the exit code, and raises ValueError for wrong usage."""
+
+    summary: str
+    add_options: Callable[[argparse.ArgumentParser], None]
+    run: Callable[[argparse.Namespace], int]
+
+
+COMMANDS = {
+    "send": LightCommand("Store texts, or the lines of stdin, as messages.", light.add_send_options, light.send),
+    "read": LightCommand("Print the messages that match a query.", light.add_read_options, light.read),
+    "search": LightCommand("The same as `read`.", light.add_read_options, light.read),
+    "collect": LightCommand(HELP, light.add_collect_options, light.collect),
+}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a command line, and return its exit code."""
-    parser = argparse.ArgumentParser(
-        "threefold", usage="threefold collect [OPTIONS] [PATTERNS]...", description=HELP, allow_abbrev=False
-    )
-    add = parser.add_argument
-    add("command", help=argparse.SUPPRESS)
-    add("patterns", nargs="*", default=[], metavar="PATTERNS", help="Quote them, such as '/var/log/nginx/*.log'.")
-    add("--url", action="append", default=[], help="URL of a server; may be repeated. Default: FACADE_URL.")
-    add("--ca-file", metavar="PATH", help="Certificates (PEM) for https. Default: FACADE_CA_FILE, else the system's.")
-    add("--token", help="Bearer token; better: set FACADE_TOKEN instead.")
-    for option in OPTIONS:
-        if option.is_repeated:
-            add(option.name, metavar=option.metavar, help=option.help, action="append", default=[])
-        elif option.metavar:
-            add(option.name, metavar=option.metavar, help=option.help)
-        else:
-            add(option.name, help=option.help, action="store_true")
-    if parser.parse_known_intermixed_args(arguments)[0].command != "collect":
-        parser.error("threefold-client has only the command `collect`; the package threefold has the others")
-    values = vars(parser.parse_intermixed_args(arguments))
-    _, urls, token, ca_file = map(values.pop, ("command", "url", "token", "ca_file"))
+    arguments = list(sys.argv[1:] if arguments is None else arguments)
+    index = _command_index(arguments)
+    if index is None:
+        _exit_without_command(arguments)
+    name = arguments.pop(index)
+    command = COMMANDS[name]
+    parser = argparse.ArgumentParser(f"threefold {name}", description=command.summary, allow_abbrev=False)
+    command.add_options(parser)
+    _add_connection_options(parser)
+    # Only `parse_intermixed_args` allows options between the texts, and only `parse_args` understands `--`.
+    parse = parser.parse_args if "--" in arguments else parser.parse_intermixed_args
     try:
-        plan = plan_of(values)
-        ca_file = ca_file and os.path.expanduser(ca_file)  # noqa: PTH111
-        client = Client(" ".join(reversed(urls)), token, ca_file=ca_file, proxy_loopback=False)
+        return command.run(parse(arguments))
     except ValueError as error:
         parser.error(str(error))
-    try:
-        with client:
-            return collect(connection_of(client), plan)
     except Error as error:
-        sys.stderr.write(f"threefold: {error}\n")
+        sys.stderr.write(f"threefold: {escaped(str(error), sys.stderr)}\n")
         return 1
+    except KeyboardInterrupt:
+        return 1
+
+
+def _command_index(arguments: list[str]) -> int | None:
+    """The index of the command, which options may precede. None if there is none."""
+    for index, (previous, argument) in enumerate(itertools.pairwise(["", *arguments])):
+        if argument in COMMANDS and previous not in ("--url", "--ca-file", "--token"):
+            return index
+    return None
+
+
+def _exit_without_command(arguments: list[str]) -> NoReturn:
+    """Print the help or the version if the arguments ask for it, or else an error."""
+    summaries = "\n".join(f"  {name:<9}{command.summary}" for name, command in COMMANDS.items())
+    parser = argparse.ArgumentParser(
+        "threefold",
+        usage="threefold COMMAND [OPTIONS]",
+        description=f"The light client of Threefold.\n\ncommands:\n{summaries}",
+        epilog="`threefold COMMAND --help` lists the options of a command.",
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+        allow_abbrev=False,
+    )
+    parser.add_argument("--version", action="version", version=f"threefold {_version()} (light client)")
+    _add_connection_options(parser)
+    parser.parse_known_args(arguments)  # This exits for --help and --version.
+    parser.error(f"the light client has the commands {', '.join(COMMANDS)}; the package threefold has the others")
+
+
+def _add_connection_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("--url", action="append", default=[], help="URL of a server; the last one is tried first. Default: FACADE_URL.")
+    add("--ca-file", metavar="PATH", help="Certificates (PEM) for https. Default: FACADE_CA_FILE, else the system's.")
+    add("--token", help="Bearer token; better: set FACADE_TOKEN instead.")
+
+
+def _version() -> str:
+    """The version of the installed package. The server's package includes the client, too."""
+    from importlib import metadata  # noqa: PLC0415 (slow to import)
+
+    for package in ("threefold-client", "threefold"):
+        with contextlib.suppress(metadata.PackageNotFoundError):
+            return metadata.version(package)
+    return "of unknown version"
 
 
 if __name__ == "__main__":

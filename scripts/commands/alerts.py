@@ -19,6 +19,7 @@ from scripts.client import Client, Error, RefusedError
 from scripts.commands.search import QueryCommand, notify
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
+from scripts.shared.groups import CommandGroup
 
 MEMBERS = [  # of a rule in a file
     *("query", "notify", "by", "cooldown", "above", "window", "absent", "topic"),
@@ -51,7 +52,7 @@ def _pairs(_: click.Context, option: click.Parameter, texts: tuple[str, ...]) ->
     return pairs or None
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def alerts() -> None:
     """Add, list, mute, test and remove alert rules."""
 

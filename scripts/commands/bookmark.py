@@ -14,6 +14,7 @@ from common import files, times
 from common.errors import FatalError, InvalidMessageError
 from common.protocol.position import BEGINNING, NOW, PREFIX, Position
 from scripts.client import Client
+from scripts.client.printing import Format
 from scripts.client.search import PAGE_MESSAGES, Parameters
 from scripts.shared import output
 
@@ -24,7 +25,7 @@ def print_new(
     client: Client,
     file: Path,
     search: Parameters,
-    form: output.Format,
+    form: Format,
     *,
     limit: int | None = None,
     follow: bool = False,

@@ -21,6 +21,7 @@ from facade.ingest.formats import native
 from facade.ingest.formats.table import FormatOptions
 from facade.ingest.maker import MessageMaker
 from facade.ingest.records import ExactRecord, LogRecord, RecordShape
+from scripts.client.printing import Format
 from scripts.client.records import KEY, MSG, TIME
 from scripts.shared import output
 
@@ -73,7 +74,7 @@ class DryRun:
             except RequestError as error:
                 yield {"message": str(error)}
 
-    def print(self, results: Iterable[dict[str, Any]], form: output.Format) -> None:
+    def print(self, results: Iterable[dict[str, Any]], form: Format) -> None:
         """Print each record with its outcome, and then their numbers on stderr."""
         output.outcomes(map(self._counted, results), form)
         stored, masked, dropped, rejected = (self._counts[outcome] for outcome in OUTCOMES)

@@ -11,6 +11,7 @@ import click
 from scripts.api import ApiError
 from scripts.client import Client
 from scripts.client.erasures import MESSAGE_ID
+from scripts.client.printing import Format
 from scripts.commands.search import notify, query, time_options
 from scripts.commands.terminal import Terminal, form_option, read_topics_option
 from scripts.shared import output
@@ -96,7 +97,7 @@ def _ids_in(file: BinaryIO) -> list[str]:
     return list(dict.fromkeys(message_ids))
 
 
-def _erase_ids(client: Client, message_ids: list[str], form: output.Format, at_most: int | None) -> None:
+def _erase_ids(client: Client, message_ids: list[str], form: Format, at_most: int | None) -> None:
     if at_most is not None and len(message_ids) > at_most:
         raise ApiError(f"nothing was erased: --ids names {_messages(len(message_ids))}, but --at-most is {at_most:,}")
     with _progress() as on_progress:
@@ -108,7 +109,7 @@ def _erase_ids(client: Client, message_ids: list[str], form: output.Format, at_m
 
 
 def _erase_matches(
-    client: Client, text: str, since: str, until: str, form: output.Format, *, yes: bool, at_most: int | None
+    client: Client, text: str, since: str, until: str, form: Format, *, yes: bool, at_most: int | None
 ) -> None:
     preview = client.preview_erasure(text, since=since, until=until, at_most=at_most)
     if not (form == "json" and yes and preview["messages"] and "refusal" not in preview):  # JSON is one document
@@ -134,7 +135,7 @@ def _erase_matches(
     output.outcome(form, f"erased {_messages(erased)}", {"kind": "erasure", "state": "complete", "erased": erased})
 
 
-def _show(preview: dict[str, Any], form: output.Format) -> None:
+def _show(preview: dict[str, Any], form: Format) -> None:
     if form == "table":
         output.messages(preview["sample"][::-1], form)
         by_topic = [
@@ -181,7 +182,7 @@ def _progress() -> Iterator[Callable[[int, int], None]]:
             click.echo(err=True)
 
 
-def _list(records: list[dict[str, Any]], columns: tuple[str, ...], form: output.Format) -> None:
+def _list(records: list[dict[str, Any]], columns: tuple[str, ...], form: Format) -> None:
     if form != "table":
         output.listing({"erasures": records}, "erasures", form)
         return

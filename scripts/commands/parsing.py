@@ -17,9 +17,10 @@ from facade.ingest.lines import LineReader
 from facade.ingest.maker import FUTURE_MS
 from facade.ingest.record_times import ns_of
 from facade.ingest.records import Dated, Item, LogRecord, RecordRun
-from scripts.api import ApiError, Destination
+from scripts.api import ApiError
 from scripts.client.keys import new_key
 from scripts.client.records import KEY, MSG, TIME
+from scripts.client.sending import Destination
 
 STALE_S = 60  # when following, undated lines get the time of the last dated line for this long after it was read
 

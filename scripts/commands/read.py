@@ -11,6 +11,7 @@ from click.core import ParameterSource
 
 from common.config import expanded
 from common.protocol.position import NOW
+from scripts.client.printing import Format, cut_note, has_colour
 from scripts.client.search import Parameters, arriving_context, stored_context
 from scripts.commands import bookmark
 from scripts.commands.search import SearchCommand, SearchProgress, notify, notify_about_query, query, time_options
@@ -57,7 +58,10 @@ def read(
     file: Path | None,
     **given: str | None,
 ) -> None:
-    """Print the messages that match QUERY, sorted by time; with --position-file, all new ones as they arrived."""
+    """Print the messages that match QUERY, sorted by time.
+
+    With --position-file, print all that are new since the last run, in the order of their arrival.
+    """
     client, search = terminal.client(), _highlighted(search, terminal.form)
     if file:
         _refuse_beside_position("--after", "--from", "--to", "--order", "-C")
@@ -71,7 +75,7 @@ def read(
         output.messages(progress.before_each(messages), terminal.form, with_context=context > 0)
     notify_about_query(matches.hint, matches.unmatched)
     if matches.has_more():
-        notify("note", f"output was cut at the limit of {limit}; use --all or --limit for more")
+        notify("note", cut_note(limit))
 
 
 @click.command(cls=SearchCommand)
@@ -88,7 +92,7 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
     """Print the newest messages that match QUERY. With -f, also print new ones as they arrive."""
     search = _highlighted(search, terminal.form)
     # A JSON array would never end.
-    form: output.Format = "ndjson" if follow and terminal.form == "json" else terminal.form
+    form: Format = "ndjson" if follow and terminal.form == "json" else terminal.form
     if file:
         _refuse_beside_position("-n", "-C")
         with contextlib.suppress(KeyboardInterrupt):
@@ -125,9 +129,9 @@ def get(terminal: Terminal, message_id: str) -> None:
     output.messages([terminal.client().message(message_id)], terminal.form)
 
 
-def _highlighted(search: Parameters, form: output.Format) -> Parameters:
+def _highlighted(search: Parameters, form: Format) -> Parameters:
     """The search, which also asks for the positions of matches if they can be shown."""
-    return {**search, "with": "matches"} if "q" in search and form == "table" and output.has_colour() else search
+    return {**search, "with": "matches"} if "q" in search and form == "table" and has_colour() else search
 
 
 def _is_given(name: str) -> bool:

@@ -13,10 +13,10 @@ from rich.cells import cell_len
 from common import ids, times
 from common.process import printable
 from scripts import api
-from scripts.api import ApiError, field_options
+from scripts.api import ApiError
 from scripts.client import RefusedError
-from scripts.client.search import Parameters
-from scripts.shared.output import FORMATS
+from scripts.client.flags import filter_parameters
+from scripts.client.printing import FORMATS
 
 EXCERPT = 35  # characters that are shown on each side of a syntax error
 _SHORT_OPTIONS = re.compile(rf"-f?([A-Za-z]\d*|o(csv|{'|'.join(FORMATS)}))")  # also unknown ones, such as grep's -A5
@@ -74,7 +74,8 @@ class SearchCommand(QueryCommand):
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, and point at the position of a syntax error."""
         text = " ".join(ctx.params.pop("words"))
-        ctx.params["search"] = _parameters(text, ctx.params.pop("contains"), ctx.params.pop("fields"))
+        with api.own_errors():
+            ctx.params["search"] = filter_parameters(text, ctx.params.pop("contains"), ctx.params.pop("fields"))
         try:
             return super().invoke(ctx)
         except RefusedError as error:
@@ -149,11 +150,3 @@ def notify_about_query(hint: str, unmatched: int) -> None:
     notify("hint", hint)
     if unmatched:
         notify("note", f"{unmatched:,} message{'s' * (unmatched > 1)} did not fit the pattern of extract or regexp")
-
-
-def _parameters(text: str, contains: Sequence[str], fields: Sequence[str]) -> Parameters:
-    parameters = {"q": [text] if text else [], "contains": list(contains)}
-    for field in fields:
-        [(name, value)] = field_options([field]).items()
-        parameters.setdefault(f"field.{name}", []).append(value)
-    return {name: values for name, values in parameters.items() if values}

@@ -15,8 +15,10 @@ import click
 from common import files, times
 from common.times import zone_of
 from common.topics import DEFAULT
-from scripts.api import LINE_BYTES, ApiError, Destination, field_options, stored
+from scripts.api import ApiError, field_options, stored
 from scripts.client.client import BATCH_MESSAGES
+from scripts.client.printing import Format
+from scripts.client.sending import LINE_BYTES, Destination
 from scripts.commands.terminal import NAME, Duration, Terminal, form_option, write_topic_option
 from scripts.shared import load, output
 
@@ -116,7 +118,7 @@ def _report_file_name(text: str, *, dry_run: bool) -> None:
 class _Report:
     """Prints results and progress. On a terminal, the bar of a large file takes the place of its ids."""
 
-    def __init__(self, form: output.Format) -> None:
+    def __init__(self, form: Format) -> None:
         self._form = form
         self._sent = self._failed = self._dropped = 0
         self._hides_ids = False

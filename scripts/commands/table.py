@@ -9,6 +9,7 @@ from rich.cells import cell_len
 
 from common.query.steps import EXAMPLES
 from scripts.client import Table
+from scripts.client.printing import FORMATS
 from scripts.client.search import Parameters
 from scripts.client.tables import Cell
 from scripts.commands.count import cell, local_zone, notify_about_values
@@ -34,7 +35,7 @@ class _TableCommand(SearchCommand):
 @click.option("--from", "--since", "since", metavar="TIME", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
 @click.option("--to", "--until", "until", metavar="TIME", help="Only messages before this time.")
 @read_topics_option
-@click.option("-o", "--output", "form", type=click.Choice([*output.FORMATS, "csv"]), help="Output format.")
+@click.option("-o", "--output", "form", type=click.Choice([*FORMATS, "csv"]), help="Output format.")
 @click.pass_obj
 def table(terminal: Terminal, /, search: Parameters, form: str | None, tz: str | None, **given: str | None) -> None:
     """Compute a table from the messages that match QUERY.

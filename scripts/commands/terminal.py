@@ -10,7 +10,7 @@ import click
 
 from common import durations
 from scripts.client import Client
-from scripts.shared import output
+from scripts.client.printing import FORMATS, Format
 
 NAME = "threefold"
 
@@ -24,7 +24,7 @@ class Terminal:
         topics: the names that `--topic` has given.
     """
 
-    def __init__(self, new_client: Callable[[float], Client], form: output.Format) -> None:
+    def __init__(self, new_client: Callable[[float], Client], form: Format) -> None:
         self.new_client = new_client
         self.form = form
         self.topics: Sequence[str] = ()
@@ -74,7 +74,7 @@ def connection_options(*names: str) -> Callable[[click.Command], click.Command]:
     return decorate
 
 
-def _set_form(context: click.Context, _parameter: click.Parameter, form: output.Format | None) -> None:
+def _set_form(context: click.Context, _parameter: click.Parameter, form: Format | None) -> None:
     """Let `-o` after a command override that before it."""
     if form and isinstance(context.obj, Terminal):
         context.obj.form = form
@@ -83,7 +83,7 @@ def _set_form(context: click.Context, _parameter: click.Parameter, form: output.
 form_option = click.option(
     "-o",
     "--output",
-    type=click.Choice(output.FORMATS),
+    type=click.Choice(FORMATS),
     callback=_set_form,
     expose_value=False,
     help="Output format; may also precede the command.",

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from typing import IO, Any, Literal
+from typing import IO, Any
 
 import click
 from rich import filesize
@@ -21,33 +21,22 @@ from common.files import chunks_of
 from common.formats.values import Numeral
 from common.formats.wrappers import TIME_NAMES, unwrapped
 from common.process import discard_output, printable
-from common.topics import DEFAULT
+from scripts.client.printing import Format, MessageFormatter, ShownMessage, as_stored
+from scripts.client.sending import failure_text
 
-Format = Literal["table", "json", "ndjson"]
-FORMATS: tuple[Format, ...] = ("table", "json", "ndjson")
 LINE_MESSAGES = 100_000  # messages that are copied between two lines in a log
 SHOWN_MESSAGES = 1_000  # the same between two updates of a bar
 WIDE_COLUMNS = 100  # width of a terminal from which on `top` shows all columns
 BAR_COLUMNS = 40  # width of a bar
 
-_MATCH = {"fg": "red", "bold": True}
 _NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50_ms", "p99_ms")
 _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "retention_gb", "erasable")
 
 
 def messages(found: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> None:
     """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches."""
-    if form == "json":
-        _document(list(found))
-        return
-    for message in found:
-        if form == "ndjson":
-            _document(message)
-            continue
-        if message.get("gap"):
-            click.echo("--")
-        mark = ("  " if message.get("context") else "> ") if with_context else ""
-        click.echo(mark + _line(message), color=True)  # else click strips escape sequences in a pipe
+    for line in _FORMATTER.lines(found, form, with_context=with_context):
+        click.echo(line, color=True)  # Without `color`, click would strip a message's escape sequences in a pipe.
 
 
 def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
@@ -56,55 +45,34 @@ def outcomes(records: Iterable[dict[str, Any]], form: Format) -> None:
         messages(records, form)
         return
     for record in records:
-        text = printable(record["message"], sys.stdout) if "message" in record else _line(record)
+        text = printable(record["message"], sys.stdout) if "message" in record else _FORMATTER.row(record)
         click.echo(f"{record['outcome']:<8} {text}", color=True)
 
 
-def has_colour() -> bool:
-    """True if stdout is a terminal, and the user has not turned colours off."""
-    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+def _unwrap(message: dict[str, Any]) -> ShownMessage:
+    """What a terminal shows of a message whose text may be a wrapper, such as `{"msg": "disk full", "host": "a"}`.
 
-
-def _line(message: dict[str, Any]) -> str:
-    """Time, text, topic and fields. On a terminal, matches are highlighted and control characters are escaped."""
-    is_coloured = has_colour()
-
-    def styled(text: str, **style: Any) -> str:
-        text = printable(text, sys.stdout)
-        return click.style(text, **style) if is_coloured and style else text
-
-    line, done = styled(message["time"], dim=True) + "  ", 0
-    matches = message.get("matches", {})
-    text, spans, fields = _shown(message)
-    for start, end in spans:
-        line += styled(text[done:start]) + styled(text[start:end], **_MATCH)
-        done = end
-    line += styled(text[done:])
-    if message.get("topic", DEFAULT) != DEFAULT:
-        line += styled(f"  @topic={message['topic']}", dim=True)
-    for name, value in fields.items():  # as JSON, but a single word without quotes
-        is_word = isinstance(value, str) and value.isprintable() and " " not in value
-        style = _MATCH if name in matches.get("fields", ()) else {"dim": True}
-        line += styled(f"  {name}={value if is_word else _json(value)}", **style)
-    return line + styled("  (not fully highlighted)", dim=True) if matches.get("incomplete") else line
-
-
-def _shown(message: dict[str, Any]) -> tuple[str, list[tuple[int, int]], dict[str, Any]]:
-    """The text to print, its matches, and the fields. A pipe or file gets them as they are stored.
-
-    A terminal gets the message inside a wrapper, and the wrapper's other properties as fields. It is unwrapped here,
-    because a facade of an earlier release refuses `with=text`.
+    It shows the inner text, and the wrapper's other properties as fields. The text is unwrapped here, because a server
+    of an earlier release refuses `with=text`.
     """
-    stored, fields = message["msg"], message.get("fields", {})
-    spans = message.get("matches", {}).get("msg", [])
-    text, members = unwrapped(stored) if sys.stdout.isatty() else (stored, {})
-    if text == stored:
-        return text, spans, fields
-    if words := sorted({stored[start:end] for start, end in spans}, key=len, reverse=True):
-        spans = [match.span() for match in re.finditer("|".join(map(re.escape, words)), text)]
-    known = {*fields, *(name.partition(".")[0] for name in fields)}
-    others = {name: value for name, value in members.items() if name not in known and value is not None}
-    return text, spans, fields | {name: value for name, value in others.items() if name not in TIME_NAMES}
+    stored = as_stored(message)
+    text, properties = unwrapped(stored.text)
+    if text == stored.text:
+        return stored
+
+    # The server's spans are offsets in the stored text, so the matched words are located again in the inner text.
+    spans = []
+    matched_words = {stored.text[start:end] for start, end in stored.spans}
+    if matched_words:
+        longest_first = sorted(matched_words, key=len, reverse=True)
+        pattern = "|".join(map(re.escape, longest_first))
+        spans = [match.span() for match in re.finditer(pattern, text)]
+
+    # A property such as `http` is shown already if it was stored as fields such as `http.status`.
+    shown_names = {*stored.fields, *(name.partition(".")[0] for name in stored.fields)}
+    hidden_names = shown_names.union(TIME_NAMES)
+    further = {name: value for name, value in properties.items() if name not in hidden_names and value is not None}
+    return ShownMessage(text, spans, stored.fields | further)
 
 
 def listing(document: dict[str, Any], member: str, form: Format) -> None:
@@ -124,7 +92,7 @@ def results(found: Iterable[dict[str, Any]], form: Format) -> None:
                 _document(result)
             elif "message" in result:
                 reason = printable(result["message"], sys.stderr)
-                click.echo(f"message {result['index'] + 1} is not stored: {reason}", err=True)
+                click.echo(failure_text(result["index"], reason), err=True)
             else:
                 click.echo(result["id"])
 
@@ -267,7 +235,7 @@ def _table(columns: Iterable[str], cells: list[list[str]], title: str | None = N
 
 
 def _document(found: object) -> None:
-    click.echo(_json(found, ensure_ascii=sys.stdout.isatty()))  # JSON escapes C0 itself, and else no C1
+    click.echo(_FORMATTER.document(found))
 
 
 def _json(value: Any, *, ensure_ascii: bool = True) -> str:
@@ -281,6 +249,9 @@ def _json(value: Any, *, ensure_ascii: bool = True) -> str:
         case {"fields": dict(fields)} | dict(fields) if Numeral in map(type, fields.values()):
             return "{" + ", ".join(f"{encode(name)}: {encode(member)}" for name, member in value.items()) + "}"
     return json.dumps(value, ensure_ascii=ensure_ascii)
+
+
+_FORMATTER = MessageFormatter(to_json=_json, for_terminal=_unwrap)
 
 
 # How far a command is

@@ -240,3 +240,38 @@ def test_a_command_of_the_client_imports_no_library_of_a_server():
 
     assert "scripts.client" in imported
     assert [] == [library for library in LIBRARIES if library in imported]
+
+
+def test_the_help_has_each_command_under_one_task():
+    listed = [name for names in cli.TASKS.values() for name in names]
+
+    assert sorted(cli.main.commands) == sorted(listed)
+    assert "Store messages:\n  send " in run("--help").stdout
+
+
+@pytest.mark.parametrize("group", [[], ["alerts"], ["cluster"], ["config"], ["keys"], ["tokens"]])
+def test_no_summary_of_a_command_is_cut_off(group):
+    ended = run(*group, "--help")
+
+    assert 0 == ended.exit_code
+    assert [] == [line for line in ended.stdout.splitlines()[1:] if line.endswith("...")]
+
+
+def test_search_is_another_name_of_read(serve):
+    facade = Facade({"messages": [], "next": None})
+    url = f"http://{serve(facade)}"
+    for command in ("read", "search"):
+        run(command, "disk", "-cron", "--limit", "5", "--url", url)
+
+    by_read, by_search = facade.asked
+    assert by_read == by_search
+
+
+def test_a_url_after_the_command_is_asked_before_all_others(monkeypatch):
+    """It also replaces those in the environment."""
+    asked = []
+    monkeypatch.setattr(cli, "Client", lambda urls, *_token, **_options: asked.append(urls))
+    run("--url", "http://a", "status", "--url", "http://b", "--url", "http://c")
+    run("status", "--url", "http://b", FACADE_URL="http://a")
+
+    assert ["http://c http://b http://a", "http://b"] == asked

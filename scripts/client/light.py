@@ -1,0 +1,181 @@
+"""The commands `send`, `read` and `collect` of the light client, which `__main__` runs.
+
+They use argparse, because the client depends on urllib3 alone. What they store and print comes from the modules
+`sending`, `printing`, `flags` and `collector`, which the full program uses, too.
+"""
+
+import argparse
+import contextlib
+import os
+import sys
+from collections.abc import Iterable, Iterator
+from datetime import date, datetime, time
+from typing import Any
+
+from .client import Client, connection_of
+from .collector.options import OPTIONS
+from .collector.plan import plan_of
+from .collector.run import collect as run_collector
+from .durations import typed_ns
+from .errors import Error
+from .flags import field_values, filter_parameters
+from .printing import FORMATS, MessageFormatter, cut_note, escaped, has_colour
+from .search import Time, stored_context, time_parameters
+from .sending import LINE_BYTES, failure_text, store_lines
+
+
+def add_send_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("texts", nargs="*", default=[], metavar="TEXTS", help="Without TEXTS, or with `-`, each line of stdin.")
+    add("--field", metavar="NAME=VALUE", action="append", default=[], help="Add this field to each message.")
+    add("--retry", metavar="DURATION", type=_seconds, default=0.0, help="Retry for this long, such as 60s.")
+    add("--topic", metavar="NAME", help="Store in this topic; by default the token's first one, else `default`.")
+
+
+def send(options: argparse.Namespace) -> int:
+    """Store the texts or the lines of stdin, and print their ids. Raises Error if a message was not stored."""
+    fields = field_values(options.field)
+    batches: Iterable[list[bytes]] = [[os.fsencode(text) for text in options.texts]]
+    if options.texts in ([], ["-"]):
+        batches = _lines_of_stdin()
+
+    sent = 0
+    failed = 0
+    with _client(options, retry_s=options.retry) as client:
+        destination = client if options.topic is None else client.in_topic(options.topic)
+        for lines in batches:
+            results = store_lines(destination, lines, fields, may_repeat=options.retry > 0, why_no_text=_why_no_utf8)
+            for result in results:
+                if "message" in result:
+                    _report(failure_text(sent, result["message"]))
+                    failed += 1
+                else:
+                    _print(result["id"])  # If nobody reads the ids, the remaining lines are still stored.
+                sent += 1
+    if failed:
+        raise Error(f"{failed} of {sent} messages were not stored")
+    return 0
+
+
+def add_read_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("words", nargs="*", default=[], metavar="QUERY", help="Quote it, such as '\"disk full\" level>=warn'.")
+    add("--contains", metavar="TEXT", action="append", default=[], help="The text contains TEXT.")
+    add("--field", metavar="NAME=VALUE", action="append", default=[], help="A field has this value.")
+    add("--from", dest="since", metavar="TIME", default="", help="Only messages from 1h ago, 14:30 or 2026-11-24 on.")
+    add("--to", dest="until", metavar="TIME", default="", help="Only messages before this time.")
+    add("--limit", metavar="N", type=_count, default=100, help="Maximum number; by default 100.")
+    add("--all", action="store_true", help="Print all, without a limit.")
+    add("--order", choices=("asc", "desc"), default="asc", help="Sort order by time; by default asc.")
+    add("-C", "--context", metavar="N", type=_count, default=0, help="Also N messages around each match.")
+    add("--topic", metavar="NAME", action="append", default=[], help="Only messages of this topic.")
+    add("-o", "--output", choices=FORMATS, default="table", help="Output format; by default table.")
+
+
+def read(options: argparse.Namespace) -> int:
+    """Print the messages that match the options."""
+    parameters = dict(filter_parameters(" ".join(options.words), options.contains, options.field))
+    parameters |= time_parameters(_local_time(options.since), _local_time(options.until))
+    parameters["order"] = options.order
+    if options.words and options.output == "table" and has_colour():
+        parameters["with"] = "matches"  # The server then says which parts to highlight.
+
+    with _client(options, retry_s=0.0) as client:
+        reader = client.in_topic(options.topic) if options.topic else client
+        matches = reader.find(parameters, None if options.all else options.limit)
+        messages = stored_context(reader.find, matches, options.context, newest_first=options.order == "desc")
+        for line in MessageFormatter().lines(messages, options.output, with_context=options.context > 0):
+            if not _print(line):
+                return 0
+        if matches.hint:
+            _report(f"hint: {matches.hint}")
+        if matches.has_more():
+            _report(f"note: {cut_note(options.limit)}")
+    return 0
+
+
+def add_collect_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add("patterns", nargs="*", default=[], metavar="PATTERNS", help="Quote them, such as '/var/log/nginx/*.log'.")
+    for option in OPTIONS:
+        if option.is_repeated:
+            add(option.name, metavar=option.metavar, help=option.help, action="append", default=[])
+        elif option.metavar:
+            add(option.name, metavar=option.metavar, help=option.help)
+        else:
+            add(option.name, help=option.help, action="store_true")
+
+
+def collect(options: argparse.Namespace) -> int:
+    """Run the collector, and return its exit code."""
+    keys = ["patterns", *(option.key for option in OPTIONS)]
+    plan = plan_of({key: getattr(options, key) for key in keys})
+    with _client(options) as client:
+        return run_collector(connection_of(client), plan)
+
+
+def _client(options: argparse.Namespace, **settings: Any) -> Client:
+    # A later --url is tried before an earlier one, which may come from a shell alias.
+    urls = " ".join(reversed(options.url))
+    ca_file = options.ca_file and os.path.expanduser(options.ca_file)  # noqa: PTH111
+    return Client(urls, options.token, ca_file=ca_file, proxy_loopback=False, **settings)
+
+
+def _lines_of_stdin() -> Iterator[list[bytes]]:
+    """Yield the lines of stdin that are not blank, as many at a time as have arrived."""
+    incomplete = b""
+    while chunk := os.read(sys.stdin.fileno(), LINE_BYTES):
+        # A line that reaches LINE_BYTES is refused anyway, so cutting it there bounds the memory.
+        *lines, incomplete = (incomplete[:LINE_BYTES] + chunk).split(b"\n")
+        yield [line.removesuffix(b"\r") for line in lines if line.strip()]
+    if incomplete.strip():
+        yield [incomplete.removesuffix(b"\r")]
+
+
+def _why_no_utf8(line: bytes) -> str:
+    try:
+        line.decode()
+    except UnicodeDecodeError:
+        return "is not UTF-8"
+    return ""
+
+
+def _local_time(text: str) -> Time:
+    """A date or a time of day as a datetime, because the server does not know this machine's time zone.
+
+    Any other text, such as `1h`, is returned as it is, for the server to read.
+    """
+    with contextlib.suppress(ValueError):
+        if text[4:5] == "-":  # 2026-11-24 or 2026-11-24T14:30
+            return datetime.fromisoformat(text)
+        if text[2:3] == ":":  # 14:30
+            return datetime.combine(date.today(), time.fromisoformat(text))
+    return text
+
+
+def _seconds(text: str) -> float:
+    nanoseconds = typed_ns(text, bare_seconds=True)
+    if nanoseconds is None or nanoseconds > sys.float_info.max:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a duration such as 60s or 2m")
+    return nanoseconds / 10**9
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal():
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number such as 10")
+    return int(text)
+
+
+def _print(line: str) -> bool:
+    """Print a line at once. Returns False if nobody reads the output any more, as after `| head -1`."""
+    try:
+        sys.stdout.write(f"{line}\n")
+        sys.stdout.flush()
+    except BrokenPipeError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # Else Python's flush at exit fails again.
+        return False
+    return True
+
+
+def _report(text: str) -> None:
+    sys.stderr.write(f"{escaped(text, sys.stderr)}\n")

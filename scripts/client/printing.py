@@ -1,0 +1,117 @@
+"""Turns messages into the lines that `threefold read` prints, in the full program and in the light client."""
+
+import json
+import os
+import re
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from typing import Any, Literal, NamedTuple, TextIO
+
+Format = Literal["table", "json", "ndjson"]
+FORMATS: tuple[Format, ...] = ("table", "json", "ndjson")
+
+# ANSI escape sequences.
+_DIM = "\x1b[2m"
+_BOLD_RED = "\x1b[31m\x1b[1m"
+_RESET = "\x1b[0m"
+_CONTROL = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f]")  # C0 without tab and line feed, DEL, and C1
+
+
+class ShownMessage(NamedTuple):
+    """The parts of a message that are printed. `spans` has the start and end of each match in `text`."""
+
+    text: str
+    spans: list[tuple[int, int]]
+    fields: dict[str, Any]
+
+
+def as_stored(message: dict[str, Any]) -> ShownMessage:
+    """The text and the fields of a message, exactly as they are stored."""
+    spans = message.get("matches", {}).get("msg", [])
+    return ShownMessage(message["msg"], spans, message.get("fields", {}))
+
+
+@dataclass(frozen=True)
+class MessageFormatter:
+    """Formats messages for stdout. The full program replaces both attributes with functions from the server's code.
+
+    Attributes:
+        to_json: encodes a value, like `json.dumps`.
+        for_terminal: chooses what a terminal shows of a message. A pipe or file always gets it as it is stored.
+    """
+
+    to_json: Callable[..., str] = json.dumps
+    for_terminal: Callable[[dict[str, Any]], ShownMessage] = as_stored
+
+    def lines(self, messages: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> Iterator[str]:
+        """Yield the lines for each message as it arrives, or for `json` one array after the last message.
+
+        `with_context` says that messages around the matches are included, so that a table must mark the matches.
+        """
+        if form == "json":
+            yield self.document(list(messages))
+            return
+        for message in messages:
+            if form == "ndjson":
+                yield self.document(message)
+                continue
+            if message.get("gap"):
+                yield "--"
+            if not with_context:
+                yield self.row(message)
+            elif message.get("context"):
+                yield "  " + self.row(message)
+            else:
+                yield "> " + self.row(message)
+
+    def document(self, value: object) -> str:
+        """A value as one line of JSON."""
+        # JSON always escapes the control characters below a blank, but those of C1 only with `ensure_ascii`.
+        return self.to_json(value, ensure_ascii=sys.stdout.isatty())
+
+    def row(self, message: dict[str, Any]) -> str:
+        """Time, text, topic and fields. On a terminal, matches are highlighted and control characters are escaped."""
+        is_coloured = has_colour()
+
+        def styled(text: str, style: str = "") -> str:
+            text = escaped(text, sys.stdout)
+            return f"{style}{text}{_RESET}" if is_coloured and style else text
+
+        shown = self.for_terminal(message) if sys.stdout.isatty() else as_stored(message)
+        matches = message.get("matches", {})
+        row = styled(message["time"], _DIM) + "  "
+        copied = 0  # The row has this many characters of the text.
+        for start, end in shown.spans:
+            row += styled(shown.text[copied:start]) + styled(shown.text[start:end], _BOLD_RED)
+            copied = end
+        row += styled(shown.text[copied:])
+
+        if message.get("topic", "default") != "default":
+            row += styled(f"  @topic={message['topic']}", _DIM)
+        for name, value in shown.fields.items():
+            # A single word needs no quotes. Any other value is written as JSON, which shows where it ends.
+            is_word = isinstance(value, str) and value.isprintable() and " " not in value
+            spelling = value if is_word else self.to_json(value)
+            style = _BOLD_RED if name in matches.get("fields", ()) else _DIM
+            row += styled(f"  {name}={spelling}", style)
+        if matches.get("incomplete"):
+            row += styled("  (not fully highlighted)", _DIM)
+        return row
+
+
+def has_colour() -> bool:
+    """True if stdout is a terminal, and the user has not turned colours off."""
+    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")
+
+
+def escaped(text: str, stream: TextIO) -> str:
+    """The same as `common.process.printable`, which the client cannot import: a terminal gets no control characters."""
+    if not stream.isatty():
+        return text
+    return _CONTROL.sub(lambda control: f"\\x{ord(control[0]):02x}", text)
+
+
+def cut_note(limit: int) -> str:
+    """The note of `read` when more messages match than it has printed."""
+    return f"output was cut at the limit of {limit}; use --all or --limit for more"

@@ -1,0 +1,111 @@
+"""The light client's `send`, `read` and `--version` do what those of the full program do."""
+
+import io
+import json
+import sys
+from importlib import metadata
+from urllib.parse import parse_qsl
+
+import pytest
+from click.testing import CliRunner
+
+from common.process import printable
+from scripts import cli
+from scripts.client.__main__ import main
+from scripts.client.printing import escaped
+from scripts.client.sending import LINE_BYTES
+from tests.support.servers import respond
+
+MESSAGE = {"id": "01a20d9f-0df0-7262-9d84-fc76bbb18229", "time": "T", "msg": "disk full", "fields": {"a": "b c"}}
+
+
+class RecordingServer:
+    """Finds MESSAGE, stores every message as `id-TEXT`, and keeps the parameters and messages that it has got."""
+
+    def __init__(self):
+        self.parameters = []
+        self.messages = []
+
+    def __call__(self, environ, start_response):
+        self.parameters.append(sorted(parse_qsl(environ["QUERY_STRING"])))
+        document = {"messages": [MESSAGE], "next": None}
+        if environ["REQUEST_METHOD"] == "POST":
+            body = environ["wsgi.input"].read(int(environ["CONTENT_LENGTH"]))
+            messages = [json.loads(line) for line in body.splitlines()]
+            self.messages += messages
+            document = {"results": [{"id": f"id-{message['msg']}"} for message in messages]}
+        return respond(start_response, "200 OK", json.dumps(document).encode())
+
+
+@pytest.fixture
+def server(serve, monkeypatch):
+    application = RecordingServer()
+    monkeypatch.setenv("FACADE_URL", f"http://{serve(application)}")
+    return application
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["read"],
+        ["search", "disk", "--limit", "5", "level>=warn", "--topic", "audit", "--order", "desc"],
+        ["read", "--field", "a=1", "--field", "a=2", "--contains", "full", "-o", "ndjson"],
+        ["read", "-o", "json", "--", "-cron"],
+        ["send", "disk full", "--field", "level=error", "fan broken", "--topic", "audit"],
+    ],
+)
+def test_both_programs_ask_and_print_the_same(server, capsys, arguments):
+    assert 0 == main(arguments)
+    printed = capsys.readouterr().out
+    full = CliRunner().invoke(cli.main, arguments)
+
+    assert "disk full" in printed
+    assert full.stdout == printed
+    light_parameters, full_parameters = server.parameters
+    assert full_parameters == light_parameters
+    half = len(server.messages) // 2
+    assert server.messages[half:] == server.messages[:half]
+
+
+def test_send_stores_the_valid_lines_of_stdin(server, capsys, monkeypatch, tmp_path):
+    (tmp_path / "input").write_bytes(b"one\r\n\ncaf\xe9\n" + b"x" * 3 * LINE_BYTES + b"\ntwo")
+    with (tmp_path / "input").open() as stdin:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        assert 1 == main(["send", "--retry", "5s"])
+
+    printed = capsys.readouterr()
+    assert "id-one\nid-two\n" == printed.out
+    assert "message 2 is not stored: the line is not UTF-8" in printed.err
+    assert "2 of 4" in printed.err
+    assert all(message["key"] for message in server.messages), "a retry could store a message twice"
+
+
+def test_read_gives_the_server_local_times_with_their_offset(server):
+    main(["read", "--from", "1h", "--to", "2026-11-24"])
+
+    parameters = dict(server.parameters[0])
+    assert "1h" == parameters["from"]
+    assert parameters["to"].startswith(("2026-11-24T00:00:00+", "2026-11-24T00:00:00-"))
+
+
+def test_the_version_is_that_of_the_installed_package(capsys, monkeypatch):
+    monkeypatch.setattr(metadata, "version", {"threefold-client": "1.2.3"}.get)
+    with pytest.raises(SystemExit, match="0"):
+        main(["--version"])
+
+    assert capsys.readouterr().out.startswith("threefold 1.2.3")
+
+
+def test_another_command_is_refused_with_the_package_that_has_it(capsys):
+    with pytest.raises(SystemExit, match="2"):
+        main(["--token", "send", "status"])
+
+    assert "the package threefold" in capsys.readouterr().err
+
+
+def test_both_programs_escape_the_same_characters(monkeypatch):
+    terminal = io.StringIO()
+    monkeypatch.setattr(terminal, "isatty", lambda: True)
+    text = "".join(map(chr, range(300)))
+
+    assert printable(text, terminal) == escaped(text, terminal)
