@@ -279,11 +279,26 @@ class ServiceError(ThreefoldError):
     """
 
 
+# Users know the nodes, not the names under which a registry lists them.
+_FAILURE_BY_SERVICE = {
+    "logging-service": "no logging node could serve the request",
+    "messages-service": "no messages node could serve the request",
+}
+
+
 class UnavailableError(ServiceError):
-    """Raised when no address of a service answered a read, or a write that was certainly not carried out."""
+    """Raised when no address of a service answered a read, or a write that was certainly not carried out.
+
+    Attributes:
+        service: its name in the registry, or else the words for what is unavailable, such as "the erasure".
+    """
 
     def __init__(self, service: str, reason: str) -> None:
-        super().__init__(f"{service} is not available: {reason}")
+        if service in _FAILURE_BY_SERVICE:
+            text = f"{_FAILURE_BY_SERVICE[service]}: {reason}. Check the nodes with `threefold status`, and try again"
+        else:
+            text = f"{service} is not available: {reason}"
+        super().__init__(text)
         self.service = service
         self.reason = reason
 

@@ -191,12 +191,14 @@ class _State(Collector):
             "threefold_journal_synced_seconds", "When it was flushed last", report.synced_ms / 1_000
         )
         yield GaugeMetricFamily(
-            "threefold_replica_in_sync", "Listed replicas in its in-sync set; 0: it is in none", len(report.in_sync)
+            "threefold_replica_in_sync",
+            "Listed logging nodes in its in-sync set; 0: it is in none",
+            len(report.in_sync),
         )
         yield GaugeMetricFamily("threefold_replica_term", "Term of its in-sync set", report.term)
         yield GaugeMetricFamily(
             "threefold_replica_unconfirmed_records",
-            "Records that it accepted and another replica has not confirmed",
+            "Records that it accepted and another node has not confirmed",
             report.unconfirmed,
         )
         yield from topic_metrics(report.topics)

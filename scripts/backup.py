@@ -20,14 +20,14 @@ from scripts.launcher.cluster import Cluster
 def main(folder: Path, node: int | None, path: Path) -> None:
     """Back up the whole log into FOLDER. The node can be running or stopped.
 
-    Run it on the machine of a logging node. Running it again updates FOLDER, and copies only new segments.
+    Run it on the host of a logging node. Running it again updates FOLDER, and copies only new segments.
     """
     with closing(Cluster(path)) as cluster:
         numbers = range(1, len(cluster.settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
         journals = [file for file in dict.fromkeys(cluster.journal(n).resolve() for n in numbers) if file.is_file()]
     if not journals:
-        raise FatalError(f"there is no journal in {cluster.folder}: run this on the machine of a logging node")
+        raise FatalError(f"there is no journal in {cluster.folder}: run this on the host of a logging node")
     failures = []
     for journal in [file for file in journals if file in ready] or sorted(journals, key=_records, reverse=True):
         try:

@@ -97,7 +97,7 @@ def main(keep: bool, engine: str | None) -> None:
 
 def run_demo(cluster: Cluster, console: Console) -> str:
     """Run the demo on a cluster that is down; returns what went wrong, or ""."""
-    console.rule("1. start a registry, a messages node, three logging nodes with their members, and a facade")
+    console.rule("1. start a registry, a messages node, three logging nodes with their members, and a server")
     began_s = time.monotonic()
     cluster.up(console.print)
     cluster.wait_for_members(console.print)

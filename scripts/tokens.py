@@ -93,7 +93,7 @@ def add(
         click.echo(f"{path} does not declare the topic {topic}: to write to it, add [topics.{topic}]", err=True)
     if not settings.security.tokens and file == path.parent / FILE:
         click.echo(
-            f'facades do not check tokens yet: to do so, add to {path}\n\n[security]\ntokens = "{FILE}"', err=True
+            f'servers do not check tokens yet: to do so, add to {path}\n\n[security]\ntokens = "{FILE}"', err=True
         )
 
 

@@ -384,4 +384,4 @@ def _unavailable(exchange: _Exchange[ReplyType]) -> UnavailableError:
     for kind in (FailedError, RefusedError, PeerError):
         if causes := [error for error in exchange.failures if isinstance(error, kind)]:
             return UnavailableError(exchange.service, str(causes[-1]))
-    return UnavailableError(exchange.service, "it has no address")
+    return UnavailableError(exchange.service, "no registry lists one")

@@ -74,4 +74,4 @@ class Session:
         self.resets += 1
         self._behind_since_s = None
         self._seen, self._vector = {}, ()
-        log.warning("session reset: no replica has what it has seen", node=behind[0], seconds=self._reset_after_s)
+        log.warning("session reset: no logging node has what it has seen", node=behind[0], seconds=self._reset_after_s)

@@ -124,7 +124,9 @@ class ProcessIdentity(ABC):
         if address not in self._outdated_s:
             if len(self._outdated_s) >= REMEMBERED:
                 return
-            log.warning("a peer runs an outdated release", peer=address, oldest=OLDEST_PEER, advice=UPGRADE_ADVICE)
+            log.warning(
+                "another node runs an outdated release", peer=address, oldest=OLDEST_PEER, advice=UPGRADE_ADVICE
+            )
         self._outdated_s[address] = self._clock()
 
     def outdated(self) -> tuple[str, ...]:

@@ -205,7 +205,7 @@ class Storage(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
         int, Meta(ge=1_000, description="accepted for older files and ignored: the whole map is refilled")
     ] = 50_000
     min_in_sync: Annotated[
-        int, Meta(ge=1, le=100, description="replicas that must be in sync; with fewer, writes get 503")
+        int, Meta(ge=1, le=100, description="logging nodes that must be in sync; with fewer, writes get 503")
     ] = 1
     assemble_s: Annotated[
         Seconds, Meta(description="seconds that a starting node waits for the other members of its last in-sync set")

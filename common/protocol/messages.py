@@ -732,4 +732,4 @@ def failure(code: Code, reason: str, cause: Cause | None = None) -> Failure:
 
 # What a call to a process of an outdated release returns, and what its replicas are told.
 OUTDATED = failure(Code.INVALID, f"it runs a release before {OLDEST_PEER}: {UPGRADE_ADVICE}", Cause.OUTDATED_PEER)
-OUTDATED_REPLICA = failure(Code.INVALID, f"replicas of releases before {OLDEST_PEER} are refused: {UPGRADE_ADVICE}")
+OUTDATED_REPLICA = failure(Code.INVALID, f"nodes of releases before {OLDEST_PEER} are refused: {UPGRADE_ADVICE}")

@@ -40,7 +40,7 @@ REFUSED_LOG_S = 10.0  # interval between two log lines about refused connections
 REFUSALS: dict[int, str] = {  # reasons, by the event or protocol error of libzmq; any other is GARBAGE
     zmq.EVENT_HANDSHAKE_FAILED_AUTH: "unknown key",
     zmq.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH: "no key",
-    zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC: "another key of this server",
+    zmq.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC: "another key of this process",
     zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL: "no handshake",
 }
 GARBAGE, SURPLUS = "not ZeroMQ", "too many connections"

@@ -76,7 +76,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
-              summary: "Only 2 replicas are in the in-sync set of a"
+              summary: "Only 2 logging nodes are in the in-sync set of a"
               description: "A logging node is down, fenced or joining, so new messages have fewer copies. `threefold status` names the node and the reason."
       - eval_time: 2m
         alertname: ThreefoldNodeNotReady
@@ -94,8 +94,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, instance: a, job: threefold-node }
             exp_annotations:
-              summary: "Over 10,000 records of a are waiting for a replica's confirmation"
-              description: "A replica is not keeping up with writes. Check its disk and the network between the nodes."
+              summary: "Over 10,000 records of a are waiting for another node's confirmation"
+              description: "A logging node lags behind the writes. Check its disk and the network between the hosts."
   - interval: 5m
     input_series:
       - series: 'threefold_disk_full_seconds{job="threefold-node", instance="a"}'

@@ -27,15 +27,15 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Only {{ $value }} replicas are in the in-sync set of {{ $labels.instance }}"
+          summary: "Only {{ $value }} logging nodes are in the in-sync set of {{ $labels.instance }}"
           description: "A logging node is down, fenced or joining, so new messages have fewer copies. `threefold status` names the node and the reason."
       - alert: ThreefoldRecordsUnconfirmed
         expr: threefold_replica_unconfirmed_records > 10000
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Over 10,000 records of {{ $labels.instance }} are waiting for a replica's confirmation"
-          description: "A replica is not keeping up with writes. Check its disk and the network between the nodes."
+          summary: "Over 10,000 records of {{ $labels.instance }} are waiting for another node's confirmation"
+          description: "A logging node lags behind the writes. Check its disk and the network between the hosts."
       - alert: ThreefoldMembersDisagree
         expr: max(threefold_hazelcast_members) - min(threefold_hazelcast_members) > 0
         for: 1m
@@ -49,20 +49,20 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "More than 1 % of requests are failing"
-          description: "The facade logs the reason for each failure with its request_id."
+          description: "The server logs the reason for each failure with its request_id."
       - alert: ThreefoldOverload
         expr: sum by (instance) (rate(threefold_http_refused_total[1m])) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Facade {{ $labels.instance }} is rejecting requests because its queue is full"
-          description: "Clients get 503 with Retry-After. Add facades, or find the source of the load."
+          summary: "Server {{ $labels.instance }} is rejecting requests because its queue is full"
+          description: "Clients get 503 with Retry-After. Add servers, or find the source of the load."
       - alert: ThreefoldRegistryDown
         expr: sum by (instance) (rate(threefold_registry_lookups_total{outcome!="answered"}[1m])) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "Facade {{ $labels.instance }} cannot reach any registry"
+          summary: "Server {{ $labels.instance }} cannot reach any registry"
           description: "It keeps using the last node list, and will not notice nodes that join or leave."
       - alert: ThreefoldMapMissed
         expr: sum(rate(threefold_map_appends_missed_total[5m])) > 0.1
@@ -77,13 +77,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The p99 commit latency of {{ $labels.instance }} is over 0.25 s"
-          description: "A slow disk delays every write, and a replica that confirms nothing for 0.25 s is fenced."
+          description: "A slow disk delays every write, and a node that confirms nothing for 0.25 s is fenced."
       - alert: ThreefoldWarnings
         expr: threefold_warnings > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Facade {{ $labels.instance }} has {{ $value }} warnings about the cluster"
+          summary: "Server {{ $labels.instance }} has {{ $value }} warnings about the cluster"
           description: "`threefold status` lists them. They concern clocks, disks, sealing, the Hazelcast map, alerts or open ports."
       - alert: ThreefoldDiskFillsUp
         expr: threefold_disk_full_seconds / 86400 < 14

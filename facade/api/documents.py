@@ -64,7 +64,7 @@ def facade_documents(
         client: asks the logging nodes for their states.
         collector: provides the status of the cluster.
         limits: the limits that clients can read.
-        draining: returns True when this facade is stopping.
+        draining: returns True when this server is stopping; use another one, or wait for its restart.
     """
     readiness = _readiness(client, draining)
     return {
@@ -110,10 +110,14 @@ def _readiness(client: Client, draining: Callable[[], bool]) -> MakeDocument:
         stopping = draining()
         details = {"draining": stopping, "logging_nodes": states} if "verbose" in params else {}
         if stopping or State.READY not in states.values():
-            reason = "this facade is stopping" if stopping else "no logging node can store a message"
+            reason = (
+                "this server is stopping; use another one, or wait for its restart"
+                if stopping
+                else "no logging node can store a message"
+            )
             return failure(503, reason, **details)
         if client.posts.refusal:
-            return failure(503, f"the logging nodes refuse messages of this facade: {client.posts.refusal}", **details)
+            return failure(503, f"the logging nodes refuse messages of this server: {client.posts.refusal}", **details)
         return Document(msgspec.json.encode({"status": "ready", **details}), headers=NO_STORE)
 
     return make

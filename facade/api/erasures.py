@@ -228,7 +228,7 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
     given = {"q": body.query or body.q or "", **times}
     wanted = query.parse(given, has_topics=True)
     if not services.has_topics and wanted.search != query.search(given):  # other facades may declare topics
-        raise RequestError('this facade has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
+        raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not wanted.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
     if isinstance(body.confirm, bool):

@@ -20,7 +20,8 @@ from facade.scheduler import connection_closed
 
 log = structlog.get_logger()
 
-NO_DESCRIPTION = "messages-service is not available"  # replaces its text, so that the messages can still be read
+# This replaces the text of the messages node, so that the log can still be read. Clients of GET /facade may compare it.
+NO_DESCRIPTION = "messages-service is not available"
 KEEP_ALIVE_S = 10.0  # without a message until a comment is sent: proxies close connections that are idle for a minute
 CHECK_INTERVAL_S = 0.5  # between two checks of the client's token
 CHUNK_BYTES = 262_144  # of a streamed body; a page of control characters is 6 MiB of JSON
@@ -214,7 +215,7 @@ def _description(client: Client) -> str:
     try:
         return client.description()
     except ServiceError as error:
-        log.warning("no text from the messages service", reason=error)
+        log.warning("the messages node does not answer, so its text is left out", reason=error)
         return NO_DESCRIPTION
 
 

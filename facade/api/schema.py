@@ -82,7 +82,7 @@ class LogsReply(Struct, frozen=True):
     """The response to `GET /facade`."""
 
     logs: Annotated[list[str], Meta(description="The texts of all messages, in the order of their ids")]
-    message: Annotated[str, Meta(description="Description of the log from the messages service")]
+    message: Annotated[str, Meta(description="Description of the log from the messages node")]
 
 
 class StoredMessage(Struct, frozen=True):

@@ -66,7 +66,7 @@ class Origins:
         is_checked = not any_host and is_of_browser(header)
         if host is not None and is_checked and not self._is_known(host_name(host)):
             raise MisdirectedError(
-                f"this facade does not answer browsers for the host {host[:100]!r}; add its name to `[facade] hosts`"
+                f"this server does not answer browsers at the name {host[:100]!r}; add its name to `[facade] hosts`"
             )
         is_websocket = (header("Upgrade") or "").lower() == "websocket"  # browsers let any page read one
         if (method in SAFE_METHODS and not is_websocket) or self.is_allowed(origin) or not is_cross_site(header):

@@ -53,8 +53,8 @@ class Seal:
         _, content, tag = folds[0]
         if not (self.key and hmac.compare_digest(tag, self._tag(content))):
             raise RequestError(
-                "this position was sealed with a position_key that the token file of this facade does not have; "
-                "give all facades the same file, or start again from the beginning or from `now`"
+                "this position was sealed with a position_key that the token file of this server does not have; "
+                "give all servers the same file, or start again from the beginning or from `now`"
             )
         plain = self._crypt(content[:NONCE_BYTES], content[NONCE_BYTES:]).rpartition(_END)[0]
         return PREFIX + base64.urlsafe_b64encode(plain).decode().rstrip("=")

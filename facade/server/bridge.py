@@ -144,7 +144,9 @@ class Exchange:
             if isinstance(result, Exception):
                 raise result  # the server breaks the connection, so the body does not look complete
             return result
-        raise RuntimeError("the facade's loop does not run: call facade.wsgi.create() after a fork, without --preload")
+        raise RuntimeError(
+            "the server's event loop does not run: call facade.wsgi.create() after a fork, without --preload"
+        )
 
     # In the greenlet
 

@@ -117,11 +117,11 @@ def clock_warnings(nodes: Sequence[NodeStatus], facade: str) -> Iterator[str]:
     wrong = {address: seconds for address, seconds in ahead_s.items() if abs(seconds) > CLOCKS_S}
     if len(ahead_s) > 1 and wrong == ahead_s and max(ahead_s.values()) - min(ahead_s.values()) <= CLOCKS_S:
         seconds = -sum(ahead_s.values()) / len(ahead_s)
-        name = f"this facade, {facade}," if facade else "this facade"
+        name = f"this server, {facade}," if facade else "this server"
         yield f"the clock of {name} is {_ahead(seconds)} those of all logging nodes"
         return
     for address, seconds in wrong.items():
-        yield f"the clock of {address} is {_ahead(seconds)} that of this facade"
+        yield f"the clock of {address} is {_ahead(seconds)} that of this server"
 
 
 def disk_warnings(nodes: Sequence[NodeStatus]) -> Iterator[str]:
@@ -282,10 +282,10 @@ def _replicas(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
     """Replicas that left or joined the in-sync set; none leaves as long as no node reports a set."""
     was, now = _in_sync(before), _in_sync(after)
     for address in sorted(was - now if now else ()):
-        text = f"replica {address} is not in the in-sync set any more: records are acknowledged without it"
+        text = f"logging node {address} is not in the in-sync set any more: records are acknowledged without it"
         yield "replica-fenced", address, text
     for address in sorted(now - was):
-        yield "replica-in-sync", address, f"replica {address} is in sync: no record is acknowledged without it"
+        yield "replica-in-sync", address, f"logging node {address} is in sync: no record is acknowledged without it"
 
 
 def _in_sync(view: ClusterStatus) -> frozenset[str]:

@@ -20,7 +20,7 @@ TEXT, OPENMETRICS = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4, openmetrics.CONT
 FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)  # the first one for who names none
 _NODE_GAUGES = {
     "threefold_node_clock_ahead_seconds": (
-        "How far the clock of a node is ahead of that of this facade; negative: behind"
+        "How far the clock of a node is ahead of that of this server; negative: behind"
     ),
     "threefold_node_disk_free_bytes": "Free space on the disk of a node's journal",
     "threefold_node_disk_full_seconds": (
@@ -109,7 +109,7 @@ def _of_client(client: Client) -> Iterator[Metric]:
             len(client.detector.suspects()),
         )
     yield CounterMetricFamily(
-        "threefold_session_resets", "Resets of the session, which no replica could serve", client.session.resets
+        "threefold_session_resets", "Resets of the session, which no logging node could serve", client.session.resets
     )
 
 

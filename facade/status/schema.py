@@ -40,11 +40,9 @@ class NodeStatus(ServerStatus, frozen=True, kw_only=True):
     term: Annotated[int, Meta(description="Term of its in-sync set: each change of the set raises it")] = 0
     in_sync: Annotated[
         list[str],
-        Meta(
-            description="Listed replicas that confirm a record before it is acknowledged, including itself (host:port)"
-        ),
+        Meta(description="Listed nodes that confirm a record before it is acknowledged, including itself (host:port)"),
     ] = field(default_factory=list)
-    unconfirmed: Annotated[int, Meta(description="Records that it accepted and another replica has not confirmed")] = 0
+    unconfirmed: Annotated[int, Meta(description="Records that it accepted and another node has not confirmed")] = 0
     started: Annotated[str, Meta(description="Start of its process (RFC 3339); empty if it does not answer")] = ""
     served: Annotated[int, Meta(description="Requests of this server that it answered")] = 0
     errors: Annotated[int, Meta(description="Requests of this server that it did not answer, or refused")] = 0

@@ -140,7 +140,7 @@ class AntiEntropy:
                 for hour in sorted(hour for hour, digests in differing.items() if again.get(hour) == digests):
                     repaired += await self._copy(address, hour, until)
         if repaired:
-            log.warning("the journal lacked messages or erasures that another replica has", records=repaired)
+            log.warning("the journal lacked messages or erasures that another node has", records=repaired)
         digest = sum(hour.digest for hour in (await self._journal.hours(from_hour, until)).values())
         messages = await self._journal.count_until(from_hour, until)
         return Verified(node=self._own, messages=messages, digest=digest, repaired=repaired)
@@ -224,5 +224,5 @@ class AntiEntropy:
         try:
             return await self._transport.call(address, request, timeout_s=ANSWER_S)
         except PeerError as error:
-            log.info("a replica did not answer a comparison of journals", replica=address, reason=error.reason)
+            log.info("a node did not answer a comparison of journals", replica=address, reason=error.reason)
             return None

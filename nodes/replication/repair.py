@@ -30,7 +30,9 @@ def damage_of(journal: SqliteJournal) -> str:
     if not (damaged := sorted(journal.repairs.damaged)):
         return ""
     subject = f"the segment {damaged[0]} " + (f"and {len(damaged) - 1} more are" if damaged[1:] else "is")
-    return f"{subject} damaged or missing, until a peer has sent the records or the file is put back from a backup"
+    return (
+        f"{subject} damaged or missing, until another node has sent the records or the file is put back from a backup"
+    )
 
 
 class SegmentRepair:
@@ -91,7 +93,7 @@ class SegmentRepair:
                 reached = ranges[-1].upto
         await self._journal.repairs.rebuild(name, ranges)
         records = sum(len(part.records) for part in ranges)
-        log.info("a damaged segment was rebuilt from the records of peers", segment=name, records=records)
+        log.info("a damaged segment was rebuilt from the records of other nodes", segment=name, records=records)
         return records
 
     async def _fetch(self, peers: list[str], request: FetchRecords) -> Range:
@@ -105,7 +107,7 @@ class SegmentRepair:
             except PeerError as error:
                 reason = str(error)
             peers.append(peers.pop(0))
-        raise StoreError(f"no peer could send its records ({reason})")
+        raise StoreError(f"no other node could send its records ({reason})")
 
 
 class CompressedRecords(Sequence[Record]):

@@ -245,7 +245,7 @@ class Replicator:
             async with asyncio.timeout(timeout_s):
                 await self.until(lambda: self.core.left)
         except TimeoutError:
-            log.warning("the in-sync set was not left in time: the others will fence this replica", seconds=timeout_s)
+            log.warning("the in-sync set was not left in time: the others will fence this node", seconds=timeout_s)
 
     def _end_node(self, error: Exception) -> None:
         """End the node after an internal error; the other replicas continue."""
@@ -392,7 +392,7 @@ class Replicator:
                 reply = failure(Code.INVALID, error.reason)
         if isinstance(reply, Failure) and reply.code is Code.INVALID and effect.address not in self._refusing:
             self._refusing.add(effect.address)
-            log.warning("a peer runs another version", peer=effect.address, reason=reply.reason)
+            log.warning("another node runs a different version", peer=effect.address, reason=reply.reason)
         self.core.answered(effect.address, effect.number, effect.message, reply, self._loop.time())
         self._wake()
 
@@ -476,7 +476,7 @@ class Replicator:
         try:
             found = await self._journal.load(effect.origin, effect.after, effect.upto)
         except StoreError as error:
-            log.warning("records could not be read for a peer", peer=effect.address, reason=str(error))
+            log.warning("records could not be read for another node", peer=effect.address, reason=str(error))
             self.core.loaded(effect.address, None, self._loop.time())
         else:
             self.core.loaded(effect.address, found, self._loop.time())

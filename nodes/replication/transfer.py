@@ -172,10 +172,13 @@ class Download:
                 manifest = await self._copy(draft)
                 backup.install(draft, self._journal)
         except (PeerError, StoreError, OSError, sqlite3.Error) as error:
-            log.warning("the files of a peer could not be copied", peer=self._source, reason=str(error))
+            log.warning("the files of another node could not be copied", peer=self._source, reason=str(error))
             return False
         log.info(
-            "copied the files of a peer", peer=self._source, messages=manifest.messages, bytes=self._received_bytes
+            "copied the files of another node",
+            peer=self._source,
+            messages=manifest.messages,
+            bytes=self._received_bytes,
         )
         return True
 

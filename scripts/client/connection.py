@@ -73,7 +73,7 @@ class Connection:
             for url, basic in (split_credentials(checked_url(given), "Authorization") for given in urls)
         ]
         if not self._endpoints:
-            raise ValueError("give the URL of a facade, such as http://localhost:5000")
+            raise ValueError("give the URL of a server, such as http://localhost:5000")
         if not ca_file and any(endpoint.url.startswith("https:") for endpoint in self._endpoints):
             ca_file = os.environ.get("FACADE_CA_FILE")
         self._ca_file = (
@@ -312,7 +312,7 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
     elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):
         return document
-    reason = str(document.get("message") or "the facade gave no reason")
+    reason = str(document.get("message") or "the server gave no reason")
     if location := response.get_redirect_location():
         reason = f"the server redirects to {redacted(location)}; give the client the new URL"
     if "X-Https-Required" in response.headers:
@@ -351,7 +351,7 @@ def _failure(error: Exception) -> UnavailableError:
     error = getattr(error, "original_error", error)
     reason = str(error.__cause__ or (error.args[-1] if error.args else error))
     if isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
-        failure = UnavailableError("connection refused: no facade runs there; `threefold serve` starts one")
+        failure = UnavailableError("connection refused: check the URL, or start the server with `threefold serve`")
         failure.__cause__ = error.__cause__
         return failure
     tls_error = next((cause for cause in (error, *error.args) if isinstance(cause, ssl.SSLError)), None)

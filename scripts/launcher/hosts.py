@@ -87,7 +87,7 @@ class HostsClient:
         answers: dict[str, HostsShared] = {}
         if others:
             timeout_s = FOUND_S if can_start else JOIN_S
-            log.info("looking for a running peer", peers=others, timeout_s=timeout_s)
+            log.info("looking for a running host among --peers", peers=others, timeout_s=timeout_s)
             answers = self._poll(lambda: self._rosters(others, is_strict=True), timeout_s, until=True)
         profiles = self.profiles(answers) if stored else self._profiles_with_id(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
@@ -102,7 +102,10 @@ class HostsClient:
             roster = roster.merged(peer.shared.hosts)
         if stored:
             if silent := tuple(peer for peer in others if peer not in answers and peer not in roster.active):
-                log.warning("some peers are not in this cluster; each joins when it starts with --peers", peers=silent)
+                log.warning(
+                    "some hosts in --peers are not in this cluster; each joins when it starts with --peers",
+                    peers=silent,
+                )
             return replace(roster, invited=silent)
         if running:
             if settings and (reason := why_not_join(settings, [profile.settings for profile in profiles.values()])):

@@ -68,9 +68,9 @@ def ask_facade(address: str, resource: str, *, tls: bool = False) -> None:
             connection.request("HEAD", resource)
             status = connection.getresponse().status
         except (OSError, http.client.HTTPException) as error:
-            raise FatalError(f"the facade at {address} does not answer: {error}") from error
+            raise FatalError(f"the server at {address} does not answer: {error}") from error
     if status != http.HTTPStatus.OK:
-        raise FatalError(f"the facade at {address} answers {status} for {resource}")
+        raise FatalError(f"the server at {address} answers {status} for {resource}")
 
 
 if __name__ == "__main__":

@@ -71,7 +71,9 @@ def warn_of_loopback_names(own: Resolved, peers: Sequence[Resolved]) -> None:
         )
     for peer in peers:
         if peer.hides_loopback and not own.is_loopback:
-            log.warning("the name of a peer means a loopback address", peer=peer.address, ip=peer.ip, advice=ADVICE)
+            log.warning(
+                "the name of another host means a loopback address", peer=peer.address, ip=peer.ip, advice=ADVICE
+            )
 
 
 def _may_share_machine(loopback: Resolved, other: Resolved) -> bool:

@@ -11,7 +11,7 @@ from scripts.cli import configured_facade
 @click.command()
 @click.option("--certificates", is_flag=True, help="Print its certificates instead, each on a line as base64 of DER.")
 def main(certificates: bool) -> None:
-    """Print the URL of the facade on this machine."""
+    """Print the URL of the server on this machine."""
     url, context = configured_facade()
     if not certificates:
         click.echo(url)

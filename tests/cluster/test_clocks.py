@@ -36,7 +36,7 @@ def test_a_node_with_a_wrong_clock_fails_no_post_and_is_named(embedded_cluster):
     facade, (node,) = embedded_cluster.settings.facade.address, free_addresses(1)
     command = ("nodes", "logging", "--engine", "embedded", "--port", node.partition(":")[2])
     with started(*command, "--config", str(embedded_cluster.path), **clock("-300")), client(facade) as poster:
-        wait_for_warning(facade, f"the clock of {node} is 5 minutes behind that of this facade")
+        wait_for_warning(facade, f"the clock of {node} is 5 minutes behind that of this server")
         assert [200] * 60 == [poster.post(f"clock-{number}").status for number in range(60)]
 
 
@@ -44,7 +44,7 @@ def test_a_facade_with_a_wrong_clock_says_so(embedded_cluster, tmp_path):
     """It is not ready, because no node takes what it dates ahead; a post fails at once, with the reason."""
     with another_facade(embedded_cluster, tmp_path, **clock("+300")) as address, client(address) as poster:
         wait_for_warning(
-            address, f"the clock of this facade, {address}, is 5 minutes ahead of those of all logging nodes"
+            address, f"the clock of this server, {address}, is 5 minutes ahead of those of all logging nodes"
         )
         refused = poster.post("from the future")
         with pytest.raises(FatalError, match="answers 503 for /readyz"):

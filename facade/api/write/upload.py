@@ -165,5 +165,5 @@ class _TopicChoice:
                 return self._by_index[index]
         first: str = (self._request.context.topics or ("",))[0]
         if first not in self._declared:  # not a 4xx: the shipper keeps its batch until the configuration is mended
-            raise UnavailableError(f"the topic {first} of this token", f"this facade has no [topics.{first}]")
+            raise UnavailableError(f"the topic {first} of this token", f"this server has no [topics.{first}]")
         return first

@@ -98,7 +98,7 @@ def _reason(error: Exception) -> str:
     """Describe an error without its text, which may quote the URL or what the server has sent."""
     match error:
         case ssl.SSLCertVerificationError():
-            return f"the server's certificate is not trusted: {error.verify_message.partition(',')[0]}"
+            return f"the destination's certificate is not trusted: {error.verify_message.partition(',')[0]}"
         case ssl.SSLError():
             return f"TLS failed: {error.reason}"
         case socket.gaierror():

@@ -66,7 +66,7 @@ def _submit(
         session.ehlo_or_helo_if_needed()
         if tls and not is_smtps:
             if not session.has_extn("starttls"):
-                raise DeliveryError("the server offers no STARTTLS: use smtps://, or set starttls = false")
+                raise DeliveryError("the mail server offers no STARTTLS: use smtps://, or set starttls = false")
             session.starttls(context=tls)
         if access.password:
             session.login(access.user, access.password)
@@ -141,11 +141,11 @@ def _failure(error: smtplib.SMTPResponseException, access: DestinationAccess) ->
     elif isinstance(error, smtplib.SMTPSenderRefused):
         subject = "the sender"
     text = reply if isinstance(reply, str) else reply.decode(errors="replace")
-    reason = access.redacted(f"the server refused {subject} with code {code}: {text}")
+    reason = access.redacted(f"the mail server refused {subject} with code {code}: {text}")
     return DeliveryError(reason, scope=scope, status=code)
 
 
 def _refusal(recipients: Refusals) -> str:
     address, (code, reply) = next(iter(recipients.items()))
     others = f" and {len(recipients) - 1} more" if len(recipients) > 1 else ""
-    return f"the server refused the recipient {address}{others} with code {code}: {reply.decode(errors='replace')}"
+    return f"the mail server refused the recipient {address}{others} with code {code}: {reply.decode(errors='replace')}"

@@ -89,7 +89,7 @@ def _refusal(status: int, retry_after: str, body: str, now_s: float) -> Response
     match document:
         case {"retry_after": seconds} | {"parameters": {"retry_after": seconds}}:  # Discord and Telegram
             retry_after = str(seconds)
-    text = f"the server answered {status} {responses.get(status, '')}".strip()
+    text = f"the destination answered {status} {responses.get(status, '')}".strip()
     if status < HTTPStatus.BAD_REQUEST:
         text += "; redirects are not followed, so configure the final URL"
     elif reason.strip():

@@ -111,7 +111,7 @@ class Core:
         if self.replica.read_only:
             return f"nothing can be written: {self.replica.read_only}"
         if replica.phase is not Phase.READY:
-            return f"this replica is {replica.phase.value}"
+            return f"this node is {replica.phase.value}"
         if replica.suspended:
             return "this process stood still, and asks a registry whether it is still in sync"
         if few := replica.too_few():
@@ -155,7 +155,7 @@ class Core:
     def keys_found(self, claims: Mapping[str, Claim], now_s: float, *, failed: str = "") -> None:
         """Handle the result of FindKeys: the last claim of each known key, or why it `failed`."""
         self.replica.now_s = now_s
-        self._claims.found(claims, failed if self.phase is Phase.READY else "this replica is not in sync")
+        self._claims.found(claims, failed if self.phase is Phase.READY else "this node is not in sync")
 
     # Peers
 
@@ -327,7 +327,7 @@ class Core:
             self.commit_failed("its host went back to an earlier state of this process", now_s)
         self.records.advance()
         if replica.phase is not Phase.READY:
-            self._claims.fail("this replica is not in sync")
+            self._claims.fail("this node is not in sync")
         else:
             self._claims.advance()
         for peer in replica.peers.values():

@@ -123,7 +123,7 @@ class Membership:
                 replica.adopting = in_sync
                 self._inherit_lineage(in_sync)
         elif is_trusted and replica.member() and in_sync.members and in_sync.term >= replica.term:
-            self.leave("this replica was fenced", in_sync.term)
+            self.leave("this node was fenced", in_sync.term)
 
     def _inherit_lineage(self, in_sync: InSyncSet) -> None:
         """Note whose records a set may lack that this replica is about to adopt."""
@@ -156,7 +156,7 @@ class Membership:
         own = in_sync.find(replica.identity)
         if own and not own.listed and replica.phase is not Phase.JOINING:  # fenced, and admitted again meanwhile
             replica.phase = Phase.JOINING
-            self._records.fail_appends(AppendOutcome.UNKNOWN, "this replica was fenced")
+            self._records.fail_appends(AppendOutcome.UNKNOWN, "this node was fenced")
             self._admitted_vector = dict(replica.vector)
         if own and own.listed and replica.phase is Phase.JOINING:
             replica.phase, replica.source = Phase.READY, ""
@@ -425,11 +425,11 @@ class Membership:
         if replica.now_s - replica.registry_s > 2 * replica.settings.heartbeat_s:
             return "no registry answers any more"
         if self._registry.live and self._may_take_over(self._registry.live):
-            return f"it cannot reach the listed replicas, which may lack records: {', '.join(self._registry.live)}"
+            return f"it cannot reach the listed nodes, which may lack records: {', '.join(self._registry.live)}"
         if replica.source and self._registry.live:
             unreachable = f"its source of missing records, {replica.source}, cannot be reached"
             return f"it is catching up from {replica.source}" if replica.peer(replica.source).connected else unreachable
-        return "no replica is listed: it waits for members of earlier sets, and exchanges records with the others"
+        return "no node is listed: it waits for members of earlier sets, and exchanges records with the others"
 
     def _join(self, address: str, *, wants_records: bool, able: bool) -> None:
         replica, peer = self.replica, self.replica.peer(address)
@@ -616,7 +616,7 @@ class Membership:
         if isinstance(message, Fence) and replica.identity in message.targets:
             # The last replica stays in the set. So does one whose disk is full without a registry: others may be full.
             if replica.leaving and (reply is None or replica.own not in reply.live):
-                self.leave("this replica leaves")
+                self.leave("this node leaves")
         elif reply is None and isinstance(message, Fence) and replica.phase is not Phase.JOINING:  # else it has left
             self._no_registry_answered = True
 
@@ -641,7 +641,7 @@ class Membership:
             replica.suspended = False
         self.consider(reply.in_sync, None)
         if reply.standing is Standing.OUTSIDE and replica.member() and reply.in_sync.term >= replica.term:
-            self.leave("this replica was fenced", reply.in_sync.term)
+            self.leave("this node was fenced", reply.in_sync.term)
 
 
 def _addresses(in_sync: InSyncSet) -> set[str]:

@@ -270,7 +270,7 @@ class Replica:
     def too_few(self) -> str:
         """Why there are too few listed replicas for an acknowledgement; empty if there are enough."""
         listed, least = len(self.in_sync.listed), self.settings.min_in_sync
-        return "" if listed >= least else f"{listed} replicas are in sync, and min_in_sync is {least}"
+        return "" if listed >= least else f"{listed} nodes are in sync, and min_in_sync is {least}"
 
     def resume_if_all_agree(self) -> None:
         """End a suspension once all members report the same set, which proves that this replica was not fenced."""

@@ -27,7 +27,7 @@ log = structlog.get_logger()
 
 INHERITED = "inherited"  # in the table `meta` if an earlier version has written to the journal
 ADVICE = (
-    "copy its folder to a safe place, because no peer has what this node accepted alone. Then "
+    "copy its folder to a safe place, because no other node has what this node accepted alone. Then "
     "remove it with `threefold cluster wipe N`, with the number of this node, or on a host of `threefold serve` with "
     "`threefold cluster wipe --data FOLDER`; the peers, if there are any, fill it again"
 )

@@ -96,7 +96,7 @@ class Delivery:
                 raise
             return True
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
-            raise UnavailableError("the response is not that of a Threefold facade")
+            raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
         self._report(pending, answer)
         self._refused_at.pop(pending["query"], None)
@@ -129,7 +129,7 @@ class Delivery:
         """Change a refused request so that it may pass; False if there is no way."""
         if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and self._most_bytes > FEWEST_BYTES:
             self._most_bytes, self._requests = self._most_bytes // 2, 0
-            self._reports.warn("a facade or a proxy refuses large requests, so smaller ones are sent")
+            self._reports.warn("a server or a proxy refuses large requests, so smaller ones are sent")
             if self._may_be_stored:
                 self._reports.doubt("the refused request was tried before, so its lines may be stored twice")
             self._sources[pending["source"]].withdraw(_batch_of(pending))
@@ -154,7 +154,7 @@ class Delivery:
             if result.get("rejected"):
                 origin = next(iter(chunk["fields"].values()))
                 self._reports.loss(
-                    f"a facade rejected {result['rejected']} of the records of {origin}: {result['message']}"
+                    f"a server rejected {result['rejected']} of the records of {origin}: {result['message']}"
                 )
         if differing := answer.get("differing"):
             self._reports.warn(f"an earlier attempt has stored {differing} records in another form, which is kept")

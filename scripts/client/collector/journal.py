@@ -277,7 +277,7 @@ class Journal(QueuedSource[Position]):
         first, position = entries[0]
         if len(first) > most_bytes:
             self._reports.loss(
-                f"the journal's entry {position.cursor} is cut to the {most_bytes} bytes that a facade takes"
+                f"the journal's entry {position.cursor} is cut to the {most_bytes} bytes that a server takes"
             )
         chunk = entries_chunk((entry[:most_bytes] for entry, _ in entries), _FIELDS)
         chunk |= {"entries": self._left + chunk["entries"], "end": "open"}

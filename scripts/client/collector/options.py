@@ -45,7 +45,7 @@ OPTIONS = (
     Option("--journal-dir", "DIR", "Follow the journal in this folder instead."),
     Option("--docker", "", "Follow the logs of Docker's containers."),
     Option("--docker-dir", "DIR", f"The same, if Docker's data is not in {DOCKER_FOLDER}."),
-    Option("--kubernetes", "", "Follow the logs of this node's pods, with their workload as the service."),
+    Option("--kubernetes", "", "Follow the logs of this machine's pods, with their workload as the service."),
     Option("--syslog", "HOST:PORT", "Listen for syslog on TCP and UDP.", is_repeated=True),
     Option("--sources", "FILE", "A TOML file with sources, each with options of its own."),
     Option("--exclude", "PATTERN", "Skip the files with such a name or path.", is_repeated=True),

@@ -170,7 +170,7 @@ class _Loop:
         threading.Thread(target=ask, daemon=True).start()
         while not wait([answer], POLL_S).done:
             if time.monotonic() >= self._ends_s:
-                raise UnavailableError("no facade has answered before the stop", may_be_stored=True)
+                raise UnavailableError("no server has answered before the stop", may_be_stored=True)
             self._delivery.poll()
         try:
             return answer.result()
@@ -185,10 +185,10 @@ class _Loop:
                 return self._connection.answer("POST", f"/v1/collect?{query}", body, headers, retry_s=0.0)[0]
             except RefusedError as error:
                 if error.may_be_stored:
-                    reason = f"one facade does not answer, and another refuses: {error}"
+                    reason = f"one server does not answer, and another refuses: {error}"
                     raise UnavailableError(reason, may_be_stored=True) from error
                 if not others and error.status == HTTPStatus.NOT_FOUND:
-                    reason = f"{self._connection!r} has no /v1/collect; it must be a facade newer than release 0.3.0"
+                    reason = f"{self._connection!r} has no /v1/collect; it must be a server newer than release 0.3.0"
                     raise RefusedError(error.status, reason) from error
                 if not others:
                     raise

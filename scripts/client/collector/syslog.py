@@ -119,13 +119,13 @@ class Syslog(QueuedSource[str]):
     def close(self) -> None:
         self.stop()
         if unsent := len(self._entries) - self._sent:  # those under way are in the state
-            self._reports.loss(f"at least {unsent} syslog messages are lost: no facade took them before the stop")
+            self._reports.loss(f"at least {unsent} syslog messages are lost: no server took them before the stop")
 
     def _batch(self, entries: list[tuple[bytes, str]], most_bytes: int) -> Batch:
         by_peer: dict[str, list[bytes]] = {}
         for entry, peer in entries:
             if len(entry) > most_bytes:
-                self._reports.loss(f"a syslog message is cut to the {most_bytes} bytes that a facade takes")
+                self._reports.loss(f"a syslog message is cut to the {most_bytes} bytes that a server takes")
             by_peer.setdefault(peer, []).append(entry[:most_bytes])
         chunks = [entries_chunk(messages, _fields(peer)) for peer, messages in by_peer.items()]
         return Batch(chunks, self._addresses, self._query)

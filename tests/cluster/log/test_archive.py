@@ -142,7 +142,7 @@ def test_a_new_node_downloads_no_history(archived):
     archived.wipe([3])
     archived.start([3], quiet)
 
-    assert "copied the files of a peer" in (archived.folder / "logs" / "logging-3.log").read_text()
+    assert "copied the files of another node" in (archived.folder / "logs" / "logging-3.log").read_text()
     assert len(list(segments_of(archived.journal(3)).rglob("*.parquet"))) <= 1
     assert 0 == differing(archived, set(TEXTS))
 

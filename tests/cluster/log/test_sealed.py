@@ -153,7 +153,7 @@ def test_a_joiner_copies_segment_files(sealed):
     sealed.wipe([3])
     sealed.start([3], quiet)
 
-    assert "copied the files of a peer" in (sealed.folder / "logs" / "logging-3.log").read_text()
+    assert "copied the files of another node" in (sealed.folder / "logs" / "logging-3.log").read_text()
     *peers, joiner = (manifest_of(sealed.journal(number)).segments for number in NODES)
     assert joiner in peers
     assert 0 == differing(sealed, set(texts_of(sealed)))

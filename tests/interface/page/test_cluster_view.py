@@ -46,7 +46,7 @@ def test_the_state_of_the_cluster_is_one_word_that_opens_its_own_view(strict_pag
         expect(strict_page.get_by_role("rowheader", name=node)).to_be_visible()
     embedded_cluster.start([2], lambda _line: None)
     expect(strict_page.locator(".banner.good")).to_contain_text("safe any two nodes may die")
-    expect(strict_page.locator(".events")).to_contain_text(f"replica {address} is in sync")
+    expect(strict_page.locator(".events")).to_contain_text(f"logging node {address} is in sync")
     headings = strict_page.locator("section > h2").all_text_contents()
     assert [
         "Logging nodes",

@@ -374,7 +374,7 @@ async def test_appends_are_refused_below_min_in_sync():
     """With fewer listed replicas than min_in_sync nothing is stored, and reads are answered."""
     async with on(min_in_sync=2) as one:
         refused = await one.node.handle(Append(entries=(Message(ids.new_id(), "x"),)))
-        assert Failure(code=Code.STARTING, reason="1 replicas are in sync, and min_in_sync is 2") == refused
+        assert Failure(code=Code.STARTING, reason="1 nodes are in sync, and min_in_sync is 2") == refused
         assert isinstance(await one.node.handle(Read(after="", limit=1)), Page)
 
 

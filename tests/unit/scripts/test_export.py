@@ -138,7 +138,7 @@ def test_a_cluster_that_does_not_answer_is_an_error():
     """The error has the number of messages so far, and says that an import can be repeated."""
     world = World()
     world.transport.kill(NODE)
-    with pytest.raises(FatalError, match="the export stopped after 0 messages: logging-service is not available"):
+    with pytest.raises(FatalError, match="the export stopped after 0 messages: no logging node could serve"):
         world.export()
-    with pytest.raises(FatalError, match="the import stopped after 0 messages and is safe to repeat: logging-service"):
+    with pytest.raises(FatalError, match="the import stopped after 0 messages and is safe to repeat: no logging node"):
         world.load(line(ids.new_id(), "x"))

@@ -80,4 +80,4 @@ def test_the_facade_is_asked_over_http(config):
         for address in (server.address, everywhere):
             environ = {"THREEFOLD_FACADE__ADDRESS": address}
             assert (0, "") == run(config, "--alive", **environ) == run(config, address, "--alive", **environ)
-            assert (1, f"the facade at {address} answers 503 for /readyz") == run(config, **environ)
+            assert (1, f"the server at {address} answers 503 for /readyz") == run(config, **environ)

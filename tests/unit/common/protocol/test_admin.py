@@ -22,11 +22,11 @@ def test_a_report_has_the_start_and_the_version_of_this_process():
 
 def test_a_report_has_the_fields_of_its_caller():
     """They replace the defaults, also the time since which the state has lasted."""
-    made = report("logging-service", State.JOINING, since_ms=5, in_sync=("a:1",), reason="this replica was fenced")
+    made = report("logging-service", State.JOINING, since_ms=5, in_sync=("a:1",), reason="this node was fenced")
 
     assert 5 == made.since_ms
     assert ("a:1",) == made.in_sync
-    assert "this replica was fenced" == made.reason
+    assert "this node was fenced" == made.reason
     assert made.started_ms > made.since_ms
 
 

@@ -102,7 +102,7 @@ def test_a_server_with_another_key_gets_no_request(encrypted, tmp_path):
     """A process that took over the address of a server does not have its secret key."""
     ring = unknown_client(tmp_path / "x", encrypted.address, Keyring(encrypted.folder, CLIENT).key_of(OTHER) or "")
     with single(ring) as transport:
-        eventually(lambda: is_refused(encrypted, transport, "another key of this server"))
+        eventually(lambda: is_refused(encrypted, transport, "another key of this process"))
 
 
 def test_an_address_without_a_known_key_gets_no_request(encrypted):

@@ -39,7 +39,7 @@ def test_a_facade_that_stops_is_not_ready(system):
     stopping = probe(system, "/readyz", draining=True)
 
     assert 503 == stopping.status_code
-    assert "this facade is stopping" == stopping.json["message"]
+    assert "this server is stopping" in stopping.json["message"]
     assert "1" == stopping.headers["retry-after"]
 
 

@@ -53,7 +53,7 @@ def test_every_response_says_where_its_time_went(system, http):
     ("broken", "how", "message"),
     [
         (NODES, "cut", "may still be stored"),
-        (NODES, "kill", "logging-service is not available"),
+        (NODES, "kill", "no logging node could serve the request"),
         ((REGISTRY, OTHER_REGISTRY), "kill", "no registry answers"),
     ],
 )

@@ -58,7 +58,7 @@ def test_without_registries_their_last_answer_is_used(system):
     system.transport.hang(OTHER_REGISTRY)
 
     assert [(NODES[0], 0.5)] * 2 == [(post(system).node, system.now_s) for _ in range(2)]
-    with pytest.raises(UnavailableError, match="messages-service is not available: no registry answers"):
+    with pytest.raises(UnavailableError, match="no messages node could serve the request: no registry answers"):
         system.client.description()
     system.transport.revive(REGISTRY)
     system.client.connection.probe_suspects()
@@ -80,7 +80,7 @@ def test_a_request_waits_while_the_registries_are_starting():
 
     assert [*NODES[:2]] == [post(system).node for _ in range(2)] == system.attempts()
     assert 0.0 < system.now_s < 1.0
-    with pytest.raises(UnavailableError, match="logging-service is not available: it has no address"):
+    with pytest.raises(UnavailableError, match=r"no logging node could serve .*: no registry lists one"):
         system.client.page("")
     assert 9.0 < system.now_s <= 11.0
 

@@ -247,7 +247,7 @@ def test_a_write_that_failed_is_unknown_only_if_an_attempt_got_no_answer(system,
         else:
             system.nodes[node].behind_ms = 1_000 * behind_s
     message = Message(ids.new_id(), "a")
-    with pytest.raises(error, match="may still be stored" if cut else "not available: 127") as caught:
+    with pytest.raises(error, match="may still be stored" if cut else "the request: 127") as caught:
         system.client.append(message)
 
     assert getattr(caught.value, "message_id", message.id) == message.id

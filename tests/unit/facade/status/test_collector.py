@@ -160,7 +160,7 @@ def test_a_process_that_does_not_answer_is_down(cluster):
 
 def test_a_replica_that_was_fenced_is_shown_with_its_reason(cluster):
     """The status of a node has its state, the reason, and the number of records that no other replica confirmed."""
-    reason = "this replica was fenced"
+    reason = "this node was fenced"
     cluster.reports[NODES[2]] = replica_report(state=State.JOINING, in_sync=(), term=13, reason=reason, unconfirmed=7)
     found = cluster.collector.collect()
 
@@ -194,7 +194,7 @@ def test_the_clocks_and_disks_of_nodes_are_in_the_status(cluster):
         (one.clock_ahead_s, one.free_bytes, one.full_in_s) for one in found.logging_nodes
     ]
     assert [
-        f"the clock of {NODES[0]} is 5 minutes behind that of this facade",
+        f"the clock of {NODES[0]} is 5 minutes behind that of this server",
         f"the disk of {NODES[0]} is full in about 9 days",
     ] == found.warnings
     assert found.safe is True

@@ -45,7 +45,7 @@ def node_status(address, **fields):
 
 
 WELL = [node_status(address) for address in NODES]
-FENCED = node_status(C, state="joining", reason="this replica was fenced", listed=False, in_sync=[], term=13)
+FENCED = node_status(C, state="joining", reason="this node was fenced", listed=False, in_sync=[], term=13)
 WITHOUT_FENCED = [node_status(address, in_sync=[A, B], term=13) for address in (A, B)]
 
 
@@ -63,7 +63,7 @@ WITHOUT_FENCED = [node_status(address, in_sync=[A, B], term=13) for address in (
         ),
         (
             [*WITHOUT_FENCED, FENCED],
-            [f"{C} is joining: this replica was fenced", f"{C} is not listed by a registry"],
+            [f"{C} is joining: this node was fenced", f"{C} is not listed by a registry"],
         ),
         (
             [node_status(A, state="joining", reason="it takes records"), WELL[1], node_status(C, state="down")],
@@ -133,22 +133,22 @@ def clocks(*ahead_s):
     ("nodes", "expected"),
     [
         (clocks(0.0, 4.9, -5.0), []),
-        (clocks(0.0, 5.1, None), [f"the clock of {B} is 5 seconds ahead of that of this facade"]),
-        (clocks(0.0, -300.0, 1.0), [f"the clock of {B} is 5 minutes behind that of this facade"]),
-        (clocks(8.0 * DAY_S, 0.0, 0.0), [f"the clock of {A} is 8 days ahead of that of this facade"]),
+        (clocks(0.0, 5.1, None), [f"the clock of {B} is 5 seconds ahead of that of this server"]),
+        (clocks(0.0, -300.0, 1.0), [f"the clock of {B} is 5 minutes behind that of this server"]),
+        (clocks(8.0 * DAY_S, 0.0, 0.0), [f"the clock of {A} is 8 days ahead of that of this server"]),
         (
             clocks(-300.0, -302.0, -298.0),
-            [f"the clock of this facade, {FACADE}, is 5 minutes ahead of those of all logging nodes"],
+            [f"the clock of this server, {FACADE}, is 5 minutes ahead of those of all logging nodes"],
         ),
         (
             clocks(-300.0, -300.0, 60.0),
             [
-                f"the clock of {A} is 5 minutes behind that of this facade",
-                f"the clock of {B} is 5 minutes behind that of this facade",
-                f"the clock of {C} is 60 seconds ahead of that of this facade",
+                f"the clock of {A} is 5 minutes behind that of this server",
+                f"the clock of {B} is 5 minutes behind that of this server",
+                f"the clock of {C} is 60 seconds ahead of that of this server",
             ],
         ),
-        (clocks(300.0, None, None), [f"the clock of {A} is 5 minutes ahead of that of this facade"]),
+        (clocks(300.0, None, None), [f"the clock of {A} is 5 minutes ahead of that of this server"]),
         (clocks(None, None, None), []),
     ],
 )

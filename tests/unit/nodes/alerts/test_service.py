@@ -142,7 +142,7 @@ async def test_a_node_that_cannot_evaluate_blocks_no_other():
         await sleep(30)
         assert ["c"] == world.evaluators()
         assert 1 == world.receivers.counted()
-        assert "logging-service" in world.services["b"].report("").problem
+        assert "no logging node" in world.services["b"].report("").problem
 
         world.blocked = {pair for pair in world.blocked if pair[0] == "a"}
         world.post("boom")

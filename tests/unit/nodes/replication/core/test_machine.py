@@ -14,7 +14,7 @@ def test_a_replica_that_is_not_in_sync_refuses_appends_with_the_reason():
     driven = DrivenCore()
     driven.append()
 
-    assert [(AppendOutcome.REFUSED, "this replica is joining")] == [
+    assert [(AppendOutcome.REFUSED, "this node is joining")] == [
         (finish.outcome, finish.reason) for finish in driven.finished()
     ]
     assert {} == driven.core.replica.pending
@@ -91,7 +91,7 @@ def test_a_new_incarnation_counts_only_when_no_set_has_the_old_one():
     for driven in (listed, fenced):
         driven.core.begin_incarnation(9, driven.now_s)
 
-    assert [(INCARNATION[B], f"nothing can be written: {FULL}"), (9, "this replica is joining")] == [
+    assert [(INCARNATION[B], f"nothing can be written: {FULL}"), (9, "this node is joining")] == [
         (driven.core.replica.incarnation, driven.core.why_not_written()) for driven in (listed, fenced)
     ]
 
