@@ -114,48 +114,69 @@ class QueryOutline(Struct, frozen=True):
 
 
 def outline(query: str, *, has_topics: bool = False) -> QueryOutline:
-    """The outline of a query as it is typed; raises QueryError if it is not valid."""
+    """The outline of a query as it is typed; raises QueryError if it is not valid.
+
+    The text is parsed twice: as a pipeline, in which each `|` begins a stage, and as a plain search, in which most
+    `|` are words. The two results decide which of them the user has meant.
+    """
     pipeline = read_pipeline(query, has_topics=has_topics)
     search = read_search(query, has_topics=has_topics)
     is_marked = parser.is_pipeline(query)
-    has_stats = _is_table_without_mark(query) or any(part.keyword == Stats.keyword for part in pipeline.parts)
+    is_unmarked_table = _is_table_without_mark(query)
+    has_stats = is_unmarked_table or any(part.keyword == Stats.keyword for part in pipeline.parts)
+    # This is true for `x | rename a as b`, where a plain search sees only words.
     has_stage_only_as_pipeline = bool(pipeline.keyword_positions - search.keyword_positions)
-    # The pipeline's mistake is reported only if the text cannot be meant as a plain search.
-    if pipeline.mistake and (has_stats or is_marked or (search.mistake and has_stage_only_as_pipeline)):
-        raise pipeline.mistake
 
-    is_table = has_stats or (not pipeline.mistake and (pipeline.needs_all_rows or not pipeline.schema.is_open))
-    is_pipeline = is_table or (not pipeline.mistake and has_stage_only_as_pipeline)
+    if pipeline.mistake:
+        # The pipeline's mistake is reported only if the text cannot be meant as a plain search.
+        if has_stats or is_marked:
+            raise pipeline.mistake
+        if search.mistake and (has_stage_only_as_pipeline or search.keyword_positions):
+            raise pipeline.mistake
+        is_table = is_pipeline = False
+    else:
+        has_fixed_columns = not pipeline.schema.is_open
+        is_table = has_stats or pipeline.needs_all_rows or has_fixed_columns
+        is_pipeline = is_table or has_stage_only_as_pipeline
     if search.mistake and not is_pipeline:
-        raise pipeline.mistake if pipeline.mistake and search.keyword_positions else search.mistake
+        raise search.mistake
+
+    # The selection is the start of the query that a search can run: its filters, and the stages that add fields.
     parts = pipeline.parts if is_pipeline else search.parts
     selection = _searchable(selection_of(parts))
+    later_parts = parts[len(selection) :]
     search_parts = merged_filters(selection)
 
     stored = typed = query
-    if is_pipeline and not is_marked and not _is_table_without_mark(query):
+    if is_pipeline and not is_marked and not is_unmarked_table:
+        # Stored without a mark, this text would be a plain search.
         stored = MARK + query
-        if (
-            has_stage_only_as_pipeline and not search.mistake and not has_stats
-        ):  # the page has always shown `stats` as a table
+        # And if it comes from such a stored search, the editor must show it in a form that is no pipeline. A text
+        # with `stats` is exempt, because the page has always shown that as a table.
+        if has_stage_only_as_pipeline and not search.mistake and not has_stats:
             typed = _as_words(search.parts)
     if is_pipeline and not is_table:
-        parser.SearchParser(query, has_topics=has_topics).parse(is_marked=True)  # for the limits of searches
+        # This raises QueryError if the pipeline exceeds the limits of a search, which `read_pipeline` does not check.
+        parser.SearchParser(query, has_topics=has_topics).parse(is_marked=True)
 
-    mark = MARK if is_marked else ""
+    query_mark = MARK if is_marked else ""
     if is_pipeline:
-        mark = _mark_for(search_parts, has_topics=has_topics)
+        search_mark = _mark_for(search_parts, has_topics=has_topics)
+        search_text = search_mark + joined(search_parts)
+    else:
+        search_mark = query_mark
+        search_text = query
     hint = ""
     if pipeline.mistake and has_stage_only_as_pipeline:
         hint = f"The | and what follows are searched for as words. As a pipeline, {pipeline.mistake}"
     return QueryOutline(
-        search=mark + joined(search_parts) if is_pipeline else query,
+        search=search_text,
         table=_table(query, pipeline, selection, has_topics=has_topics) if is_table else None,
         stages=[_outlined(part) for part in parts[1:]],
         fields=made_fields(schema_after(_stages_of(selection))),
         places=FilterPlaces(
-            query=_place(MARK if is_marked else "", selection, parts[len(selection) :]),
-            search=_place(mark, search_parts),
+            query=_place(query_mark, selection, later_parts),
+            search=_place(search_mark, search_parts),
             unfiltered=unfiltered_place(selection, has_topics=has_topics),
         ),
         stored=stored,
@@ -184,7 +205,7 @@ def made_fields(schema: Schema) -> list[str]:
 
 
 def unfiltered_place(parts: Sequence[Part], *, has_topics: bool) -> FilterPlace:
-    """The place in a search that makes the same fields as some parts, for all messages."""
+    """Where a term goes in a search that has the stages of `parts` that add fields, but none of their filters."""
     makers = without_filters(selection_of(parts))
     return _place(_mark_for(makers, has_topics=has_topics), makers)
 
@@ -239,20 +260,22 @@ def _outlined(part: Part) -> OutlinedStage:
 
 
 def _table(query: str, pipeline: SplitQuery, selection: Sequence[Part], *, has_topics: bool) -> OutlinedTable:
-    plan = parser.parse_table(query, step_ms=int(pipeline.has_step), has_topics=has_topics).plan
-    rest = _stages_of(pipeline.parts[len(selection) :])
-    named = plan.stages[-1]
-    if pipeline.schema.is_open and isinstance(named, SelectFields):
+    """Describe the table that a pipeline computes. `selection` is its start, which runs as a search."""
+    step_ms = 1 if pipeline.has_step else 0  # The columns do not depend on the length of the step.
+    plan = parser.parse_table(query, step_ms=step_ms, has_topics=has_topics).plan
+    later_stages = _stages_of(pipeline.parts[len(selection) :])
+    last_stage = plan.stages[-1]
+    if pipeline.schema.is_open and isinstance(last_stage, SelectFields):
         # The parser has chosen the columns. Without naming them, a further stage would change that choice.
-        rest.append(named)
-        names = (_quoted(name) if isinstance(subject, str) else name for name, subject in named.columns)
+        later_stages.append(last_stage)
+        names = (_quoted(name) if isinstance(subject, str) else name for name, subject in last_stage.columns)
         query = f"{query} | fields {', '.join(names)}"
 
     # A source is a name in the messages of the search, also if one of its stages has made that field.
     schema = schema_after(_stages_of(selection))
     for name in made_fields(schema):
         schema.columns[name] = schema.columns[name]._replace(source=name)
-    for stage in rest:
+    for stage in later_stages:
         stage.advance(schema)
     return OutlinedTable(
         query=query,
@@ -283,13 +306,13 @@ def _series(pipeline: SplitQuery, *, has_topics: bool) -> OutlinedSeries | None:
         return None
     if len(pipeline.schema.dimension_names()) < pipeline.schema.dimensions:  # its groups cannot be told apart
         return None
-    parts = pipeline.parts[: groupings[0] + 1]
+    after_stats = groupings[0] + 1
+    parts = pipeline.parts[:after_stats]
     has_omitted_filter = False
-    for part in pipeline.parts[groupings[0] + 1 :]:
+    for part in pipeline.parts[after_stats:]:
         stage = part.stages[-1]
-        if (
-            has_omitted_filter and part.writes_columns and not part.has_only_row_stages
-        ):  # a total would count the rows that were dropped
+        if has_omitted_filter and part.writes_columns and not part.has_only_row_stages:
+            # A column such as a total would now include the rows that the omitted filter drops.
             return None
         if isinstance(stage, SelectFields) and not pipeline.has_step:  # it would drop the steps
             columns = (f"{_quoted(str(subject))} as {_quoted(name)}" for name, subject in stage.columns)

@@ -1,6 +1,7 @@
-"""Suggests where a client can cut the rest of a scan into splits of equal work.
+"""Suggests where a client can cut the rest of a scan into *splits* of equal work, which it then gives to several nodes.
 
-Only extents are read. The messages of each count as spread evenly over its ids, and SQLite rows do not count.
+The estimate reads only the *extent* of each segment: its first id, its last id and its number of messages. It assumes
+that those messages are spread evenly over the ids, and it ignores the messages that are not in a segment yet.
 The speed of the scan so far gives the size of a split. A wrong guess costs only time: a long split is cut again.
 """
 
@@ -16,50 +17,68 @@ from nodes.storage.snapshot import SegmentExtent, Snapshot
 from nodes.storage.values import ABOVE_ALL
 
 MOST_SEGMENTS = 500  # limit on the extents that are read on each side of the cursor
-SHORTEST = 0.1  # of the usual split; the request for a shorter one costs more than it saves
-FEWEST_MESSAGES = 8_192  # of a split, unless segments are shorter: a node decodes whole row groups
-ARCHIVED_MESSAGES = 1_000_000  # the same for the bucket, so that a split has as much as a node fetches at once
-SNAP = 0.2  # of a split; a cut moves this far to the bound of a segment, so that only one node opens that segment
+SHORTEST = 0.1  # A split has at least this share of the usual size. A shorter one costs more than it saves.
+FEWEST_MESSAGES = 8_192  # A split has at least so many, unless segments are shorter: a node decodes whole row groups.
+ARCHIVED_MESSAGES = 1_000_000  # A split in the bucket has at least so many, which is what a node fetches at once.
+SNAP = 0.2  # A cut moves by up to this share of a split to the bound of a segment, so that only one node opens that.
 _ONE = 1 << 160  # one message, in fixed point: slopes that differ by 2**128 must cancel exactly
 
 
 def suggest(snapshot: Snapshot, request: ScanRequest, cursor: str, split_ratio: float) -> tuple[str, ...]:
-    """The last id of each split that follows a cursor, in the direction of the scan; see `BaseScan.scanners`.
+    """The last id of each split that follows a cursor, in the direction of the scan; none if dividing does not pay.
 
     Args:
         snapshot: the one that the scan has read.
-        request: the scan.
+        request: the scan. Its `scanners` is the number of nodes among which the client would divide it.
         cursor: where it has ended.
         split_ratio: the time that a split should take, divided by the time that the scan has taken.
     """
-    newest_first, sign = request.newest_first, -1 if request.newest_first else 1
-    bounds = (request.after, cursor), (cursor, request.before or ABOVE_ALL)
-    scanned, rest = (
-        list(itertools.islice(snapshot.extents(*pair, newest_first=newest_first), MOST_SEGMENTS))
-        for pair in bounds[::sign]
-    )
-    if not rest:
-        return ()
-    start, end = (request.after, request.before)[::sign]
-    if is_truncated := len(rest) == MOST_SEGMENTS:
-        end = rest[-1].last_id if newest_first else rest[-1].first_id
-    behind, ahead = _Density(scanned, sign), _Density(rest, sign)
-    usual = split_ratio * (behind.until(cursor) - (behind.until(start) if start else 0))
-    fewest: float = min(FEWEST_MESSAGES, max(segment.messages for segment in rest))
-    if any(map(snapshot.is_remote, rest[: request.scanners])):
-        fewest = ARCHIVED_MESSAGES
-    usual, fewest = max(usual, fewest), max(SHORTEST * usual, fewest)
 
-    passed = ahead.until(cursor)
-    remaining = (ahead.until(end) if end else ahead.messages) - passed
-    most_cuts = CUT_ROUNDS * request.scanners
-    splits = math.ceil(remaining / usual / request.scanners) * request.scanners  # so that all nodes end together
-    splits = min(most_cuts + 1 if is_truncated else splits, int(remaining / fewest))
-    if splits < 2:  # noqa: PLR2004
+    def extents(after: str, before: str) -> list[SegmentExtent]:
+        return list(itertools.islice(snapshot.extents(after, before, newest_first=request.newest_first), MOST_SEGMENTS))
+
+    # `start` and `end` follow the direction of the scan. Each is empty if the range is open on that side.
+    if request.newest_first:
+        sign = -1
+        start, end = request.before, request.after
+        scanned = extents(cursor, request.before or ABOVE_ALL)
+        unscanned = extents(request.after, cursor)
+    else:
+        sign = 1
+        start, end = request.after, request.before
+        scanned = extents(request.after, cursor)
+        unscanned = extents(cursor, request.before or ABOVE_ALL)
+    if not unscanned:
         return ()
-    size = min(usual, remaining / splits)
-    cuts = (ahead.id_at(passed + number * size, SNAP * size) for number in range(1, min(splits, most_cuts + 1)))
-    return tuple(dict.fromkeys(cuts))
+    is_truncated = len(unscanned) == MOST_SEGMENTS
+    if is_truncated:  # The estimate holds only up to where the scan enters the last segment that was listed.
+        end = unscanned[-1].last_id if request.newest_first else unscanned[-1].first_id
+    behind = _Density(scanned, sign)
+    ahead = _Density(unscanned, sign)
+
+    # All sizes are numbers of messages. The usual split has as many as this scan would read in a split's time.
+    scanned_messages = behind.until(cursor)
+    if start:
+        scanned_messages -= behind.until(start)
+    smallest_size: float = min(FEWEST_MESSAGES, max(segment.messages for segment in unscanned))
+    if any(map(snapshot.is_remote, unscanned[: request.scanners])):
+        smallest_size = ARCHIVED_MESSAGES
+    size_by_speed = split_ratio * scanned_messages
+    usual_size = max(size_by_speed, smallest_size)
+    smallest_size = max(SHORTEST * size_by_speed, smallest_size)
+
+    until_cursor = ahead.until(cursor)
+    until_end = ahead.until(end) if end else ahead.messages
+    remaining = until_end - until_cursor
+    most_splits = CUT_ROUNDS * request.scanners + 1
+    rounds = math.ceil(remaining / usual_size / request.scanners)  # With whole rounds, all nodes end together.
+    splits = most_splits if is_truncated else rounds * request.scanners
+    splits = min(splits, int(remaining / smallest_size))
+    if splits <= 1:
+        return ()
+    size = min(usual_size, remaining / splits)
+    cuts = (ahead.id_at(until_cursor + number * size, SNAP * size) for number in range(1, min(splits, most_splits)))
+    return tuple(dict.fromkeys(cuts))  # Two cuts may have moved to the same bound.
 
 
 class _Density:
@@ -70,7 +89,10 @@ class _Density:
     """
 
     def __init__(self, segments: Iterable[SegmentExtent], sign: int) -> None:
-        self._sign, changes = sign, Counter[int]()
+        # An id is a place on a number line. The running total of messages is piecewise linear along that line, and its
+        # slope changes wherever a segment begins or ends. `_sums` has the total at each of these `_places`.
+        self._sign = sign
+        changes = Counter[int]()
         for segment in segments:
             first, last = sorted(map(self._place, (segment.first_id, segment.last_id)))
             slope = segment.messages * _ONE // (last - first + 1)

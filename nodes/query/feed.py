@@ -1,5 +1,8 @@
 """Reads the messages that a position lacks, in the order in which this journal received them.
 
+An *origin* is one run of a node, which numbers the records that it accepts. A *version vector* maps each origin to the
+last of those numbers that somebody has, and a *position* is the reader's vector encoded as text.
+
 The records of one origin arrive in the order of their numbers. So a page is a merge of the origins that the reader
 lacks, and after each message the position is exact.
 
@@ -25,11 +28,20 @@ from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord
 
 SCANNED = 2 * PAGE_MESSAGES  # limit on the records that one page looks at
-SCANNED_COST = 50 * SCANNED  # and on their number times the cost of the search
+SCANNED_COST = 50 * SCANNED  # limit on the number of those records, multiplied by the cost of the search
 
 
 class FeedPage(NamedTuple):
-    """The members of `common.protocol.messages.Arrived` that a journal knows."""
+    """The members of `common.protocol.messages.Arrived` that a journal knows.
+
+    Attributes:
+        entries: the new messages that match the search.
+        positions: the position after each of them, if the request asks for these.
+        next: the position after the page.
+        more: the journal has further records.
+        truncated: retention has removed records that the reader had not read, and the reader did not know yet.
+        unmatched: the number of new messages that did not fit a stage of the search.
+    """
 
     entries: list[Message]
     positions: list[str]
@@ -51,47 +63,63 @@ def read(
     present = snapshot.vector  # a position must not pass records that this snapshot lacks
     stored = {origin: min(upto, present[origin]) for origin, upto in stored.items() if origin in present}
     if wanted.position == NOW:
-        return FeedPage(
-            [], [], Position.of(stored, stored, recent=sorted(stored, key=birth), active=live).text(), False
-        )
+        at_end = Position.of(stored, stored, recent=sorted(stored, key=birth), active=live)
+        return FeedPage(entries=[], positions=[], next=at_end.text(), more=False)
     return _page(snapshot, wanted, stored, live, limits or ScanLimits(math.inf))
 
 
 def _page(
     snapshot: Snapshot, wanted: ReadSince, stored: Mapping[int, int], live: Sequence[int], limits: ScanLimits
 ) -> FeedPage:
+    """Read on from the position of a request, until the page is full or has reached the version vector `stored`."""
     position = Position.parse(wanted.position)
-    told = position.named.pop(GAPS, 0)
+    reported_gaps_hash = position.named.pop(GAPS, 0)  # GAPS is a pseudo-origin that carries this hash.
     got = position.vector(stored)
     lacking = sorted((origin for origin, upto in stored.items() if upto > got.get(origin, 0)), key=birth)
     gaps = snapshot.gaps_ahead(lacking, got)
-    truncated = wanted.position != BEGINNING and bool(gaps) and hash_of(gaps) != told
+    truncated = False
+    if gaps and wanted.position != BEGINNING:
+        truncated = hash_of(gaps) != reported_gaps_hash
 
+    # A page merges only a few origins. It must end after `last_arrival`, because another origin's record is next.
     origins, last_arrival = snapshot.next_origins(lacking, got, stored)
-    if not position.named.keys() >= {*lacking, *live} or len(lacking) > MERGED_ORIGINS:  # else only its numbers change
+    # A position lists only some origins by name, and summarises the others. The loop below updates named entries, so
+    # the position is encoded anew unless it already names all origins that can change.
+    names_all_changing = position.named.keys() >= {*lacking, *live}
+    if not names_all_changing or len(lacking) > MERGED_ORIGINS:
         position = Position.of(got, stored, recent=position.named, active=[*origins, *live])
 
-    entries, positions, used_bytes = list[Message](), list[str](), 0
-    records = snapshot.records(origins, got, stored, expected=None if wanted.search else wanted.limit + 1)
-    tested, most, most_bytes = _tested(snapshot, records, wanted.search, limits)
-    begun_at, unmatched = dict(got), 0
-    with snapshot.ending_early(lambda: got != begun_at):
+    expected_records = None if wanted.search else wanted.limit + 1
+    records = snapshot.records(origins, got, stored, expected=expected_records)
+    tested, most_records, most_bytes = _tested(snapshot, records, wanted.search, limits)
+    entries: list[Message] = []
+    positions: list[str] = []
+    used_bytes = 0
+    unmatched = 0
+    got_at_start = dict(got)
+    with snapshot.ending_early(has_progress=lambda: got != got_at_start):
         for scanned, (record, is_match, is_unmatched) in enumerate(tested):
             arrival, _, origin, sequence, holder = record
-            if len(entries) == wanted.limit or used_bytes >= most_bytes or scanned == most or arrival > last_arrival:
+            is_full = len(entries) == wanted.limit or used_bytes >= most_bytes or scanned == most_records
+            if is_full or arrival > last_arrival:
                 break
-            is_new = not snapshot.is_repeat(record, got)
+            is_repeat = snapshot.is_repeat(record, got)  # The message was sent twice, and the reader has it already.
+            # The position passes every record, also one that is not returned.
             got[origin] = position.named[origin] = sequence
             message = snapshot.message(holder)
             used_bytes += content_bytes(message)
-            unmatched += is_unmatched and is_new
-            if is_match and is_new:
+            if is_repeat:
+                continue
+            if is_unmatched:
+                unmatched += 1
+            if is_match:
                 entries.append(message)
                 if wanted.each:
                     positions.append(text_of(position, gaps, got))
                     used_bytes += len(positions[-1])
         else:
-            for origin in origins:  # its last numbers may have no messages
+            # All records are read. The last numbers of an origin may have no messages, so the position skips those.
+            for origin in origins:
                 got[origin] = position.named[origin] = stored[origin]
     has_more = any(got.get(origin, 0) < stored[origin] for origin in lacking)
     return FeedPage(entries, positions, text_of(position, gaps, got), has_more, truncated, unmatched)
@@ -99,14 +127,20 @@ def _page(
 
 def text_of(position: Position, gaps: Sequence[tuple[int, int, str]], got: Mapping[int, int]) -> str:
     """Encode a position with a hash of the `gaps` that are still ahead, so that they are reported only once."""
-    ahead = [gap for gap in gaps if gap[1] > got.get(gap[0], 0)]
-    return (position._replace(named=position.named | {GAPS: hash_of(ahead)}) if ahead else position).text()
+    ahead = [(origin, upto, highest_id) for origin, upto, highest_id in gaps if upto > got.get(origin, 0)]
+    if ahead:
+        position = position._replace(named=position.named | {GAPS: hash_of(ahead)})
+    return position.text()
 
 
 def _tested(
     snapshot: Snapshot, records: Iterator[ArrivedRecord], search: Search, limits: ScanLimits
 ) -> tuple[Iterator[tuple[ArrivedRecord, bool, bool]], int, int]:
-    """An iterator of (record, matches, misses a stage), and how many records and bytes one page may test."""
+    """Apply a search to some records lazily, a batch at a time.
+
+    Returns: an iterator of (record, it matches, it did not fit a stage); the number of records that one page may test;
+        and the number of their bytes. Both limits shrink with the cost of the search.
+    """
     if not search:
         return ((record, True, False) for record in records), SCANNED, PAGE_BYTES
     from nodes.query import searching  # noqa: PLC0415
@@ -117,11 +151,12 @@ def _tested(
         return zip(part, batch.mask.to_pylist(), batch.unmatched.to_pylist(), strict=True)
 
     cost = limits.admit(search_cost(search))
-    most, most_bytes = min(SCANNED, 1 + SCANNED_COST // cost), min(PAGE_BYTES, 1 + STEP_WORK // cost)
+    most_records = min(SCANNED, 1 + SCANNED_COST // cost)
+    most_bytes = min(PAGE_BYTES, 1 + STEP_WORK // cost)
     parts = batched(
-        records, lambda record: content_bytes(record[-1].record), max_bytes=most_bytes, max_items=most // 4 + 1
+        records, lambda record: content_bytes(record[-1].record), max_bytes=most_bytes, max_items=most_records // 4 + 1
     )
-    return itertools.chain.from_iterable(map(test, parts)), most, most_bytes
+    return itertools.chain.from_iterable(map(test, parts)), most_records, most_bytes
 
 
 def hash_of(gaps: Sequence[tuple[int, int, str]]) -> int:

@@ -23,7 +23,7 @@ QUEUED_COST = 1_000  # from this cost on, one long message may take half a secon
 PROBE_SHARE = 0.2  # of its usual time is given to a probe, the first request of a divided scan
 SPLIT_SHARE = 0.75  # of that time is planned for a split of a divided scan; each split costs some milliseconds more
 GRACE = 4  # a late scan gets so many times its usual time to add the windows that it has already read
-NARROWINGS = [1, 32, 10**9]  # by which the cost is multiplied; the last one leaves one message in each window
+NARROWINGS = [1, 32, 10**9]  # Each attempt multiplies the cost by one of these. The last leaves one message a window.
 
 T = TypeVar("T")
 
@@ -58,7 +58,8 @@ class ScanLimits:
         memory: QueryMemory = DEFAULT_MEMORY,
     ) -> None:
         self.memory = memory
-        self.budget, self.messages = TimeBudget(math.inf), 0
+        self.budget = TimeBudget(math.inf)
+        self.messages = 0
         self.split_s = SPLIT_SHARE * scan_s
         self._usual_end_s = time.monotonic() + scan_s
         self._ends_s = time.monotonic() + scan_s * (PROBE_SHARE if is_probe else 1)
@@ -80,7 +81,8 @@ class ScanLimits:
         """The limits for a batch in another thread."""
         fork = ScanLimits(math.inf)
         self._forks.append(fork)
-        fork.budget.limit_s, fork.budget.is_cancelled = self.budget.limit_s, self.budget.is_cancelled
+        fork.budget.limit_s = self.budget.limit_s
+        fork.budget.is_cancelled = self.budget.is_cancelled
         return fork
 
     def cancel(self) -> None:
@@ -107,7 +109,8 @@ class ScanLimits:
 
     def start_batch(self, messages: int) -> None:
         """Renew the budget. It is not shared by a window, which has a batch for each overlapping segment."""
-        self.budget.spent_s, self.messages = 0.0, messages
+        self.budget.spent_s = 0.0
+        self.messages = messages
 
     def is_late(self) -> bool:
         """True if the scan should return. The time for which it has waited for a thread or the bucket counts."""
@@ -136,18 +139,15 @@ class ScanQueue:
         try:
             return await _attempt(scan, limits)
         except _MustQueueError:
-            pass
+            pass  # The search is very costly, so it starts over in the queue.
         except OverrunError:
-            narrowings = NARROWINGS[1:]
+            narrowings = NARROWINGS[1:]  # Windows of the usual width have just failed.
         async with self._costly:
             for narrowing in narrowings:
-                # A repetition may take as long as the attempt that was wasted.
-                limits = ScanLimits(
-                    scan_s + BATCH_S * (narrowing > 1),
-                    narrowing=narrowing,
-                    is_probe=is_probe and narrowing == 1,
-                    memory=self._memory,
-                )
+                if narrowing == 1:
+                    limits = ScanLimits(scan_s, is_probe=is_probe, memory=self._memory)
+                else:  # A repetition may take as long as the attempt that was wasted.
+                    limits = ScanLimits(scan_s + BATCH_S, narrowing=narrowing, memory=self._memory)
                 try:
                     return await _attempt(scan, limits)
                 except OverrunError:

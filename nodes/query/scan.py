@@ -1,5 +1,9 @@
 """The scan: passes the log to a reducer, window by window, until the range ends, the reply is full or time is up.
 
+A *window* has all messages in a range of ids, as batches of Arrow columns. A *reducer* turns their matches into a
+reply, such as a page or a count. The batches of a ParallelReducer are read by other threads, a few windows ahead, and
+the scan's own thread then adds the windows in order.
+
 Arrow kernels release the interpreter lock, so the node serves posts meanwhile.
 """
 
@@ -30,7 +34,8 @@ from nodes.storage.snapshot import Snapshot
 from nodes.storage.values import ABOVE_ALL
 
 THREAD_ROWS = 2_000  # a shorter batch is not handed to another thread
-FIELD_ROWS_FACTOR = 8  # factor on that for a scan without texts, whose short batches mostly hold the interpreter lock
+# A scan without texts needs this multiple of THREAD_ROWS, because its short batches mostly hold the interpreter lock.
+FIELD_ROWS_FACTOR = 8
 AHEAD_ROWS = 500_000  # no window is started while threads have so many rows beyond the next window to read
 NARROWING = 8  # factor by which a reducer's cost grows when the first window does not fit into a reply
 
@@ -42,8 +47,8 @@ class _Window(NamedTuple):
     """A window whose batches other threads may still be reading.
 
     Attributes:
-        add: passes it to the reducer, and returns what that does.
-        end: as in ScanWindow.
+        add: passes it to the reducer. It returns a cursor if the reply ends inside the window, and else None.
+        end: its last id in the direction of the scan; None for the last window.
         unmatched: after `add`, the ids or times of its messages that did not fit a stage.
         threaded_rows: the number of its messages that other threads read.
     """
@@ -65,10 +70,12 @@ class Scan:
     """
 
     def __init__(self, reducer: Reducer[Any]) -> None:
-        self.reducer, self.unmatched = reducer, list[pa.Array]()
+        self.reducer = reducer
+        self.unmatched: list[pa.Array] = []
         self.cursor: str | None = None
         self.is_done = self.fills_cluster = False
-        self._began_s, self._added_windows = time.perf_counter(), 0
+        self._began_s = time.perf_counter()
+        self._added_windows = 0
 
     @classmethod
     def of(cls, request: ScanRequest, limits: ScanLimits, earlier: "Scan | None") -> "Scan":
@@ -85,15 +92,19 @@ class Scan:
                 with threads.pool() as pool:  # its threads end before the snapshot does
                     return self._add_windows(snapshot, pool)
             except WindowOverflowError:
-                self.is_done = self.cursor is not None  # then the next reply covers this window
-                if not self.is_done:
+                if self.cursor is not None:
+                    self.is_done = True  # The next reply covers this window.
+                else:
+                    # The first window does not fit into a reply. A higher cost makes the windows narrower.
                     limits.budget.check()
                     self.reducer.cost = NARROWING * max(self.reducer.cost, 1)
         return None
 
     def reply(self, snapshot: Snapshot) -> BaseScanReply:
-        """The reply so far. One that ends at its deadline suggests cuts, if the client would divide the rest."""
-        request, limits, suggested = self.reducer.request, self.reducer.limits, tuple[str, ...]()
+        """The reply so far. If time ran out, it may suggest cuts: ids at which to divide the rest among the nodes."""
+        request = self.reducer.request
+        limits = self.reducer.limits
+        suggested: tuple[str, ...] = ()
         wants_cuts = request.scanners and self._gains_by_division(snapshot)
         if wants_cuts and self.cursor and limits.is_late() and not limits.budget.is_cancelled:
             split_ratio = limits.split_s / (time.perf_counter() - self._began_s)
@@ -112,43 +123,61 @@ class Scan:
         """False if other nodes would only compete with the threads that filter here. They do help with a bucket."""
         reducer = self.reducer
         is_parallel = isinstance(reducer, ParallelReducer) and reducer.limits.allows_threads
-        return not (self.fills_cluster and is_parallel and reducer.request.search and not snapshot.has_archive)
+        uses_all_processors = self.fills_cluster and is_parallel and bool(reducer.request.search)
+        return not uses_all_processors or snapshot.has_archive
 
     def _add_windows(self, snapshot: Snapshot, pool: Executor) -> None:
-        reducer, limits = self.reducer, self.reducer.limits
+        """Add windows to the reducer from the cursor on, until the scan is done, late or cancelled, or grows large."""
+        reducer = self.reducer
+        limits = reducer.limits
         is_parallel = isinstance(reducer, ParallelReducer) and limits.allows_threads
-        reads_texts = searching.reads_texts(reducer.request.search)
-        reads_only_fields = is_parallel and not (reads_texts or reducer.reads_texts)  # which this node may have cached
+        searches_texts = searching.reads_texts(reducer.request.search)
+        reads_only_fields = is_parallel and not (searches_texts or reducer.reads_texts)
         if reads_only_fields or not self._gains_by_division(snapshot):
+            # The first request of a scan normally returns early, so that the client can divide the rest among the
+            # nodes. That does not pay here. Fields, for example, may be in the cache of this node.
             limits.end_as_usual()
-        planned, started = _windows(snapshot, reducer, self.cursor), deque[_Window]()
+
+        planned = _windows(snapshot, reducer, self.cursor)
+        started = deque[_Window]()
         was_large = reducer.is_large()
-        for added in itertools.count():
-            # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
-            ahead = (
-                min(2 * self._added_windows if reads_texts else self._added_windows // 2, threads.THREADS)
-                if is_parallel
-                else 0
-            )
-            if not (added and (limits.is_late() or reducer.is_large() > was_large)):
-                while _has_room(started, ahead) and (window := next(planned, None)):
-                    started.append(self._start(window, pool if is_parallel else None))
+        is_first = True
+        while True:
+            # A late scan starts no further window, but still adds those that it has started. So does one whose state
+            # has just become large, because it must wait for its turn. Each call makes at least one window's progress.
+            if is_first or not (limits.is_late() or (reducer.is_large() and not was_large)):
+                ahead = self._windows_ahead(searches_texts=searches_texts) if is_parallel else 0
+                while _has_room(started, ahead) and (next_window := next(planned, None)):
+                    started.append(self._start(next_window, pool if is_parallel else None))
+            is_first = False
             if not started:
                 return
-            add, end, unmatched, _ = started.popleft()
+
+            window = started.popleft()
             reducer.is_last_window = not started and limits.is_late()
-            stop = add()
-            self.unmatched += unmatched
+            stop_inside = window.add()
+            self.unmatched += window.unmatched
             self._added_windows += 1
-            self.cursor = stop or end
-            self.is_done = bool(stop) or end is None or reducer.is_full()
+            self.cursor = stop_inside or window.end
+            self.is_done = bool(stop_inside) or window.end is None or reducer.is_full()
             if self.is_done or limits.budget.is_cancelled:
                 return
 
+    def _windows_ahead(self, *, searches_texts: bool) -> int:
+        """How many windows other threads may read beyond the next one. The number grows as the scan goes on."""
+        if searches_texts:
+            return min(2 * self._added_windows, threads.THREADS)
+        # Without a search in texts, a reply is often full after a few windows, which wastes those ahead.
+        return min(self._added_windows // 2, threads.THREADS)
+
     def _start(self, window: ScanWindow, pool: Executor | None) -> _Window:
-        reducer, search, unmatched = self.reducer, self.reducer.request.search, list[pa.Array]()
+        """Hand the long batches of a window to the threads of `pool`. All other work waits for the result's `add`."""
+        reducer = self.reducer
+        search = reducer.request.search
+        unmatched: list[pa.Array] = []
 
         def after_stages(batch: Batch, limits: ScanLimits = reducer.limits) -> Batch:
+            """The batch with the fields that the search's stages add. It also feeds the checks for hints."""
             reducer.omissions.add(batch, limits.budget)
             if not stages_of(search):
                 reducer.readability.add(batch, limits.budget)
@@ -166,6 +195,7 @@ class Scan:
         def prepare(batch: Batch, limits: ScanLimits) -> object:
             return reducer.prepare(after_stages(batch, limits), limits)
 
+        # Calling an item gives a prepared batch: it either waits for a thread, or does the work itself.
         results: list[Callable[[], object]] = []
         threaded_rows = 0
         for batch in window.batches:
@@ -196,25 +226,36 @@ def _has_room(started: Sequence[_Window], ahead: int) -> bool:
 
 def _windows(snapshot: Snapshot, reducer: Reducer[Any], cursor: str | None) -> Iterator[ScanWindow]:
     """The windows of a reducer's request from a cursor on, without the parts that their indexes rule out."""
-    request, search = reducer.request, reducer.request.search
-    indexed = search if pruning.uses_indexes(search) else NO_SEARCH
-    allows = pruning.pruner_of(condition_of(indexed))
+    request = reducer.request
+    search = request.search
+    indexed_search = search if pruning.uses_indexes(search) else NO_SEARCH
+    index_allows = pruning.pruner_of(condition_of(indexed_search))
 
     def may_match(part: PartIndex) -> bool:
-        if not (is_wanted := allows(part)):
-            reducer.readability.add_skipped(part)
-            reducer.omissions.add_part(part)
-        return is_wanted
+        if index_allows(part):
+            return True
+        # The checks for hints must cover the whole range, so they also learn of the parts that the scan skips.
+        reducer.readability.add_skipped(part)
+        reducer.omissions.add_part(part)
+        return False
 
-    shortcuts = Shortcuts(may_match, cost=pruning.cost_of(indexed))
+    shortcuts = Shortcuts(may_match, cost=pruning.cost_of(indexed_search))
     if not stages_of(search):  # an index knows nothing about extracted fields
         shortcuts = shortcuts._replace(is_summarised=reducer.is_summarised)
-    after, before = request.after, request.before or ABOVE_ALL
+
+    after = request.after
+    before = request.before or ABOVE_ALL
+    if cursor and request.newest_first:
+        before = cursor
+    elif cursor:
+        after = cursor
+    filter_cost = search_cost(search) + reducer.condition_cost
     return snapshot.windows(
-        *((after, cursor or before) if request.newest_first else (cursor or after, before)),
+        after,
+        before,
         newest_first=request.newest_first,
-        cost=reducer.limits.admit(search_cost(search) + reducer.condition_cost) + reducer.cost,
-        usual_cost=reducer.limits.expect(search_cost(search) + reducer.condition_cost) + reducer.cost,
+        cost=reducer.limits.admit(filter_cost) + reducer.cost,
+        usual_cost=reducer.limits.expect(filter_cost) + reducer.cost,
         reads_texts=reducer.reads_texts or searching.reads_texts(search),
         likely_end=reducer.likely_end,
         reads_all=reducer.reads_all,
@@ -227,8 +268,12 @@ def _count_unmatched(arrays: Sequence[pa.Array], reducer: Reducer[Any], cursor: 
 
     A scan looks beyond its cursor, and a client may use only the start of a reply. So they are counted up to each
     cursor at which a response can end, and the next response counts none of them again.
+
+    Returns: pairs of such a cursor and the number of messages since the previous one, if there are any. The cursor ""
+        stands for the end of the range.
     """
-    keys, value_of = pa.concat_arrays(arrays).sort(), methodcaller("as_py")
+    keys = pa.concat_arrays(arrays).sort()
+    value_of = methodcaller("as_py")
 
     def total_until(stop: str) -> int:
         if not stop:

@@ -54,11 +54,18 @@ class Scanner:
         self._large = asyncio.Lock()  # held by the one query that may take much memory
 
     async def scan(self, request: ScanRequest) -> BaseScanReply:
-        """The reply of the request's reducer, without `node` and `vector`."""
-        scan: Scan | None = None
-        ends_s = time.monotonic() + OVERTIME * self._journal.scan_s * bool(request.ticket)
+        """The reply of the request's reducer, without `node` and `vector`.
 
-        def work(snapshot: Snapshot, limits: ScanLimits) -> BaseScanReply | None:
+        A scan usually gets one turn of `journal.scan_s`. If ending there would make its result approximate, it gets
+        further turns, each on a new snapshot, until its overtime ends.
+        """
+        scan: Scan | None = None
+        overtime_ends_s = time.monotonic()
+        if request.ticket:  # Only a request with a ticket can wait: its client asks again for the result.
+            overtime_ends_s += OVERTIME * self._journal.scan_s
+
+        def take_turn(snapshot: Snapshot, limits: ScanLimits) -> BaseScanReply | None:
+            """Advance the scan, and return its reply; None if it needs another turn."""
             nonlocal scan
             if isinstance(request, Count) and not request.needs_scan:
                 return _count_whole_hours(snapshot, request)
@@ -67,18 +74,23 @@ class Scanner:
             scan = Scan.of(request, limits, scan)
             scan.fills_cluster = self._journal.shares_machine and threads.USES_ALL_PROCESSORS
             scan.advance(snapshot, limits)
-            scan.reducer.is_overdue = not scan.is_done and time.monotonic() < ends_s and scan.reducer.needs_overtime()
+            may_continue = not scan.is_done and time.monotonic() < overtime_ends_s
+            scan.reducer.is_overdue = may_continue and scan.reducer.needs_overtime()
             return None if scan.reducer.is_overdue else scan.reply(snapshot)
 
-        reply, is_large = await self._run(work, request, is_probe=request.brief), False
+        reply = await self._run(take_turn, request, is_probe=request.brief)
+        is_large = False
         async with contextlib.AsyncExitStack() as held:
             while reply is None:
-                if scan and not is_large and (is_large := scan.reducer.is_large()):
+                if scan and not is_large and scan.reducer.is_large():
+                    # Only one query with a large state may continue at a time. It holds the lock until it ends.
+                    is_large = True
                     try:
-                        await asyncio.wait_for(held.enter_async_context(self._large), ends_s - time.monotonic())
+                        remaining_s = overtime_ends_s - time.monotonic()
+                        await asyncio.wait_for(held.enter_async_context(self._large), remaining_s)
                     except TimeoutError:
-                        scan.is_done = True
-                reply = await self._run(work, request)
+                        scan.is_done = True  # The next turn then only returns what the scan has.
+                reply = await self._run(take_turn, request)
         return reply
 
     async def table(self, request: Tabulate) -> list[Tabulated]:
@@ -87,7 +99,7 @@ class Scanner:
         Raises:
             TableLimitError: the table is too large.
         """
-        if self._tables.locked():  # a small table must not wait for large ones
+        if self._tables.locked():  # A small table must not wait for large ones, so it gets a short trial at once.
             async with self._trials:
                 if pages := await self._tabulate(request, is_trial=True):
                     return pages
@@ -95,7 +107,7 @@ class Scanner:
             return await self._tabulate(request, is_trial=False)
 
     async def _tabulate(self, request: Tabulate, *, is_trial: bool) -> list[Tabulated]:
-        """A trial gives up, and returns no page, if the table turns out slow or large."""
+        """Compute a table in turns, and return its pages. A trial returns none if the table turns out slow or large."""
         limits = ScanLimits(math.inf, memory=self.memory)
         unmatched = turns = 0
         is_large = False
@@ -177,19 +189,25 @@ class Scanner:
 
 
 def _count_whole_hours(snapshot: Snapshot, request: Count) -> Counted:
-    """Answer an unfiltered count from the hourly sums. Only an hour with a bound inside it has to be counted."""
-    after, before = request.after, request.before or ABOVE_ALL
-    by_step, cursor = Counter[int](), None
-    first_hour = ids.time_ms(after) // HOUR_MS if after else 0
-    last_hour = (ids.time_ms(before) if request.before else ids.HIGHEST_MS) // HOUR_MS
+    """Answer an unfiltered count, whose steps consist of whole hours, from the journal's sums for each hour."""
+    after = request.after
+    before = request.before or ABOVE_ALL
+    first_ms = ids.time_ms(after) if after else 0
+    last_ms = ids.time_ms(before) if request.before else ids.HIGHEST_MS
+    first_hour = first_ms // HOUR_MS
+    last_hour = last_ms // HOUR_MS
+    by_step = Counter[int]()
+    cursor = None
     for hour, messages in snapshot.hourly_counts(first_hour, last_hour):
         begin_ms, _ = step_at(hour * HOUR_MS, request.step_ms)
         if begin_ms not in by_step and len(by_step) == PAGE_MESSAGES:
-            cursor = ids.last_id(begin_ms - 1)
+            cursor = ids.last_id(begin_ms - 1)  # The reply is full, so the next one begins with this step.
             break
         if hour in (first_hour, last_hour):
-            start, end = ids.previous(ids.first_id(hour * HOUR_MS)), ids.first_id((hour + 1) * HOUR_MS)
-            by_step[begin_ms] += snapshot.count_between(max(after, start), min(before, end))
+            # The range may cover only a part of this hour, so its messages are counted. All bounds are exclusive.
+            id_before_hour = ids.previous(ids.first_id(hour * HOUR_MS))
+            id_after_hour = ids.first_id((hour + 1) * HOUR_MS)
+            by_step[begin_ms] += snapshot.count_between(max(after, id_before_hour), min(before, id_after_hour))
         else:
             by_step[begin_ms] += messages
     steps = tuple(StepCount(begin_ms, messages) for begin_ms, messages in by_step.items() if messages)

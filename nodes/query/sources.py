@@ -1,4 +1,9 @@
-"""The service and the host (`common.query.sources`) for whole columns, and from indexes."""
+"""Derives the service and the host of messages (`common.query.sources`) for whole columns, and from indexes.
+
+The *subject* says which of the two is wanted. The first of the subject's FIELDS that gives a name decides. If none
+does, the name may come from the text, as in a line of syslog. Reading texts is slow, so this module tries to prove
+from the index of a *part* of a file that no text is needed.
+"""
 
 import functools
 from collections.abc import Iterable
@@ -88,30 +93,47 @@ def axis(subject: Subject, fields: list[str], cube: Cube) -> tuple[list[str], by
 
 
 def _derived(batch: Batch, subject: Subject, *, reads_texts: bool) -> pa.Array:
-    """The column. If it `reads_texts`, a batch with an index must have all rows of its part."""
-    present = fields_in(batch.index, subject) if batch.index else set(batch.names())
-    indices, codes = pa.nulls(len(batch), pa.int32()), dict[str, int]()
+    """The service or the host of each message, as a dictionary array with null for none.
 
-    def filled(names: Iterable[str | None], rows: pa.Array) -> pa.Array:
-        of_names = [None if name is None else codes.setdefault(name, len(codes)) for name in names]
-        return pc.coalesce(indices, pa.array(of_names, pa.int32()).take(rows))
+    With `reads_texts`, a message that no field names may get its name from its text. A batch with an index must then
+    have all rows of its part, because the result may be noted for the whole part.
+    """
+    present_fields = fields_in(batch.index, subject) if batch.index else set(batch.names())
+    # The result grows in these two: a code for each distinct name, and the code of each row, or null so far.
+    codes: dict[str, int] = {}
+    row_codes = pa.nulls(len(batch), pa.int32())
 
-    for field in FIELDS[subject]:
-        if indices.null_count and field in present and (stored := batch.field(field)) is not None:
-            values = stored.dictionary_encode()
-            if len(values.dictionary) > len(values):  # a small part of a row group
-                values = values.dictionary_decode().dictionary_encode()
-            indices = filled((_name_in(field, value) for value in values.dictionary.to_pylist()), values.indices)
-    unnamed = indices.null_count
-    if reads_texts and unnamed:
-        values = _of_texts(batch, subject, indices.is_null())
-        indices = filled(values.dictionary.to_pylist(), values.indices)
-    if reads_texts and batch.index and indices.null_count == unnamed:
-        batch.index.confirm(_ONLY_FIELDS.format(subject))
+    def filled_in(names: Iterable[str | None], name_indices: pa.Array) -> pa.Array:
+        """`row_codes`, in which each row that has no name yet gets the one of `names` that its index selects."""
+        name_codes = [None if name is None else codes.setdefault(name, len(codes)) for name in names]
+        return pc.coalesce(row_codes, pa.array(name_codes, pa.int32()).take(name_indices))
+
+    for field in FIELDS[subject]:  # They are in the order of precedence.
+        if not row_codes.null_count:
+            break
+        stored = batch.field(field) if field in present_fields else None
+        if stored is None:
+            continue
+        values = stored.dictionary_encode()
+        if len(values.dictionary) > len(values):
+            # A small part of a row group has the dictionary of the whole group. Drop its unused entries.
+            values = values.dictionary_decode().dictionary_encode()
+        row_codes = filled_in((_name_in(field, value) for value in values.dictionary.to_pylist()), values.indices)
+
+    if reads_texts:
+        unnamed_by_fields = row_codes.null_count
+        if unnamed_by_fields:
+            values = _of_texts(batch, subject, row_codes.is_null())
+            row_codes = filled_in(values.dictionary.to_pylist(), values.indices)
+        if batch.index and row_codes.null_count == unnamed_by_fields:
+            # No text gave a name, so later scans of this part need not read them.
+            batch.index.confirm(_ONLY_FIELDS.format(subject))
+
     if _DENIED in codes:
+        # _DENIED has kept later fields and the text from naming these messages. In the result, it becomes null.
         names = pa.array([None if name == _DENIED else name for name in codes], pa.string()).dictionary_encode()
-        return names.take(indices)
-    return pa.DictionaryArray.from_arrays(indices, pa.array(list(codes), pa.string()))
+        return names.take(row_codes)
+    return pa.DictionaryArray.from_arrays(row_codes, pa.array(list(codes), pa.string()))
 
 
 def _name_in(field: str, value: str) -> str | None:
@@ -120,23 +142,24 @@ def _name_in(field: str, value: str) -> str | None:
 
 
 def _names(subject: Subject, fields: list[str], cube: Cube) -> list[str | None]:
-    """The name in the fields of each combination."""
+    """For each combination of a cube with these `fields`, the service or the host that they name, or None."""
     names: list[str | None] = [None] * len(cube.counts)
     for field in filter(fields.__contains__, FIELDS[subject]):
-        at = 1 + fields.index(field)
-        of_codes = [*(_name_in(field, value) for value in cube.values[at]), None]
-        names = [of_codes[code] if name is None else name for name, code in zip(names, cube.codes[at], strict=True)]
+        at = 1 + fields.index(field)  # The first axis of a cube has the levels.
+        by_code = [*(_name_in(field, value) for value in cube.values[at]), None]
+        names = [by_code[code] if name is None else name for name, code in zip(names, cube.codes[at], strict=True)]
     return names
 
 
 def _of_texts(batch: Batch, subject: Subject, wanted: pa.Array) -> pa.Array:
     """The names in the texts of the wanted messages, as a dictionary array with null for all others."""
-    names, pattern = pa.nulls(len(batch), pa.string()), _MAY_NAME[subject]
+    names = pa.nulls(len(batch), pa.string())
+    pattern = _MAY_NAME[subject]  # Parsing in Python is slow, so it gets only the texts that match this.
     if (shapes := batch.shapes()) is None:
         wanted = pc.and_(wanted, pc.match_substring_regex(batch.texts(), pattern))
     else:
         wanted = pc.and_(wanted, pc.match_substring_regex(shapes.dictionary, pattern).take(shapes.indices))
     if wanted.true_count:
-        found = [name_in_text(subject, text) for text in batch.texts_where(wanted).to_pylist()]
-        names = pc.replace_with_mask(names, wanted, pa.array(found, pa.string()))
+        parsed_names = [name_in_text(subject, text) for text in batch.texts_where(wanted).to_pylist()]
+        names = pc.replace_with_mask(names, wanted, pa.array(parsed_names, pa.string()))
     return names.dictionary_encode()

@@ -28,8 +28,12 @@ def _verdict(condition: tree.Condition, topic: str) -> bool | None:
     """Whether the messages of a topic meet a condition; None if that depends on the message."""
     match condition:
         case tree.Not(operand):
-            return None if (verdict := _verdict(operand, topic)) is None else not verdict
+            verdict = _verdict(operand, topic)
+            return None if verdict is None else not verdict
         case tree.And(operands) | tree.Or(operands):
-            verdicts, decisive = {_verdict(operand, topic) for operand in operands}, isinstance(condition, tree.Or)
-            return decisive if decisive in verdicts else None if None in verdicts else not decisive
+            verdicts = {_verdict(operand, topic) for operand in operands}
+            decisive = isinstance(condition, tree.Or)  # One true operand decides an Or, and one false operand an And.
+            if decisive in verdicts:
+                return decisive
+            return None if None in verdicts else not decisive
     return condition.accepts(topic) if condition.subject is tree.Builtin.TOPIC else None

@@ -51,8 +51,9 @@ __all__ = [
     "shapes_of",
 ]
 
-CACHED_WORDS = 800  # whose keys are kept: those of four of the longest searches that use indexes
-OBJECT_GROWTH, STRING_GROWTH = 8, 14  # by which lists of numbers and of short strings grow in memory
+CACHED_WORDS = 800  # The filter keys of this many words are cached: enough for four of the longest indexed searches.
+OBJECT_GROWTH = 8  # A decoded list of numbers is larger than its stored form by this factor.
+STRING_GROWTH = 14  # A decoded list of short strings is larger than its stored form by this factor.
 # Limits on the sections that are loaded before a search needs them.
 SMALL_CUBE_BYTES = 2_000
 SMALL_VALUES_BYTES = 300
@@ -84,11 +85,14 @@ class PartIndex:
     """
 
     def __init__(self, source: "IndexSource", entry: PartEntry, rows: range, topic: str) -> None:
-        self._source, self.entry, self.rows, self.topic = source, entry, rows, topic
+        self._source = source
+        self.entry = entry
+        self.rows = rows
+        self.topic = topic
         self.verdicts: dict[Hashable, Any] = {}
         self._sections: dict[str, Any] = {}  # the small ones that were read, which spares the lock of the cache
-        self._has_digits: dict[str, bool] = {}  # by word
-        self._coloured: dict[str, bool] = {}  # the same by column
+        self._has_digits: dict[str, bool] = {}  # The results of `_may_have_digits`, by word.
+        self._coloured: dict[str, bool] = {}  # The results of `may_have_colours`, by column.
 
     # Bounds, fields and levels
 
@@ -125,6 +129,7 @@ class PartIndex:
         """False if no value of a column has colours."""
         if self.entry.coloured_columns is not None:
             return column in self.entry.coloured_columns
+        # An index of 0.4.0 or earlier does not list them. Its shapes show the colours, or else a scan must check.
         if column not in self._coloured:
             if column not in self.entry.text_columns:
                 self._coloured[column] = False
@@ -321,8 +326,10 @@ class PartIndex:
             return not keys or id_filter.may_have(self._section(layout.HEX_IDS, bytes), keys)
         if (longest := self.entry.longest_values.get(column)) is None:
             return self._may_have_ids(column, _word_keys(word))
-        room = longest - len(word.encode())  # at most so many bytes precede the word in a value
-        return room >= 0 and self._may_have_ids(column, _word_keys(word, min(room, id_filter.GRAM - 1)))
+        most_bytes_before = longest - len(word.encode())  # At most so many bytes precede the word in a value.
+        if most_bytes_before < 0:
+            return False
+        return self._may_have_ids(column, _word_keys(word, min(most_bytes_before, id_filter.GRAM - 1)))
 
     def _may_have_ids(self, column: str, keys: list[id_filter.Alternatives]) -> bool:
         return not keys or (bits := self._ids(column)) is None or id_filter.may_have(bits, keys)
@@ -371,34 +378,51 @@ class PartIndex:
         return self._section(layout.ADDRESSES, bytes) if self.is_current else EVERYTHING
 
     def _proves_levels(self) -> bool:
-        """True if a cube and the shapes show that the rules of its writer gave each message its present level."""
+        """True if the index alone shows that the stored levels equal those that this release would derive.
+
+        The file was written under earlier rules for levels. `changes` says which fields and texts the present rules
+        read differently. False means only that the index cannot prove it.
+        """
         changes = CHANGES_SINCE.get(self.entry.level_rules)
-        if changes is None or self.entry.overflow_names is None:
+        if changes is None or self.entry.overflow_names is None:  # The rules, or the names of the fields, are unknown.
             return False
         all_names = (*self.entry.fields, *self.entry.overflow_names)
         if not any(map(changes.affects_field, all_names)):
             return not self.may_have_shape(changes.texts)
-        if not (found := self.cube(names_read(all_names))):
+
+        # Some messages have an affected field. A cube tells which stored level occurs with which values of the fields.
+        named_cube = self.cube(names_read(all_names))
+        if not named_cube:
             return False
-        (names, cube), needs_texts = found, False
-        axes = [[*values, None] for values in cube.values]
+        names, cube = named_cube
+        axes = [[*values, None] for values in cube.values]  # The code after the last value stands for an absent one.
+        needs_texts = False
         for codes in set(zip(*cube.codes, strict=True)):
-            level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
+            stored_level, *values = (axis[code] for axis, code in zip(axes, codes, strict=True))
             fields = {name: value for name, value in zip(names, values, strict=True) if value is not None}
             if not any(map(changes.affects_field, fields)):
-                needs_texts = True
-            elif stated_by(fields) != (level, True):
+                needs_texts = True  # The level of these messages can have changed only through their texts.
+            elif stated_by(fields) != (stored_level, True):  # The fields alone must settle the level, as it is stored.
                 return False
         return not (needs_texts and self.may_have_shape(changes.texts))
 
     def _section(self, name: str, decode: Callable[[Any], T], growth: int = 1, *, is_bulky: bool = False) -> T:
-        """A decoded section. A bulky one is cached like `derived`."""
+        """A decoded section of the index, from a cache or from the file.
+
+        Args:
+            name: of the section.
+            decode: converts its bytes.
+            growth: the factor by which the decoded form is larger in memory.
+            is_bulky: it goes into the cache of decoded rows, so that it does not evict the indexes of other parts.
+        """
         if name in self._sections:
             return cast("T", self._sections[name])
-        (segments, file, read_at, end), section = self._source, self.entry.sections[name]
+        segments, file, read_at, directory_start = self._source
+        section = self.entry.sections[name]
 
         def load() -> tuple[T, int]:
-            data = read_at(end - section.offset, end - section.offset + section.size) if section.size else b""
+            start = directory_start - section.offset
+            data = read_at(start, start + section.size) if section.size else b""
             if zlib.crc32(data) != section.crc:
                 raise segments.report(file, "the checksum of its index is wrong")
             if section.size < section.full_size:
@@ -437,7 +461,7 @@ class IndexSource(NamedTuple):
 
 
 def _folded_and_joined(values: list[str]) -> bytes:
-    """See `PartIndex.folded_values`."""
+    """The folded values, each between two separators. A value with colours also appears without them."""
     text = "".join(values)
     if text.isascii() and ESCAPE not in text:  # one call folds them all, and the first search waits for this
         return shapes.SEPARATOR.decode("latin-1").join(["", *values, ""]).encode("latin-1").lower()

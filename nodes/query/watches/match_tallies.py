@@ -39,6 +39,7 @@ class MatchTallies:
         self.size_bytes = 0
 
     def add(self, key: str, step: int, tally: _MatchSum) -> None:
+        """Add some matches. Once the limit on groups is reached, new groups share the key ""."""
         if len(self._keys) < self._groups:
             self._keys.add(key)
         elif key not in self._keys:
@@ -46,7 +47,8 @@ class MatchTallies:
         if known := self._tallies.get((key, step)):
             known.messages += tally.messages
             known.ids += tally.ids[: LINES - len(known.ids)]
-            known.first_ms, known.last_ms = min(known.first_ms, tally.first_ms), max(known.last_ms, tally.last_ms)
+            known.first_ms = min(known.first_ms, tally.first_ms)
+            known.last_ms = max(known.last_ms, tally.last_ms)
         else:
             self._tallies[key, step] = tally
             self.size_bytes += _size_of(key)
@@ -85,30 +87,37 @@ class Selector:
 
     def tally(self, tallies: MatchTallies, fields: Batch, mask: pa.Array, watch: Watch) -> None:
         """Add the messages for which a mask is true; `fields` is the batch with the fields that the watch extracts."""
-        if not (count := mask.true_count):
+        count = mask.true_count
+        if not count:
             return
-        rows, step_ms = pc.indices_nonzero(mask), watch.step_ms or 2**62
+        rows = pc.indices_nonzero(mask)
         times = self._times.take(rows)
+        step_ms = watch.step_ms or 2**62  # Without steps, all times lie in step 0.
+
+        # The simplest case needs no grouping: there are no dimensions, and all matches lie in one step.
         if not watch.by:
             first_ms, last_ms = pc.min_max(times).as_py().values()
             if first_ms // step_ms == last_ms // step_ms:
                 tallies.add("", first_ms // step_ms, _MatchSum(count, self._ids(rows[:LINES]), first_ms, last_ms))
                 return
+
         keys = dimensions.keys(fields, watch.by, mask) if watch.by else pa.repeat("", count).dictionary_encode()
         if count <= FEW_MATCHES:
-            listed = keys.dictionary_decode().to_pylist()
-            for key, message_id, time_ms in zip(listed, self._ids(rows), times.to_pylist(), strict=True):
+            match_keys = keys.dictionary_decode().to_pylist()
+            for key, message_id, time_ms in zip(match_keys, self._ids(rows), times.to_pylist(), strict=True):
                 tallies.add(key, time_ms // step_ms, _MatchSum(1, [message_id], time_ms, time_ms))
             return
+
         steps = pc.divide(times, pa.scalar(step_ms, pa.int64()))
         table = pa.table({"key": keys.indices, "step": steps, "time": times, "row": rows})
         aggregates = [("time", "count"), ("time", "min"), ("time", "max"), ("row", "list")]
         (sums,) = table.group_by(["key", "step"], use_threads=False).aggregate(aggregates).combine_chunks().to_batches()
-        ids, start = self._ids(pc.list_slice(sums["row_list"], 0, LINES).flatten()), 0
+        # A tally keeps the ids of its first LINES matches. They are read at once, as one list for all tallies.
+        ids = self._ids(pc.list_slice(sums["row_list"], 0, LINES).flatten())
+        group_keys = keys.dictionary.take(sums["key"]).to_pylist()
         numbers = (sums[name].to_pylist() for name in ("step", "time_count", "time_min", "time_max"))
-        for key, step, messages, first_ms, last_ms in zip(
-            keys.dictionary.take(sums["key"]).to_pylist(), *numbers, strict=True
-        ):
+        start = 0
+        for key, step, messages, first_ms, last_ms in zip(group_keys, *numbers, strict=True):
             stop = start + min(messages, LINES)
             tallies.add(key, step, _MatchSum(messages, ids[start:stop], first_ms, last_ms))
             start = stop

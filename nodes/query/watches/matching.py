@@ -6,12 +6,17 @@ all, so its position is exact.
 
 A watch that needs too much time for a chunk, or too much room in the reply, is *set aside*: the others go on without
 it, and it gets a cursor of its own with shorter chunks.
+
+An *origin* is one run of a node, which numbers the records that it accepts. A *version vector* maps each origin to
+the last of those numbers that somebody has, and a *position* is such a vector encoded as text. A *gap* is a range of
+records that retention has removed before a reader got them.
 """
 
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, partial
+from typing import NamedTuple
 
 from msgspec import structs
 
@@ -29,14 +34,21 @@ from nodes.storage.batch import RecordChunk
 from nodes.storage.snapshot import Snapshot
 
 CHUNK_RECORDS = 32_768
-NARROWING = 32  # by which the chunks of a watch shrink whenever it is set aside
+NARROWING = 32  # The chunks of a watch shrink by this factor whenever it is set aside.
+WIDENING = 4  # After each chunk, those of a cursor grow by this factor, up to CHUNK_RECORDS.
 SHARED_S = 0.25  # limit on the processor time of one search for a batch of several messages
 CHUNK_S = 2 * BATCH_S  # after this much processor time for one chunk, only cheap searches are still evaluated
 OVERTIME_S = 2.0  # for so long after the scan should return, cursors that have not moved yet still get their turn
 # Limits on the tallies of a reply. The rest of a frame is for the positions, 1.6 MB at worst.
 SHARED_BYTES, TALLY_BYTES = 1_500_000, 2_200_000
 
-_Range = tuple[str, tuple[str, ...], str | None]  # `position`, `also` and `until` of a Watch
+
+class _WatchRange(NamedTuple):
+    """The records that a Watch asks for: those that neither `position` nor any of `also` covers, up to `until`."""
+
+    position: str
+    also: tuple[str, ...]
+    until: str | None
 
 
 class _Watcher:
@@ -61,6 +73,8 @@ class _Cursor:
         end: the version vector up to which it reads.
         recent: origins that its position names while there is room, the most recently used one last.
         records: limit on its next chunk.
+        has_moved: its watchers have advanced in this request.
+        is_aside: it was made for a single watcher that was set aside.
     """
 
     got: dict[int, int]
@@ -70,6 +84,21 @@ class _Cursor:
     records: int = CHUNK_RECORDS
     has_moved: bool = False
     is_aside: bool = False
+
+
+class _OpenedRange(NamedTuple):
+    """What all watches with the same _WatchRange share.
+
+    Attributes:
+        reported_gaps_hash: identifies the gaps that the reader already knows; 0 for none.
+        lacking_origins: the origins with records that the cursor has yet to read, the oldest first.
+        missing_records: the number of records up to `until` that this node does not have.
+    """
+
+    cursor: _Cursor
+    reported_gaps_hash: int
+    lacking_origins: list[int]
+    missing_records: int
 
 
 def match(
@@ -90,67 +119,83 @@ class _Scan:
     def __init__(self, snapshot: Snapshot, stored: Mapping[int, int]) -> None:
         self._snapshot, self._stored = snapshot, stored
         self._cursors: list[_Cursor] = []
-        self._opened: dict[_Range, tuple[_Cursor, int, list[int], int]] = {}  # see `_open`
-        self._gaps: dict[tuple[_Range, Snapshot], list[tuple[int, int, str]]] = {}
+        self._opened: dict[_WatchRange, _OpenedRange] = {}
+        self._gaps: dict[tuple[_WatchRange, Snapshot], list[tuple[int, int, str]]] = {}
         self._view_of = cache(partial(views.of_request, snapshot))
         self._used_bytes = 0
 
     def add(self, watch: Watch) -> _Watcher | Watched:
         """Put a watch on the cursor of its position, or return its error."""
-        asked = watch.position, watch.also, watch.until
+        watch_range = _WatchRange(watch.position, watch.also, watch.until)
         try:
             watcher = _Watcher(structs.replace(watch, search=upgraded_search(watch.search)), self._view_of)
-            cursor, told, lacking, watcher.missing = self._open(asked)
+            if watch_range not in self._opened:
+                self._opened[watch_range] = self._open(watch_range)
         except InvalidMessageError as error:
             return Watched(next=watch.position, error=str(error)[:REASON_CHARACTERS])
-        cursor.watchers.append(watcher)
-        if lacking:
-            key = asked, watcher.view
+        opened = self._opened[watch_range]
+        opened.cursor.watchers.append(watcher)
+        watcher.missing = opened.missing_records
+        if opened.lacking_origins:
+            key = watch_range, watcher.view  # Only the gaps in the topics of a watch count.
             if key not in self._gaps:
-                self._gaps[key] = watcher.view.gaps_ahead(lacking, cursor.got)
-            watcher.gaps = gaps = self._gaps[key]
-            watcher.is_truncated = watch.position != BEGINNING and bool(gaps) and feed.hash_of(gaps) != told
+                self._gaps[key] = watcher.view.gaps_ahead(opened.lacking_origins, opened.cursor.got)
+            watcher.gaps = self._gaps[key]
+            if watcher.gaps and watch.position != BEGINNING:
+                watcher.is_truncated = feed.hash_of(watcher.gaps) != opened.reported_gaps_hash
         return watcher
 
     def run(self, limits: ScanLimits, turn: int) -> None:
         """Move the cursors. `turn` decides which is first, so that none is always left without time."""
         waiting = _rotated([cursor for cursor in self._cursors if self._behind(cursor)], turn)
         limits.admit(max((watcher.cost for cursor in waiting for watcher in cursor.watchers), default=0))
-        ends_s: float | None = None
+        overtime_ends_s: float | None = None
         with self._snapshot.ending_early(self._has_moved):
             while waiting:
                 cursor = waiting.pop(0)
                 if limits.is_late() or self._used_bytes > SHARED_BYTES:
-                    ends_s = ends_s or time.monotonic() + OVERTIME_S
-                    if cursor.has_moved or (time.monotonic() > ends_s and self._has_moved()):
+                    # The reply is due. Only cursors that have not moved yet still get a turn, during the overtime.
+                    if overtime_ends_s is None:
+                        overtime_ends_s = time.monotonic() + OVERTIME_S
+                    if cursor.has_moved:
+                        continue
+                    # Even after the overtime, the request goes on until at least one cursor has made progress.
+                    if time.monotonic() > overtime_ends_s and self._has_moved():
                         continue
                 aside = self._step(cursor, limits)
                 self._cursors += aside
-                # A watch is narrowed until it moves before the next one begins, or none might move in time.
-                waiting = [*aside, *waiting] if cursor.is_aside else [*waiting, *_rotated(aside, turn)]
+                if cursor.is_aside:
+                    # A watch is narrowed until it moves before the next one begins, or none might move in time.
+                    waiting = [*aside, *waiting]
+                else:
+                    waiting += _rotated(aside, turn)
                 if cursor.watchers and self._behind(cursor):
                     waiting.append(cursor)
 
     def results(self, live: Sequence[int]) -> dict[_Watcher, Watched]:
-        """The result of each watcher. Cursors that have met get one position."""
+        """The result of each watcher. Cursors that have read the same records get the same position."""
         by_vector: dict[frozenset[tuple[int, int]], list[_Cursor]] = {}
-        for cursor in filter(lambda cursor: cursor.watchers, self._cursors):
-            by_vector.setdefault(frozenset(cursor.got.items()), []).append(cursor)
+        for cursor in self._cursors:
+            if cursor.watchers:
+                by_vector.setdefault(frozenset(cursor.got.items()), []).append(cursor)
         results = {}
         for cursors in by_vector.values():
             got = cursors[0].got
-            unknown = sorted(origin for origin, upto in got.items() if upto > self._stored.get(origin, 0))
+            # The reader may have got more of an origin from another node than this one has. The position must name
+            # such origins, because it could otherwise only say "all that this node has".
+            ahead_of_node = sorted(origin for origin, upto in got.items() if upto > self._stored.get(origin, 0))
             recent = _interleaved([cursor.recent for cursor in cursors])
-            position = Position.of(got, self._stored, recent=recent, active=[*unknown, *live])
-            text = position.text()
+            position = Position.of(got, self._stored, recent=recent, active=[*ahead_of_node, *live])
+            text_without_gaps = position.text()
             for cursor in cursors:
                 behind = self._behind(cursor)
                 for watcher in cursor.watchers:
                     if watcher.is_too_costly and not cursor.has_moved and not watcher.tallies.size_bytes:
+                        # A costly search is an error only if it has made no progress at all.
                         results[watcher] = Watched(next=watcher.watch.position, behind=behind, error=TOO_COSTLY)
                         continue
                     results[watcher] = Watched(
-                        next=feed.text_of(position, watcher.gaps, got) if watcher.gaps else text,
+                        next=feed.text_of(position, watcher.gaps, got) if watcher.gaps else text_without_gaps,
                         tallies=watcher.tallies.result(),
                         behind=behind,
                         missing=watcher.missing,
@@ -158,70 +203,90 @@ class _Scan:
                     )
         return results
 
-    def _open(self, asked: _Range) -> tuple[_Cursor, int, list[int], int]:
-        """The cursor of a range, the hash of the gaps already reported, its unread origins, and `Watched.missing`."""
-        if asked not in self._opened:
-            text, also, until = asked
-            stored = self._stored
-            position = Position(dict(sorted(stored.items(), key=lambda entry: birth(entry[0]))))
-            position = position if text == NOW else Position.parse(text)
-            told = position.named.pop(GAPS, 0)
-            got = {origin: upto for origin, upto in position.vector(stored).items() if upto}
-            for other in also:
-                joined = Position.parse(other).vector(stored).items()
-                got |= {origin: upto for origin, upto in joined if origin != GAPS and upto > got.get(origin, 0)}
-            end, missing = stored, 0
-            if until is not None:
-                bound = stored if until == NOW else Position.parse(until).bound(stored)
-                got = {origin: min(upto, bound[origin]) for origin, upto in got.items() if bound.get(origin)}
-                end = {origin: min(upto, bound.get(origin, 0)) for origin, upto in stored.items()}
-                missing = min(sum(bound.values()) - sum(end.values()), 2**63 - 1)
-            if not (cursor := next((known for known in self._cursors if known.got == got and known.end == end), None)):
-                self._cursors.append(cursor := _Cursor(got, end, []))
-            cursor.recent = _interleaved([cursor.recent, list(position.named)])
-            self._opened[asked] = cursor, told, self._lacking(cursor), missing
-        return self._opened[asked]
+    def _open(self, watch_range: _WatchRange) -> _OpenedRange:
+        """Decode the positions of a range, and find or add its cursor; raises InvalidMessageError."""
+        stored = self._stored
+        if watch_range.position == NOW:
+            position = Position({origin: stored[origin] for origin in sorted(stored, key=birth)})
+        else:
+            position = Position.parse(watch_range.position)
+        reported_gaps_hash = position.named.pop(GAPS, 0)  # GAPS is a pseudo-origin that carries this hash.
+
+        # A record counts as read if any of the positions covers it.
+        got = {origin: upto for origin, upto in position.vector(stored).items() if upto}
+        for other_position in watch_range.also:
+            for origin, upto in Position.parse(other_position).vector(stored).items():
+                if origin != GAPS and upto > got.get(origin, 0):
+                    got[origin] = upto
+
+        end = stored
+        missing_records = 0
+        if watch_range.until is not None:
+            bound = stored if watch_range.until == NOW else Position.parse(watch_range.until).bound(stored)
+            got = {origin: min(upto, bound[origin]) for origin, upto in got.items() if bound.get(origin)}
+            end = {origin: min(upto, bound.get(origin, 0)) for origin, upto in stored.items()}
+            missing_records = min(sum(bound.values()) - sum(end.values()), 2**63 - 1)  # The wire has 64 bits for it.
+
+        # Different texts may stand for the same vectors. Their watches then share a cursor.
+        for cursor in self._cursors:
+            if cursor.got == got and cursor.end == end:
+                break
+        else:
+            cursor = _Cursor(got, end, recent=[])
+            self._cursors.append(cursor)
+        cursor.recent = _interleaved([cursor.recent, list(position.named)])
+        return _OpenedRange(cursor, reported_gaps_hash, self._lacking(cursor), missing_records)
 
     def _step(self, cursor: _Cursor, limits: ScanLimits) -> list[_Cursor]:
-        """Move a cursor by one chunk; returns the cursors of the watchers that it has set aside."""
+        """Move a cursor by one chunk. Returns a new cursor for each watcher that should retry with a shorter chunk."""
         watchers = sorted(cursor.watchers, key=lambda watcher: watcher.cost)
-        wanted = {watcher.view for watcher in watchers}
-        snapshot = self._snapshot.narrowed(lambda topic: any(view.shows(topic) for view in wanted))
+        wanted_views = {watcher.view for watcher in watchers}
+        snapshot = self._snapshot.narrowed(lambda topic: any(view.shows(topic) for view in wanted_views))
         lacking = {origin: cursor.end[origin] for origin in self._lacking(cursor)}
         chunk = snapshot.chunk(cursor.got, lacking, cursor.records, is_exact=cursor.is_aside)
-        found = _evaluate(chunk, watchers, limits, is_single=cursor.records == 1)
+        is_single = cursor.records == 1
+        additions = _evaluate(chunk, watchers, limits, is_single=is_single)
         for watcher in watchers:
-            watcher.is_too_costly |= watcher not in found
+            if watcher not in additions:
+                watcher.is_too_costly = True
 
-        room = (TALLY_BYTES if cursor.is_aside else SHARED_BYTES) - self._used_bytes
-        growth = {watcher: watcher.tallies.growth_by(tallies) for watcher, tallies in found.items()}
+        # A watcher moves only if all its new tallies fit into the reply. The smallest go first, so that most do.
+        most_bytes = TALLY_BYTES if cursor.is_aside else SHARED_BYTES
+        growth_bytes = {watcher: watcher.tallies.growth_by(tallies) for watcher, tallies in additions.items()}
         moved = set()
-        for watcher in sorted(growth, key=growth.__getitem__):
-            if not growth[watcher] or growth[watcher] <= room:
-                watcher.tallies.update(found[watcher])
-                room -= growth[watcher]
-                self._used_bytes += growth[watcher]
+        for watcher in sorted(growth_bytes, key=growth_bytes.__getitem__):
+            needed_bytes = growth_bytes[watcher]
+            if needed_bytes == 0 or self._used_bytes + needed_bytes <= most_bytes:
+                watcher.tallies.update(additions[watcher])
+                self._used_bytes += needed_bytes
                 moved.add(watcher)
 
+        # The others stay at the start of the chunk, each on a cursor of its own.
         records = max(cursor.records // NARROWING, 1)
         aside = [
             _Cursor(dict(cursor.got), cursor.end, cursor.recent, [watcher], records, cursor.has_moved, is_aside=True)
             for watcher in watchers
             if watcher not in moved
         ]
-        if cursor.records == 1 and aside:  # the reply is full
+        if is_single:
+            # No chunk is shorter, so the reply is full. These cursors get a result, but no further turn.
             self._cursors += aside
             aside = []
+
         cursor.watchers = [watcher for watcher in watchers if watcher in moved]
         cursor.got |= chunk.upto
-        cursor.recent = [*(origin for origin in cursor.recent if origin not in chunk.upto), *chunk.upto]
-        cursor.records, cursor.has_moved = min(4 * cursor.records, CHUNK_RECORDS), bool(moved)
+        untouched_origins = [origin for origin in cursor.recent if origin not in chunk.upto]
+        cursor.recent = [*untouched_origins, *chunk.upto]
+        cursor.records = min(WIDENING * cursor.records, CHUNK_RECORDS)
+        cursor.has_moved = bool(moved)
         return aside
 
     def _lacking(self, cursor: _Cursor) -> list[int]:
+        """The origins with records that a cursor has yet to read, the oldest first."""
         return sorted((origin for origin, upto in cursor.end.items() if upto > cursor.got.get(origin, 0)), key=birth)
 
     def _behind(self, cursor: _Cursor) -> int:
+        """The number of records that a cursor has yet to read."""
         return sum(max(upto - cursor.got.get(origin, 0), 0) for origin, upto in cursor.end.items())
 
     def _has_moved(self) -> bool:
@@ -231,29 +296,35 @@ class _Scan:
 def _evaluate(
     chunk: RecordChunk, watchers: Sequence[_Watcher], limits: ScanLimits, *, is_single: bool
 ) -> dict[_Watcher, MatchTallies]:
-    """The matches of each watcher that can afford a chunk. A single message that is too costly counts as a match."""
-    found = {watcher: watcher.tallies.addition() for watcher in watchers}
+    """The tallies of each watcher's matches in a chunk. A watcher whose search takes too long is left out.
+
+    `is_single` means that the chunk has one record, so that a shorter one cannot be tried.
+    """
+    additions = {watcher: watcher.tallies.addition() for watcher in watchers}
     ends_s = time.thread_time() + CHUNK_S
     prefilter = prefilter_of(frozenset(watcher.watch.search for watcher in watchers))
     limits.budget.limit_s = BATCH_S if is_single else SHARED_S
     for topic, batch in chunk.batches:
-        shared, selector = SharedFilter(batch, prefilter, limits.budget), Selector(batch)
-        for watcher in [watcher for watcher in found if watcher.view.shows(topic)]:
+        shared_filter = SharedFilter(batch, prefilter, limits.budget)
+        selector = Selector(batch)
+        interested = [watcher for watcher in additions if watcher.view.shows(topic)]
+        for watcher in interested:
             if watcher.cost > UNLIMITED_COST and not is_single and time.thread_time() > ends_s:
-                del found[watcher]
+                del additions[watcher]
                 continue
             limits.start_batch(len(batch))
             try:
-                matches = shared.matches(watcher.watch.search)
+                staged_batch, mask = shared_filter.matches(watcher.watch.search)
             except OverrunError:
                 if limits.budget.is_cancelled:
                     raise
                 if not is_single:
-                    del found[watcher]
+                    del additions[watcher]
                     continue
-                matches = shared.everything()
-            selector.tally(found[watcher], *matches, watcher.watch)
-    return found
+                # The message counts as a match, because a false alarm is better than a rule that is stuck.
+                staged_batch, mask = shared_filter.everything()
+            selector.tally(additions[watcher], staged_batch, mask, watcher.watch)
+    return additions
 
 
 def _interleaved(orders: Iterable[Sequence[int]]) -> list[int]:

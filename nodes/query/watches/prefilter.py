@@ -2,9 +2,13 @@
 
 Equal terms are evaluated once. Texts are folded once and pass a prefilter: a tree of regular expressions, whose root
 has the keywords of all terms, and whose children divide them. A term tests only the texts that reach its leaf.
+
+A text is *folded* if it is normalised for comparisons that ignore case. The *keywords* of a term are words of which
+every matching text contains at least one.
 """
 
 import functools
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -21,7 +25,7 @@ from common.query.tree import Builtin
 from nodes.query import filters, pruning, searching, substrings
 from nodes.storage.batch import Batch
 
-BRANCHES = 6  # into which a prefilter divides its terms
+BRANCHES = 6  # A node of a prefilter divides its terms among this many children.
 REGEX_TERMS = 216  # limit on the terms of one expression, whose automaton must stay small
 FEW_BYTES = 50_000  # in so little text, looking for each word is faster than compiling an expression
 
@@ -43,27 +47,29 @@ class Prefilter(NamedTuple):
 
 @functools.lru_cache(maxsize=16)
 def prefilter_of(searches: frozenset[Search]) -> Prefilter:
-    """The prefilter for some valid searches."""
-    needed = {
-        term: some
-        for search in sorted(filter(pruning.uses_indexes, searches))
-        for term, _ in tree.terms(condition_of(search))
-        if tree.ignores_colours(term)
-        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT) and (some := substrings.keywords(words.required_by(term)))
-    }
+    """The prefilter for some valid searches. It covers those of their terms on texts that require a keyword."""
+    keywords: dict[tree.Term, Sequence[str]] = {}
+    for search in sorted(filter(pruning.uses_indexes, searches)):
+        for term, _ in tree.terms(condition_of(search)):
+            # The prefilter sees texts without their colours, so it cannot serve a term that looks for colours.
+            if tree.ignores_colours(term) and term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
+                term_keywords = substrings.keywords(words.required_by(term))
+                if term_keywords:
+                    keywords[term] = term_keywords
 
-    def nodes_of(terms: Sequence[tree.Term], size: int) -> list[_RegexNode]:
-        return [
-            _RegexNode(
-                "|".join(sorted({re2.escape(word) for term in share for word in needed[term]})),
-                share,
-                nodes_of(share, -(-len(share) // BRANCHES)) if len(share) > BRANCHES else (),
-            )
-            for share in (terms[start : start + size] for start in range(0, len(terms), size))
-        ]
+    def nodes_of(terms: Sequence[tree.Term], terms_per_node: int) -> list[_RegexNode]:
+        nodes = []
+        for start in range(0, len(terms), terms_per_node):
+            node_terms = terms[start : start + terms_per_node]
+            alternatives = {re2.escape(word) for term in node_terms for word in keywords[term]}
+            children = []
+            if len(node_terms) > BRANCHES:
+                children = nodes_of(node_terms, math.ceil(len(node_terms) / BRANCHES))
+            nodes.append(_RegexNode("|".join(sorted(alternatives)), node_terms, children))
+        return nodes
 
-    encoded = {term: tuple(word.encode() for word in some) for term, some in needed.items()}
-    return Prefilter(encoded, nodes_of(list(needed), REGEX_TERMS))
+    encoded = {term: tuple(word.encode() for word in term_keywords) for term, term_keywords in keywords.items()}
+    return Prefilter(encoded, nodes_of(list(keywords), REGEX_TERMS))
 
 
 class _Candidates(NamedTuple):
@@ -106,13 +112,18 @@ class SharedFilter(filters.Evaluator):
         return self._masks[condition]
 
     def _test_column(self, term: tree.Term, column: pa.Array) -> pa.Array:
+        """Whether each value of a column passes a term. Only the values that pass the prefilter are tested."""
         if term not in self._prefilter.keywords or not len(column):
             return super()._test_column(term, column)
         is_encoded = isinstance(column, pa.DictionaryArray)
         values = column.dictionary if is_encoded else column
-        if not (len(values) and (candidates := self._candidates(values).get(term))):
+        if not len(values):
+            return constant(len(column), value=False)
+        candidates = self._candidates(values).get(term)
+        if candidates is None:
             return constant(len(column), value=False)
         if isinstance(term, tree.Contains) and len(term.text) < filters.LONG_WORD:
+            # The candidates are folded already, which the inherited test would do again.
             with self._budget:
                 passes = pc.match_substring_regex(candidates.folded, re2.escape(term.text))
         else:
@@ -124,14 +135,15 @@ class SharedFilter(filters.Evaluator):
         """For each term of the prefilter that some values may pass, those values."""
         key = strings.identity(values)
         if key not in self._candidates_of:
-            found: dict[tree.Term, _Candidates] = {}
+            by_term: dict[tree.Term, _Candidates] = {}
             everything = _Candidates(pa.arange(0, len(values)), strings.folded(strings.without_colours(values)))
             for node in self._prefilter.roots:
-                self._narrow(node, everything, found)
-            self._candidates_of[key] = values, found  # with `values`, so that their address is not reused
+                self._narrow(node, everything, by_term)
+            self._candidates_of[key] = values, by_term  # with `values`, so that their address is not reused
         return self._candidates_of[key][1]
 
-    def _narrow(self, node: _RegexNode, candidates: _Candidates, found: dict[tree.Term, _Candidates]) -> None:
+    def _narrow(self, node: _RegexNode, candidates: _Candidates, by_term: dict[tree.Term, _Candidates]) -> None:
+        """Pass some values down from a node, and add to `by_term` the candidates of each of its terms that has any."""
         if strings.content(candidates.folded).size > FEW_BYTES:
             passes = pc.match_substring_regex(candidates.folded, node.expression)
             if not passes.true_count:
@@ -140,8 +152,9 @@ class SharedFilter(filters.Evaluator):
                 candidates = _Candidates(candidates.rows.filter(passes), candidates.folded.filter(passes))
             if node.children:
                 for child in node.children:
-                    self._narrow(child, candidates, found)
+                    self._narrow(child, candidates, by_term)
                 return
+        # This is a leaf, or little text is left. A term gets all remaining values if any of them has a keyword.
         joined = strings.content(candidates.folded).to_pybytes()
         keywords = self._prefilter.keywords
-        found |= {term: candidates for term in node.terms if any(word in joined for word in keywords[term])}
+        by_term |= {term: candidates for term in node.terms if any(word in joined for word in keywords[term])}

@@ -1,4 +1,9 @@
-"""Builds the index of a part from the columns that are written to its file."""
+"""Builds the index of a part, which is up to 65,536 messages of a file, from the columns that are written for them.
+
+The *shape* of a value is its folded (lower-case) form with "0" for each number and hexadecimal id. The *filters* are
+compact sets of those ids and numbers, and a *gram* is a short piece of an id by which a filter knows it. A *cube*
+counts messages by time, level and fields.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
@@ -17,10 +22,12 @@ from nodes.storage.segments.index.masks import ByteMasks
 from nodes.storage.segments.index.shared_filters import SharedFilters
 from nodes.storage.segments.parquet.columns import FIELD
 
-# A column keeps its shapes if they have at most a share of its bytes, or are few anyway. Random text has no shapes.
-SHAPE_SHARE, FEW_SHAPE_BYTES = 1 / 6, 16_000
-MOST_SHAPES = 2**15  # their codes have 16 bits
-JUDGED_VALUES, DISTINCT_SHARE = 1_000, 0.8  # it also has none if that share of its first slice has distinct ones
+# The shapes of random text would be as large as the text, so the index has none for such a column.
+FEW_SHAPE_BYTES = 16_000  # Shapes of up to this size are kept, however small their column is.
+SHAPE_SHARE = 1 / 6  # Larger ones may take at most this share of the bytes of their column.
+MOST_SHAPES = 2**15  # Their codes have 16 bits.
+DISTINCT_SHARE = 0.8  # A column is random text if more than this share of its first slice has distinct shapes.
+JUDGED_VALUES = 1_000  # A first slice with fewer values is too short to tell that.
 HASHED_FIELDS = 4  # limit on the fields whose whole values are hashed, which takes 2 bytes for each
 SINGLE_VALUES = 100  # limit on the values that occur once, in a field with more than SENT_VALUES
 OVERFLOW_NAMES = 64
@@ -41,42 +48,49 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
 
     Args:
         groups: their fields and levels are strings, or dictionary arrays, which may have unused entries.
-        names: the fields that have a column.
-        rest: is called between steps.
+        names: the fields that have a column. All other fields are together in OVERFLOW_COLUMN.
+        rest: is called between steps, so that the caller can pause this background work.
     """
     table = pa.Table.from_batches(groups)
     fields = {}
     for name in names:
-        if table[FIELD + name].null_count < len(table):
+        if table[FIELD + name].null_count < len(table):  # A column of the file may be empty in this part.
             fields[name] = _encoded(table[FIELD + name])
             rest()
-    codes = set(b"".join(table["layout"].unique().to_pylist()))
-    texts = {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in codes}
     overflow_names, overflow_values, _ = pc.list_flatten(table[OVERFLOW_COLUMN]).combine_chunks().flatten()
     overflow_names = overflow_names.unique()
-
     sections = {layout.VALUES + name: msgspec.msgpack.encode(_values(column)) for name, column in fields.items()}
-    # Reading a field is slow if it has many values. Ids are looked up most often.
-    distinct = [name for name, column in fields.items() if len(column.dictionary) > SENT_VALUES]
-    hashed = [FIELD + name for name in sorted(distinct, key=lambda name: not name.lower().endswith("id"))]
-    hashed = hashed[:HASHED_FIELDS]
-    columns = {TEXT_COLUMN: table[TEXT_COLUMN].chunks} | {FIELD + name: [fields[name].dictionary] for name in fields}
+
+    # The words of each column. Of a field, only the distinct values are needed.
+    columns = {TEXT_COLUMN: table[TEXT_COLUMN].chunks}
+    for name, column in fields.items():
+        columns[FIELD + name] = [column.dictionary]
+    text_columns = {TEXT_COLUMN} | _columns_with_strings(table, names)
     if len(overflow_values):
         columns[OVERFLOW_COLUMN] = [overflow_values.unique()]
-    texts |= columns.keys() & {TEXT_COLUMN, OVERFLOW_COLUMN}
+        text_columns.add(OVERFLOW_COLUMN)
+    hashed_columns = _columns_to_hash(fields)
     shared = SharedFilters(len(table))
     words = dict[str, _Words]()
     for name, chunks in columns.items():
-        if name in texts or name in hashed:
-            words[name] = _index_words(chunks, shared if name in texts else None, rest, is_hashed=name in hashed)
-        else:
-            shared.add_numbers(chunks[0])
-    sections |= _shape_sections(words) | _filter_sections(words, shared)
+        if name in text_columns:
+            words[name] = _index_words(chunks, shared, rest, is_hashed=name in hashed_columns)
+        elif name in hashed_columns:
+            words[name] = _index_words(chunks, None, rest, is_hashed=True)
+        else:  # The field has only numbers and booleans.
+            (distinct_values,) = chunks
+            shared.add_numbers(distinct_values)
+    sections |= _shape_sections(words)
+    sections |= _filter_sections(words, shared)
 
     levels = _encoded(table["level"])
     times = table["time"].combine_chunks().view(pa.int64())
-    built = cubes.build(table["id"], times, levels, fields, rest)
-    sections |= {f"{layout.CUBE}{number}": msgspec.msgpack.encode(cube) for number, (_, cube) in enumerate(built)}
+    cube_fields = []
+    for number, (field_names, cube) in enumerate(cubes.build(table["id"], times, levels, fields, rest)):
+        sections[f"{layout.CUBE}{number}"] = msgspec.msgpack.encode(cube)
+        cube_fields.append(field_names)
+
+    string_fields = sorted(text_columns.intersection(columns) - {TEXT_COLUMN})
     entry = PartEntry(
         length=len(table),
         first_id=table["id"][0].as_py(),
@@ -84,15 +98,29 @@ def build(groups: Sequence[pa.RecordBatch], names: Sequence[str], rest: Callable
         levels=levels.dictionary.to_pylist(),
         fields=list(fields),
         overflow_names=overflow_names.to_pylist() if len(overflow_names) <= OVERFLOW_NAMES else None,
-        text_columns=sorted(texts),
-        hashed_columns=hashed,
-        cubes=[dimensions for dimensions, _ in built],
+        text_columns=sorted(text_columns),
+        hashed_columns=hashed_columns,
+        cubes=cube_fields,
         level_rules=RULES,
-        array_columns=[name for name in sorted(texts & columns.keys() - {TEXT_COLUMN}) if _has_arrays(columns[name])],
+        array_columns=[name for name in string_fields if _has_arrays(columns[name])],
         coloured_columns=sorted(name for name in words if words[name].has_colours),
-        longest_values={name: words[name].longest for name in hashed},
+        longest_values={name: words[name].longest for name in hashed_columns},
     )
     return layout.pack(entry, sections)
+
+
+def _columns_with_strings(table: pa.Table, names: Sequence[str]) -> set[str]:
+    """The columns of the fields in which at least one value is a JSON string."""
+    # The layout of a message has a byte for each of its fields: twice the column's number, plus 1 for a string.
+    layout_bytes = set(b"".join(table["layout"].unique().to_pylist()))
+    return {FIELD + name for number, name in enumerate(names) if 2 * number + 1 in layout_bytes}
+
+
+def _columns_to_hash(fields: Mapping[str, pa.Array]) -> list[str]:
+    """The columns whose whole values go into their filter: fields with too many values for the index to list."""
+    many_valued = [name for name, column in fields.items() if len(column.dictionary) > SENT_VALUES]
+    ids_first = sorted(many_valued, key=lambda name: not name.lower().endswith("id"))  # Ids are looked up most often.
+    return [FIELD + name for name in ids_first[:HASHED_FIELDS]]
 
 
 class _Words(NamedTuple):
@@ -100,7 +128,8 @@ class _Words(NamedTuple):
 
     Attributes:
         shapes: the shape of each value, as a dictionary array; None if they are too diverse.
-        keys, bits_per_key: the distinct keys of its `id_filter`, or None if they are too many; and their space.
+        keys: the keys of its `id_filter`; None if they are too many.
+        bits_per_key: the space that each key gets in that filter.
         longest: the bytes of its longest folded value if it is hashed, else 0.
     """
 
@@ -122,8 +151,10 @@ def _encoded(column: pa.ChunkedArray) -> pa.Array:
 
 
 def _without_unused(column: pa.Array) -> pa.Array:
+    """A dictionary array without the entries of its dictionary that no row refers to."""
     if not len(column.dictionary):
         return column
+    # This has a row number for each entry of the dictionary, or null for an unused one.
     last_rows = pc.inverse_permutation(column.indices, max_index=len(column.dictionary) - 1, output_type=pa.int32())
     if not last_rows.null_count:
         return column
@@ -134,8 +165,17 @@ def _without_unused(column: pa.Array) -> pa.Array:
 def _index_words(
     chunks: Sequence[pa.Array], shared: SharedFilters | None, rest: Callable[[], None], *, is_hashed: bool
 ) -> _Words:
-    """Index a column without nulls, and add it to the `shared` filters."""
-    grams, hashes, blanked = list[pa.Array](), list[pa.Array](), list[pa.Array]()
+    """Collect the shapes and the filter keys of a column without nulls.
+
+    Args:
+        chunks: the values of the column.
+        shared: if it is given, the numbers and addresses of the column are added to it.
+        rest: is called after each slice of the column.
+        is_hashed: the keys also include a hash of each whole value.
+    """
+    grams: list[pa.Array] = []
+    hashes: list[pa.Array] = []
+    blanked: list[pa.Array] = []  # The slices with their digits masked, which is the first step towards shapes.
     has_shapes = has_filter = True
     has_colours = False
     longest = 0
@@ -144,8 +184,10 @@ def _index_words(
         masks = ByteMasks(searched)
         if has_shapes:
             blanked.append(shapes.blanked(masks))
-            has_shapes = len(blanked) > 1 or _has_shapes(blanked[0])  # only the first slice is judged
+            if len(blanked) == 1:  # The first slice decides whether the column is random text.
+                has_shapes = _has_shapes(blanked[0])
         if strings.has_colours(values):
+            # A value may match with or without its colour codes, so the filters get both forms.
             has_colours = True
             searched = pa.concat_arrays([searched, strings.folded(strings.without_colours(values))])
             masks = ByteMasks(searched)
@@ -159,15 +201,16 @@ def _index_words(
             has_filter = sum(map(len, grams + hashes)) <= id_filter.MOST_KEYS
         rest()
 
-    found = shapes.of_blanked(pa.concat_arrays(blanked)) if has_shapes else None
-    if found is not None and not _are_small(found.dictionary, chunks):
-        found = None
+    column_shapes = _shapes_if_small(blanked, chunks) if has_shapes else None
     if not has_filter:
-        return _Words(found, None, 0, longest, has_colours)
+        return _Words(column_shapes, keys=None, bits_per_key=0, longest=longest, has_colours=has_colours)
     keys = pa.concat_arrays(grams + hashes)
-    if id_filter.has_whole_ids(sum(map(len, chunks)), longest, sum(map(len, grams))):  # distinct ids share few grams
-        return _Words(found, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
-    return _Words(found, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
+    value_count = sum(map(len, chunks))
+    gram_count = sum(map(len, grams))
+    if id_filter.has_whole_ids(value_count, longest, gram_count):
+        # Distinct ids share few grams, so removing the duplicates is not worth its time.
+        return _Words(column_shapes, keys, id_filter.WHOLE_ID_BITS_PER_KEY, longest, has_colours)
+    return _Words(column_shapes, keys.unique(), id_filter.BITS_PER_KEY, longest, has_colours)
 
 
 def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict[str, bytes]:
@@ -175,6 +218,7 @@ def _filter_sections(words: Mapping[str, _Words], shared: SharedFilters) -> dict
     keys = {name: column.keys for name, column in words.items()}
     text_keys = keys[TEXT_COLUMN]
     if text_keys is not None and shared.is_full_of_numbers((is_decimal := id_filter.is_decimal(text_keys)).true_count):
+        # The texts have so many long numbers that these get a filter of their own. The other ids go into HEX_IDS.
         sections = shared.sections(is_decimal.true_count)
         sections[layout.HEX_IDS] = id_filter.build(text_keys.filter(pc.invert(is_decimal)))
         keys[TEXT_COLUMN] = None  # so that a release which does not know these sections rules out nothing
@@ -198,8 +242,14 @@ def _shape_sections(words: Mapping[str, _Words]) -> dict[str, bytes]:
     return sections | {layout.SHAPES: msgspec.msgpack.encode(joined)}
 
 
+def _shapes_if_small(blanked: Sequence[pa.Array], chunks: Sequence[pa.Array]) -> pa.Array | None:
+    """The shape of each value of a column, given its blanked slices; None if they would take too much space."""
+    encoded = shapes.of_blanked(pa.concat_arrays(blanked))
+    return encoded if _are_small(encoded.dictionary, chunks) else None
+
+
 def _are_small(distinct_shapes: pa.Array, chunks: Sequence[pa.Array]) -> bool:
-    """True if some shapes take little space beside their column."""
+    """True if the shapes of a column are worth storing, because they take little space compared with its values."""
     size = distinct_shapes.nbytes
     if size <= FEW_SHAPE_BYTES:
         return True
@@ -235,21 +285,24 @@ def _has_shapes(blanked: pa.Array) -> bool:
 
 
 def _values(column: pa.Array) -> Values:
+    """The most frequent values of a field with their counts, given its column as a dictionary array."""
     is_short = pc.max(pc.binary_length(column.dictionary)).as_py() <= VALUE_CHARACTERS
     if not is_short:
         truncated = pc.utf8_slice_codeunits(column.dictionary, 0, VALUE_CHARACTERS)
         column = truncated.dictionary_encode().take(column.indices)
     messages = len(column) - column.null_count
     has_more = len(column.dictionary) > SENT_VALUES
-    if len(column.dictionary) == 1:
-        values, counts = column.dictionary, [messages]
-    elif len(column.dictionary) == messages:
+    if len(column.dictionary) == 1:  # All messages have the same value.
+        values = column.dictionary
+        counts = [messages]
+    elif len(column.dictionary) == messages:  # Each value occurs once, so there is nothing to count.
         values = column.dictionary[:SINGLE_VALUES] if has_more else column.dictionary
         counts = [1] * len(values)
     else:
-        frequent = pc.mode(column.indices, SENT_VALUES)
+        frequent = pc.mode(column.indices, SENT_VALUES)  # The most frequent value comes first.
         counts = frequent.field("count").to_pylist()
         if has_more:
+            # The list is incomplete anyway, so it keeps only a sample of the values that occur once.
             repeated = len(counts) - counts.count(1)
             counts = counts[: repeated + SINGLE_VALUES]
         values = column.dictionary.take(frequent.field("mode")[: len(counts)])

@@ -1,6 +1,9 @@
 """Builds cubes: the counts of a part by time, level, and the values of fields that have few.
 
-There is one cube without a field, one for each field, and one for as many fields together as stays small.
+There is one cube without a field, one for each field, and a *joint* one for as many fields together as stays small.
+
+A cube divides the time of its part into *cells*, which are intervals of equal length, the *grain*. A *combination* is
+a cell, a level and a value of each of the cube's fields. A cube lists only the combinations that have messages.
 """
 
 import bisect
@@ -17,27 +20,36 @@ from nodes.storage.segments.index.layout import Cube
 MINUTE_MS = 60_000
 GRAINS_MS = (MINUTE_MS, 300_000, 900_000, 3_600_000, 86_400_000, 2**62)  # usual steps are multiples of these
 MOST_CELLS = 64
-MOST_VALUES, MOST_VALUE_BYTES = 255, 16_000  # of a field; one more code stands for an absent value
-MOST_FIELDS, JOINT_FIELDS = 24, 10  # limits on the fields with a cube, and on those of the joint one
+MOST_VALUES = 255  # The code of a field's value is one byte, and one code stands for an absent value.
+MOST_VALUE_BYTES = 16_000  # A field whose distinct values are larger together gets no cube.
+MOST_FIELDS = 24  # At most this many fields get a cube.
+JOINT_FIELDS = 10  # The joint cube has at most this many fields.
 # A cube may have so many combinations, or one for so many rows. A larger one would be no faster than a scan.
 FEW_COMBINATIONS, ROWS_PER_COMBINATION = 64, 16
 MOST_KEYS = 2**31  # limit on the combinations that a 32-bit key can tell apart
 
 
 class _Combinations(NamedTuple):
-    """The number of each row's combination, in the order of their first rows, and how many there are."""
+    """A division of some rows into combinations.
+
+    Attributes:
+        numbers: for each row, the number of its combination. They are numbered in the order of their first rows.
+        size: how many combinations there are.
+    """
 
     numbers: pa.Array
     size: int
 
     def divided(self, *columns: pa.Array) -> "_Combinations":
-        """The combinations of these with the values of some dictionary arrays."""
-        keys, key_count = self.numbers, self.size
+        """Divide these combinations further by the values of some dictionary arrays."""
+        # The key of a row is a mixed-radix number, to which each column appends one digit.
+        keys = self.numbers
+        key_count = self.size
         for column in columns:
             radix = len(column.dictionary)
             if column.null_count:
-                radix += 1  # see `_codes`
-            if key_count * radix > MOST_KEYS:
+                radix += 1  # Null has a code of its own.
+            if key_count * radix > MOST_KEYS:  # Renumbering drops the keys that no row has.
                 keys, key_count = _numbered(keys)
             if radix > 1:
                 keys = pc.add(pc.multiply(keys, pa.scalar(radix, pa.int32())), _codes(column))
@@ -50,6 +62,7 @@ class _Combinations(NamedTuple):
 
     def totals(self, weights: pa.Array) -> pa.Array:
         """The sum of the weights of each combination's rows."""
+        # With the rows sorted by combination, a total is the difference between two running sums.
         order = pc.array_sort_indices(self.numbers)
         last_rows = _Combinations(self.numbers.take(order), self.size).rows()
         sums = pc.cumulative_sum(weights.take(order)).take(last_rows)
@@ -59,51 +72,70 @@ class _Combinations(NamedTuple):
 def build(
     ids: pa.ChunkedArray, times: pa.Array, levels: pa.Array, fields: Mapping[str, pa.Array], rest: Callable[[], None]
 ) -> list[tuple[list[str], Cube]]:
-    """(field names, cube) pairs, the smallest first. `ids` and `times` ascend; other columns are dictionaries."""
+    """The cubes of a part, each with the names of its fields, the smallest first.
+
+    Args:
+        ids: of the messages, ascending.
+        times: of the messages, in milliseconds.
+        levels: a dictionary array.
+        fields: a dictionary array for each field.
+        rest: is called between steps, so that the caller can pause this background work.
+    """
     few_valued = [
         name
         for name, column in fields.items()
         if len(column.dictionary) <= MOST_VALUES and column.dictionary.nbytes <= MOST_VALUE_BYTES
     ]
     names = sorted(few_valued, key=lambda name: len(fields[name].dictionary))[:MOST_FIELDS]
-    limit = max(FEW_COMBINATIONS, len(times) // ROWS_PER_COMBINATION)
+    most_combinations = max(FEW_COMBINATIONS, len(times) // ROWS_PER_COMBINATION)
     cells = _cells(times)
-    ends = pa.array([cell.stop for cell in cells], pa.int32())
-    cell_numbers = pc.run_end_decode(pa.RunEndEncodedArray.from_arrays(ends, pa.arange(0, len(cells)).cast(pa.int32())))
+    cell_bounds_ms = [(times[cell.start].as_py(), times[cell.stop - 1].as_py()) for cell in cells]
+    cell_ends = pa.array([cell.stop for cell in cells], pa.int32())
+    cell_numbers = pa.arange(0, len(cells)).cast(pa.int32())
+    cell_of_row = pc.run_end_decode(pa.RunEndEncodedArray.from_arrays(cell_ends, cell_numbers))
 
-    # Rows that agree in everything are counted once. All cubes are then sums of those counts, which are mostly few.
-    finest = _Combinations(cell_numbers, len(cells)).divided(levels, *(fields[name] for name in names))
+    # Rows that agree in everything are replaced by one example, whose weight is their number. All cubes are then
+    # computed from the examples, which are usually far fewer than the rows.
+    finest = _Combinations(cell_of_row, len(cells)).divided(levels, *(fields[name] for name in names))
     weights = finest.numbers.value_counts().field("counts")  # in the order of first occurrence
-    on_minute = finest.numbers.take(_rows_on_minute(ids, times, cells))
-    examples = finest.rows()
-    cell_numbers, levels = cell_numbers.take(examples), levels.take(examples)
-    fields = {name: fields[name].take(examples) for name in names}
-    bounds = [(times[cell[0]].as_py(), times[cell[-1]].as_py()) for cell in cells]
-    next_cells = pa.arange(1, len(cells) + 1).cast(pa.int32())
+    examples_on_minute = finest.numbers.take(_rows_on_minute(ids, times, cells))
+    example_rows = finest.rows()
+    example_cells = cell_of_row.take(example_rows)
+    example_levels = levels.take(example_rows)
+    example_fields = {name: fields[name].take(example_rows) for name in names}
+    next_cell_numbers = pa.arange(1, len(cells) + 1).cast(pa.int32())
     rest()
 
-    def cube(combinations: _Combinations, columns: Sequence[pa.Array]) -> Cube:
-        rows = combinations.rows()
-        stops = pc.search_sorted(cell_numbers.take(rows), next_cells).to_pylist()
+    def cube_of(combinations: _Combinations, field_names: Sequence[str]) -> Cube:
+        columns = [example_levels, *(example_fields[name] for name in field_names)]
+        examples = combinations.rows()
+        # Combinations are in the order of their cells, so those of a cell stop where those of the next one start.
+        stops = pc.search_sorted(example_cells.take(examples), next_cell_numbers).to_pylist()
         return Cube(
-            cells=[(first_ms, last_ms, stop) for (first_ms, last_ms), stop in zip(bounds, stops, strict=True)],
+            cells=[(first_ms, last_ms, stop) for (first_ms, last_ms), stop in zip(cell_bounds_ms, stops, strict=True)],
             values=[column.dictionary.to_pylist() for column in columns],
-            codes=[bytes(_codes(column).take(rows).to_pylist()) for column in columns],
+            codes=[bytes(_codes(column).take(examples).to_pylist()) for column in columns],
             counts=combinations.totals(weights).to_pylist(),
-            on_minute=dict(Counter(combinations.numbers.take(on_minute).to_pylist())),
+            on_minute=dict(Counter(combinations.numbers.take(examples_on_minute).to_pylist())),
         )
 
-    joint = plain = _Combinations(cell_numbers, len(cells)).divided(levels)
-    built, joint_names = [(list[str](), cube(plain, [levels]))], list[str]()
-    for name, column in fields.items():
-        if (single := plain.divided(column)).size <= limit:
-            built.append(([name], cube(single, [levels, column])))
-            if len(joint_names) < JOINT_FIELDS and (wider := joint.divided(column)).size <= limit:
-                joint, joint_names = wider, [*joint_names, name]
+    by_level = _Combinations(example_cells, len(cells)).divided(example_levels)
+    cubes: list[tuple[list[str], Cube]] = [([], cube_of(by_level, []))]
+    joint = by_level
+    joint_names: list[str] = []
+    for name, column in example_fields.items():  # The field with the fewest values comes first.
+        by_field = by_level.divided(column)
+        if by_field.size <= most_combinations:
+            cubes.append(([name], cube_of(by_field, [name])))
+            if len(joint_names) < JOINT_FIELDS:
+                wider = joint.divided(column)
+                if wider.size <= most_combinations:
+                    joint = wider
+                    joint_names.append(name)
         rest()
-    if len(joint_names) > 1:
-        built.append((joint_names, cube(joint, [levels, *map(fields.__getitem__, joint_names)])))
-    return built
+    if len(joint_names) > 1:  # With one field, it would repeat that field's cube.
+        cubes.append((joint_names, cube_of(joint, joint_names)))
+    return cubes
 
 
 def lack_fraction(ids: pa.Array) -> pa.Array:
@@ -126,12 +158,14 @@ def _cells(times: pa.Array) -> list[range]:
 
 def _rows_on_minute(ids: pa.ChunkedArray, times: pa.Array, cells: Sequence[range]) -> pa.Array:
     """The rows that lie precisely on the first time of their interval, if that is a whole minute."""
-    found = [pa.array([], pa.int64())]
+    rows_by_cell = [pa.array([], pa.int64())]
     for cell in cells:
         if (first := times[cell.start]).as_py() % MINUTE_MS == 0:
             stop = pc.search_sorted(times, first, side="right").as_py()
-            found.append(pa.arange(cell.start, stop).filter(lack_fraction(ids[cell.start : stop].combine_chunks())))
-    return pa.concat_arrays(found)
+            rows_by_cell.append(
+                pa.arange(cell.start, stop).filter(lack_fraction(ids[cell.start : stop].combine_chunks()))
+            )
+    return pa.concat_arrays(rows_by_cell)
 
 
 def _numbered(keys: pa.Array) -> _Combinations:

@@ -17,14 +17,18 @@ MAGIC = b"TFINDEX1"  # a file with another one is read as if it had no index
 TRAILER = struct.Struct("<II8s")  # the size and the CRC-32 of the directory, and MAGIC
 
 TEXT_COLUMN, OVERFLOW_COLUMN = "msg", "overflow"
-# The names of sections. The last three are followed by the name of a column, or by the number of a cube.
-SHAPES, SHAPE_CODES, IDS, VALUES, CUBE = "shapes", "shape codes", "ids ", "values ", "cube "
+# The names of sections.
+SHAPES = "shapes"  # The distinct shapes of each column.
+SHAPE_CODES = "shape codes"  # For each row, which of these shapes its text has.
+IDS = "ids "  # The name of a column follows.
+VALUES = "values "  # The name of a field follows.
+CUBE = "cube "  # The number of a cube follows.
 NUMBERS, ADDRESSES = "digits", "addresses"  # of all columns; indexes of 0.3.0 lack them
 # In a part that is full of numbers, these replace NUMBERS and the IDS of the texts, which then rule out nothing.
 LONG_NUMBERS, HEX_IDS = "long digits", "hex ids"
 
 ZSTD_LEVEL = 3
-LEAST_COMPRESSED = 150  # bytes
+LEAST_COMPRESSED = 150  # A section with fewer bytes is not compressed.
 
 
 class Section(Struct, frozen=True, array_like=True, gc=False):
@@ -116,11 +120,14 @@ class BuiltPart(NamedTuple):
 
 def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
     """Compress and join the sections of a part."""
-    data, placed, codec = bytearray(), {}, pa.Codec("zstd", ZSTD_LEVEL)
+    codec = pa.Codec("zstd", ZSTD_LEVEL)
+    data = bytearray()
+    placed = {}
     for name, content in sections.items():
         is_dense = name.startswith((IDS, NUMBERS, LONG_NUMBERS, HEX_IDS))  # random bits, or compressed already
-        is_compressible = len(content) >= LEAST_COMPRESSED and not is_dense
-        stored = min(content, codec.compress(content, asbytes=True), key=len) if is_compressible else content
+        stored = content
+        if len(content) >= LEAST_COMPRESSED and not is_dense:
+            stored = min(content, codec.compress(content, asbytes=True), key=len)
         placed[name] = Section(len(data), len(stored), len(content), zlib.crc32(stored))
         data += stored
     return BuiltPart(msgspec.structs.replace(entry, sections=placed), bytes(data))
@@ -128,10 +135,15 @@ def pack(entry: PartEntry, sections: dict[str, bytes]) -> BuiltPart:
 
 def serialised(parts: Sequence[BuiltPart]) -> list[bytes]:
     """The whole index of a file, in pieces."""
-    entries, rest = [], sum(len(part.data) for part in parts)
+    entries = []
+    bytes_to_directory = sum(len(part.data) for part in parts)  # They count from the start of the current part.
     for entry, data in parts:
-        sections = {name: msgspec.structs.replace(at, offset=rest - at.offset) for name, at in entry.sections.items()}
+        # A stored offset counts back from the directory, so it does not depend on where in the file the index lies.
+        sections = {
+            name: msgspec.structs.replace(section, offset=bytes_to_directory - section.offset)
+            for name, section in entry.sections.items()
+        }
         entries.append(msgspec.structs.replace(entry, sections=sections))
-        rest -= len(data)
+        bytes_to_directory -= len(data)
     directory = msgspec.msgpack.encode(entries)
     return [*(part.data for part in parts), directory, TRAILER.pack(len(directory), zlib.crc32(directory), MAGIC)]

@@ -10,6 +10,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.index.layout import MAGIC, TRAILER, PartEntry
 from nodes.storage.segments.store import Segments
 
+_PARQUET_END_BYTES = 8  # A Parquet file ends with the length of its footer in 4 bytes, and "PAR1".
 _DIRECTORY = msgspec.msgpack.Decoder(list[PartEntry]).decode
 
 
@@ -19,25 +20,41 @@ class _Directory(NamedTuple):
 
 
 def parts_of(segments: Segments, segment: Segment, read_at: ReadAt) -> list[PartIndex]:
-    """The indexes of all parts of a file, in the order of their rows; none if it has no index."""
+    """The indexes of all parts of a file, in the order of their rows; none if it has no index.
+
+    Raises:
+        StoreError: the index is damaged.
+    """
 
     def load() -> tuple[_Directory, int]:
-        size = segment.size_bytes
-        end = size - 8 - int.from_bytes(read_at(size - 8, size - 4), "little") - TRAILER.size
-        trailer = read_at(end, end + TRAILER.size) if end > 0 else b""
+        """Read the directory of the index. Returns it with the memory that it takes in the cache."""
+        # The file ends with: the index's sections, its directory, its trailer, the Parquet footer, and its length.
+        footer_end = segment.size_bytes - _PARQUET_END_BYTES
+        footer_bytes = int.from_bytes(read_at(footer_end, footer_end + 4), "little")
+        trailer_start = footer_end - footer_bytes - TRAILER.size
+        trailer = b""
+        if trailer_start > 0:
+            trailer = read_at(trailer_start, trailer_start + TRAILER.size)
         if not trailer.endswith(MAGIC):
-            return _Directory(0, []), ENTRY_BYTES
-        length, crc, _ = TRAILER.unpack(trailer)
-        data = read_at(end - length, end) if 0 < length <= end else b""
-        entries = _DIRECTORY(data) if data and zlib.crc32(data) == crc else []
-        if not entries or (entries[0].first_id, entries[-1].last_id) != (segment.first_id, segment.last_id):
-            raise segments.report(segment.name, "the directory of its index is damaged")
-        return _Directory(end - length, entries), OBJECT_GROWTH * length
+            return _Directory(start=0, entries=[]), ENTRY_BYTES
 
-    start, entries = segments.indexes.get(segment.name, load)
-    source, parts, row = IndexSource(segments, segment.name, read_at, start), [], 0
+        directory_bytes, crc, _ = TRAILER.unpack(trailer)
+        directory_start = trailer_start - directory_bytes
+        entries = []
+        if directory_bytes > 0 and directory_start >= 0:
+            encoded = read_at(directory_start, trailer_start)
+            if encoded and zlib.crc32(encoded) == crc:
+                entries = _DIRECTORY(encoded)
+        if not entries or entries[0].first_id != segment.first_id or entries[-1].last_id != segment.last_id:
+            raise segments.report(segment.name, "the directory of its index is damaged")
+        return _Directory(directory_start, entries), OBJECT_GROWTH * directory_bytes
+
+    directory = segments.indexes.get(segment.name, load)
+    source = IndexSource(segments, segment.name, read_at, directory.start)
     topic = segment.topic
-    for entry in entries:
-        parts.append(PartIndex(source, entry, range(row, row + entry.length), topic))
-        row += entry.length
+    parts = []
+    first_row = 0
+    for entry in directory.entries:
+        parts.append(PartIndex(source, entry, range(first_row, first_row + entry.length), topic))
+        first_row += entry.length
     return parts
