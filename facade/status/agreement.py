@@ -16,36 +16,47 @@ from facade.status.judgement import MAY_DIE, describe_difference, words
 
 def disagreements(nodes: Mapping[str, Report]) -> Iterator[str]:
     """The reasons why logging nodes that are in sync are not safe, given their reports by address."""
-    yield from (
-        describe_difference(difference, PROMISED) for difference in _differences(nodes) if difference.key in PROMISED
-    )
+    for difference in _differences(nodes):
+        if difference.key in PROMISED:
+            yield describe_difference(difference, PROMISED)
     archives = {address: report.archive for address, report in nodes.items() if report.archive}
     failing = [address for address, archive in archives.items() if archive.problem]
-    # If it fails at all nodes, the loss of two changes nothing.
-    if any(archive.messages and not archive.problem for archive in archives.values()) and failing:
+    works_somewhere = any(archive.messages and not archive.problem for archive in archives.values())
+    # If the archive fails at all nodes, the loss of two nodes changes nothing.
+    if failing and works_somewhere:
         yield f"only some nodes can use the archive; it fails at {words(failing)}: {archives[failing[0]].problem}"
 
 
 def agreement_warnings(
     nodes: Mapping[str, Report], servers: Iterable[Report], foreign: Mapping[str, ForeignError]
 ) -> Iterator[str]:
-    """Settings that differ, and contact with other clusters or outdated releases.
+    """Warn about settings that differ, and about contact with other clusters or outdated releases.
 
     Args:
         nodes: the reports of the logging nodes, by address.
-        servers: those of all processes.
+        servers: the reports of all processes, including registries and messages nodes.
         foreign: the addresses that have refused a call for its cluster id, and their refusals.
     """
     reports = list(servers)
     profiles = [report.profile for report in reports if report.profile]
+
+    # An outdated release shows in three ways: in a refusal, in the profile of a peer, or in its own report.
     outdated = {address for address, error in foreign.items() if isinstance(error, OutdatedError)}
-    outdated.update(*(profile.outdated for profile in profiles))
-    outdated.update(report.profile.address for report in reports if report.profile and is_outdated(report.version))
+    for profile in profiles:
+        outdated.update(profile.outdated)
+    for report in reports:
+        if report.profile and is_outdated(report.version):
+            outdated.add(report.profile.address)
     if outdated:
         yield f"a release before {OLDEST_PEER} runs at {words(sorted(outdated))}: {UPGRADE_ADVICE}"
-    yield from (describe_difference(difference, PROMISED | FILTERED) for difference in _differences(nodes))
-    yield from (f"{address} is not used: {foreign[address].reason}" for address in sorted(foreign.keys() - outdated))
-    yield from (profile.foreign_calls for profile in profiles if profile.foreign_calls)
+
+    for difference in _differences(nodes):
+        yield describe_difference(difference, PROMISED | FILTERED)
+    for address in sorted(foreign.keys() - outdated):
+        yield f"{address} is not used: {foreign[address].reason}"
+    for profile in profiles:
+        if profile.foreign_calls:  # This is a finished sentence about calls from another cluster.
+            yield profile.foreign_calls
 
 
 def filter_warnings(nodes: Mapping[str, Report], own: Mapping[str, str]) -> Iterator[str]:
@@ -77,7 +88,9 @@ def listed_elsewhere(profiles: Mapping[str, Profile], node_count: int) -> list[s
     """
     called = [profile for profile in profiles.values() if profile.foreign_calls]
     called_nodes = sum(profile.address in profile.nodes for profile in called)
-    return [profile.foreign_calls for profile in called] if node_count <= max(MAY_DIE, called_nodes) else []
+    if node_count > MAY_DIE and called_nodes < node_count:
+        return []
+    return [profile.foreign_calls for profile in called]
 
 
 def missed_revocations(absent: Sequence[str]) -> str:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 from prometheus_client.core import GaugeMetricFamily, Metric
@@ -16,9 +17,9 @@ from facade.client.client import Client
 from facade.status.inquiry import Inquiry
 from facade.status.judgement import duration, some_names
 
-LAG_S = 60.0  # a takeover or a burst of records is made up for sooner
-MISSED_MS = 86_400_000  # for how long a gap in what a rule has read is a warning
-RECOUNT_S = 10.0  # between two reads of the stored rules while no node evaluates them
+LAG_S = 60.0  # A rule that lags this much gets a warning. After a takeover or a burst of records it catches up sooner.
+MISSED_MS = 86_400_000  # The warning that a rule has missed records stays for a day.
+RECOUNT_S = 10.0  # While no node evaluates the rules, they are counted in the log at most this often.
 _RULE_GAUGES = {
     "threefold_alert_firing_groups": "Groups of a rule that are firing",
     "threefold_alert_lag_seconds": "For how long a rule has not been at the end of the log",
@@ -36,7 +37,7 @@ class AlertStatus(NamedTuple):
         rules: their number.
         evaluators: the number of messages nodes that evaluate them.
         reports, heartbeat_error, store_error: as the first such node reports them.
-        problem: as that node reports it; if none evaluates, as any node does.
+        problem: why alerts do not work, as that node reports it. If no node evaluates, any node may report it.
     """
 
     rules: int = 0
@@ -65,8 +66,11 @@ class AlertInquiry:
         answer_s: float,
         clock: Callable[[], float],
     ) -> None:
-        self._client, self._scheduler, self._inquiry = client, client.scheduler, inquiry
-        self._answer_s, self._clock = answer_s, clock
+        self._client = client
+        self._scheduler = client.scheduler
+        self._inquiry = inquiry
+        self._answer_s = answer_s
+        self._clock = clock
         self._rules: int | None = None  # the last known number
         self._counting: asyncio.Future[None] | None = None
         self._recount_at_s = float("-inf")
@@ -74,26 +78,33 @@ class AlertInquiry:
     def status(self, addresses: Collection[str], listed: Container[str]) -> AlertStatus:
         """The status according to the messages nodes at `addresses`; `listed` is as for `Inquiry.replies`."""
         answers = self._inquiry.replies(addresses, listed=listed).values()
-        reports = [answer.reply for answer in sorted(answers, key=lambda answer: answer.is_stale)]
-        if evaluating := [report for report in reports if report.is_evaluating]:
+        fresh_first = sorted(answers, key=attrgetter("is_stale"))
+        reports = [answer.reply for answer in fresh_first]
+        evaluating = [report for report in reports if report.is_evaluating]
+        if evaluating:
             report = evaluating[0]
-            if report.rules or not report.problem:  # else it may have failed to read them
+            # An evaluator with a problem and no rules may have failed to read them, so its count means nothing.
+            if report.rules or not report.problem:
                 self._rules = len(report.rules)
                 return AlertStatus(
-                    self._rules,
-                    len(evaluating),
-                    report.rules,
-                    report.problem,
-                    report.heartbeat_error,
-                    report.store_error,
+                    rules=self._rules,
+                    evaluators=len(evaluating),
+                    reports=report.rules,
+                    problem=report.problem,
+                    heartbeat_error=report.heartbeat_error,
+                    store_error=report.store_error,
                 )
-        if self._clock() >= self._recount_at_s and (self._counting is None or self._counting.done()):
-            self._recount_at_s, self._counting = self._clock() + RECOUNT_S, self._scheduler.started(self._count)
+
+        # No node can tell the number of rules. Count them in the background, and use the last known number meanwhile.
+        is_counting = self._counting is not None and not self._counting.done()
+        if self._clock() >= self._recount_at_s and not is_counting:
+            self._recount_at_s = self._clock() + RECOUNT_S
+            self._counting = self._scheduler.started(self._count)
             if self._rules is None:
                 with contextlib.suppress(TimeoutError):
                     self._scheduler.wait(self._counting, self._answer_s)
         problem = next((report.problem for report in reports if report.problem), "")
-        return AlertStatus(self._rules or 0, len(evaluating), (), problem)
+        return AlertStatus(rules=self._rules or 0, evaluators=len(evaluating), problem=problem)
 
     def _count(self) -> None:
         with contextlib.suppress(ServiceError):  # the status already says that the log cannot be read
@@ -105,7 +116,7 @@ def why_unevaluated(status: AlertStatus) -> str:
     """The reason why a cluster is not safe if it has rules that no node evaluates; else ""."""
     if status.evaluators or not status.rules:
         return ""
-    rules = f"{status.rules:,} alert rule{'s' * (status.rules > 1)}"
+    rules = "1 alert rule" if status.rules == 1 else f"{status.rules:,} alert rules"
     return f"no messages node evaluates the {rules}: notifications wait until one does"
 
 
@@ -121,28 +132,57 @@ def alert_warnings(status: AlertStatus, now_ms: int) -> Iterator[str]:
         yield f"the heartbeat of alerts is not delivered: {status.heartbeat_error}"
     if status.store_error:
         yield f"notifications are sent but not stored, so they may be repeated: {status.store_error}"
-    yield from _rule_warnings(status.reports, now_ms)
+    yield from _evaluation_warnings(status.reports)
+    yield from _delivery_warnings(status.reports)
+    yield from _retention_warnings(status.reports, now_ms)
 
 
-def _rule_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[str]:
-    if broken := [rule for rule in reports if rule.is_broken]:
+def _evaluation_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
+    """Warn about rules that are broken, skip values, or lag behind the log."""
+    broken = [rule for rule in reports if rule.is_broken]
+    if broken:
         yield f"{_named(broken)} cannot be evaluated: {_first_error(broken)}"
-    if skipping := [rule for rule in reports if rule.caveats and rule.caveats.skipped]:
+
+    skipping = [rule for rule in reports if rule.caveats and rule.caveats.skipped]
+    if skipping:
         advice = "threefold alerts show names the columns"
         yield f"{_named(skipping)} may miss what it watches, because some values are no numbers; {advice}"
-    if late := [rule for rule in reports if rule.lag_s >= LAG_S and not rule.is_broken]:
-        lag_s, behind = max(rule.lag_s for rule in late), max(rule.behind for rule in late)
-        records = f", with {behind:,} records to read" if behind else ""
-        yield f"{_named(late)} {'is' if len(late) == 1 else 'are up to'} {duration(lag_s)} behind the log{records}"
-    if failing := [rule for rule in reports if rule.pending]:
-        pending = _deliveries(sum(rule.pending for rule in failing))
-        yield f"retrying {pending} of {_named(failing)}{_reason(failing)}"
-    if blocked := [rule for rule in reports if rule.error and not (rule.is_broken or rule.pending or rule.failed)]:
+
+    late = [rule for rule in reports if rule.lag_s >= LAG_S and not rule.is_broken]
+    if late:
+        lag_s = max(rule.lag_s for rule in late)
+        unread = max(rule.behind for rule in late)
+        verb = "is" if len(late) == 1 else "are up to"
+        warning = f"{_named(late)} {verb} {duration(lag_s)} behind the log"
+        if unread:
+            warning += f", with {unread:,} records to read"
+        yield warning
+
+
+def _delivery_warnings(reports: Sequence[RuleReport]) -> Iterator[str]:
+    """Warn about rules whose notifications are being retried, may not arrive, or were given up."""
+    retrying = [rule for rule in reports if rule.pending]
+    if retrying:
+        deliveries = _deliveries(sum(rule.pending for rule in retrying))
+        yield f"retrying {deliveries} of {_named(retrying)}{_reason(retrying)}"
+
+    # These rules have an error that no other warning mentions.
+    blocked = [rule for rule in reports if rule.error and not (rule.is_broken or rule.pending or rule.failed)]
+    if blocked:
         yield f"{_named(blocked)} may not reach everybody{_reason(blocked)}"
-    if failed := [rule for rule in reports if rule.failed]:
-        yield f"gave up on {_deliveries(sum(rule.failed for rule in failed))} of {_named(failed)}{_reason(failed)}"
-    if missed := [rule for rule in reports if rule.missed_ms and now_ms - rule.missed_ms < MISSED_MS]:
-        age = duration(max(now_ms - max(rule.missed_ms for rule in missed), 0) / 1_000)
+
+    failed = [rule for rule in reports if rule.failed]
+    if failed:
+        deliveries = _deliveries(sum(rule.failed for rule in failed))
+        yield f"gave up on {deliveries} of {_named(failed)}{_reason(failed)}"
+
+
+def _retention_warnings(reports: Sequence[RuleReport], now_ms: int) -> Iterator[str]:
+    """Warn about rules that lost unread records to retention within the last MISSED_MS."""
+    missed = [rule for rule in reports if rule.missed_ms and now_ms - rule.missed_ms < MISSED_MS]
+    if missed:
+        latest_ms = max(rule.missed_ms for rule in missed)
+        age = duration(max(now_ms - latest_ms, 0) / 1_000)
         yield f"retention removed records before {_named(missed)} saw them, {age} ago"
 
 
@@ -156,6 +196,7 @@ def alert_metrics(status: AlertStatus) -> Iterator[Metric]:
         "Messages nodes that evaluate the rules without a problem; 1 when all is well",
         0 if status.problem else status.evaluators,
     )
+    # The values of a row are in the order of _RULE_GAUGES.
     rows = {
         rule.name: (rule.firing, rule.lag_s, rule.is_broken, rule.pending, rule.failed, rule.missed_ms / 1_000)
         for rule in status.reports

@@ -7,7 +7,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import structlog
@@ -55,18 +55,44 @@ from facade.status.schema import (
 
 log = structlog.get_logger()
 
-ANSWER_S = 0.2  # so that hanging processes delay the page by at most 0.5 s
-SILENCE_S = 2.0  # a listed process is down after this time without an answer; the peers of a hung node unlist it sooner
-SINGLE_SILENCE_S = 15.0  # the same on a single host: it may be slow, and no old report can make it look safe
-STEADY_S = 20.0  # a member starts within 5 s, and three on one busy machine within 15 s
-INTERVAL_S = 1.0  # between two calls of `watch`
-QUIET_S = 10.0  # between two collections while no request asks, the cluster is healthy, and nothing changes
-MAX_AGE_S = 0.5  # of the status in a response; a collection takes up to 0.4 s
-EVENTS = 200  # most events that are remembered
-SAMPLES = 300  # most samples of the request rate that are kept: five minutes
-SAMPLE_S = 1.0  # the status page draws one point a second
-LATENCIES = 10_000  # most durations that are kept in one second; further requests are only counted
-LOGGING, MESSAGES, FACADE = "logging-service", "messages-service", "facade"
+ANSWER_S = 0.2  # A collection waits this long, twice, so hanging processes delay the page by at most 0.5 s.
+SILENCE_S = 2.0  # A listed process is down after this long without an answer. The peers of a hung node unlist it sooner.
+SINGLE_SILENCE_S = 15.0  # A single host gets longer: it may be slow, and no old report can make it look safe.
+# A node's view of the Hazelcast members is judged once it has been the same for this long. A member starts within 5 s,
+# and three on one busy machine within 15 s.
+STEADY_S = 20.0
+INTERVAL_S = 1.0  # `watch` is called this often.
+QUIET_S = 10.0  # A healthy cluster in which nothing changes is collected only this often, unless a request asks.
+MAX_AGE_S = 0.5  # The status in a response is at most this old. A collection takes up to 0.4 s.
+EVENTS = 200  # At most this many events are remembered.
+SAMPLES = 300  # At most this many samples of the request rate are kept, which is five minutes.
+SAMPLE_S = 1.0  # The status page draws one point a second.
+LATENCIES = 10_000  # A sample keeps at most this many durations. Further requests are only counted.
+LOGGING = "logging-service"
+MESSAGES = "messages-service"
+FACADE = "facade"
+
+
+class _ObservedStatus(NamedTuple):
+    """Whether a process is reachable, and since when, in milliseconds since 1970."""
+
+    status: Reachability
+    since_ms: int
+
+
+class _MemberView(NamedTuple):
+    """The Hazelcast member that a logging node has started, and the UUIDs of all members that it sees."""
+
+    own_member: str
+    uuids: set[str]
+
+
+class _Verdict(NamedTuple):
+    """Whether the cluster is safe. The fields are those of ClusterStatus."""
+
+    safe: bool
+    one_copy: bool
+    reason: str
 
 
 class RequestRate:
@@ -91,18 +117,26 @@ class RequestRate:
             self._spent_s.append(seconds)
 
     def last(self) -> RequestRateSample:
-        """The last sample; makes a new one if SAMPLE_S have passed since then."""
+        """The latest sample. If SAMPLE_S have passed since it was taken, a new one is taken first."""
         elapsed_s = self._clock() - self._began_s
-        if not self._samples or elapsed_s >= SAMPLE_S:
-            spent_s, rate = sorted(self._spent_s), self._count / max(elapsed_s, SAMPLE_S)
-            self._count, self._spent_s, self._began_s = 0, [], self._clock()
-            p50_ms, p99_ms = (round(1_000 * quantile(spent_s, share), 2) if spent_s else None for share in (0.5, 0.99))
-            self._samples.append(
-                RequestRateSample(
-                    time=ids.text_of_ms(self._now_ms()), requests_per_s=round(rate, 1), p50_ms=p50_ms, p99_ms=p99_ms
-                )
-            )
-        return self._samples[-1]
+        if self._samples and elapsed_s < SAMPLE_S:
+            return self._samples[-1]
+
+        durations_s = sorted(self._spent_s)
+        rate = self._count / max(elapsed_s, SAMPLE_S)
+        self._count = 0
+        self._spent_s = []
+        self._began_s = self._clock()
+
+        p50_ms = p99_ms = None
+        if durations_s:
+            p50_ms = round(1_000 * quantile(durations_s, 0.5), 2)
+            p99_ms = round(1_000 * quantile(durations_s, 0.99), 2)
+        sample = RequestRateSample(
+            time=ids.text_of_ms(self._now_ms()), requests_per_s=round(rate, 1), p50_ms=p50_ms, p99_ms=p99_ms
+        )
+        self._samples.append(sample)
+        return sample
 
     def samples(self) -> list[RequestRateSample]:
         """The samples of the last five minutes, the oldest first."""
@@ -115,7 +149,7 @@ class StatusCollector:
     Args:
         client: has the registries, and knows what this facade observed of each node.
         own: host:port of this facade.
-        settings: its `shared_settings`.
+        settings: the `shared_settings` of this facade, which are compared with those of the logging nodes.
         warnings: about unprotected interfaces of this facade, which precede those about the cluster.
         auth_warnings: returns the problems of this facade with the cluster's tokens.
         is_single_host: True while `threefold serve` runs the cluster on one host, whose one copy is intended.
@@ -126,7 +160,7 @@ class StatusCollector:
 
     Attributes:
         last: the last status, without events; None before the first collection.
-        topics, alerts: those of the last collection.
+        topics, alerts: the state of the topics and of the alert rules at the last collection.
     """
 
     def __init__(
@@ -159,11 +193,12 @@ class StatusCollector:
         self.alerts = AlertStatus()
         self._events: deque[StatusEvent] = deque(maxlen=EVENTS)
         self._shared = SingleFlight(self._scheduler, self._with_events, clock=clock)
-        self._since: dict[str, tuple[Reachability, int]] = {}
+        self._since: dict[str, _ObservedStatus] = {}  # by address
         self._healths: dict[str, dict[str, Any]] = {}  # the last health of each node that answers
-        self._views: dict[str, tuple[object, float]] = {}  # the members that each node sees, and since when
-        self._leases: dict[tuple[str, str], LeaseInfo] = {}
-        self._members: tuple[str, ...] = ()
+        self._views: dict[str, _MemberView] = {}  # by the address of the logging node
+        self._view_since_s: dict[str, float] = {}  # since when each of these views has been the same
+        self._leases: dict[tuple[str, str], LeaseInfo] = {}  # by service and address
+        self._members: tuple[str, ...] = ()  # the addresses of the configured Hazelcast members
         inquiry = partial(Inquiry, client, answer_s=answer_s, clock=clock, now_ms=now_ms)
         self._ask_leases: Inquiry[Leases] = inquiry(ListLeases(), Leases, silence_s=SILENCE_S)
         self._ask_reports: Inquiry[Report] = inquiry(Inspect(), Report, silence_s=SILENCE_S)
@@ -174,7 +209,7 @@ class StatusCollector:
         )
         self._has_alerts = False  # according to the last reports of logging nodes
         self._foreign: dict[str, ForeignError] = {}  # the refusals of this collection, by address
-        self._collected_signs: object = None  # see `_signs`
+        self._collected_fingerprint: object = None  # as it was at the last collection
         self._quiet_until_s = float("-inf")
 
     def watch(self) -> None:
@@ -183,7 +218,8 @@ class StatusCollector:
         While the cluster is healthy, only the registries are asked: a node that fails loses its place in their lists.
         """
         self.request_rate.last()
-        if self._clock() >= self._quiet_until_s or self._signs(self._registry_replies()) != self._collected_signs:
+        is_due = self._clock() >= self._quiet_until_s
+        if is_due or self._fingerprint(self._registry_replies()) != self._collected_fingerprint:
             self.status()
 
     def status(self, *, max_age_s: float = MAX_AGE_S) -> ClusterStatus:
@@ -207,63 +243,81 @@ class StatusCollector:
 
         It takes at most about 2 * `answer_s`, unless the first answer of a listed process is late.
         """
-        leases = self._registry_replies()
-        signs, fresh = self._signs(leases), [answer.reply for answer in leases.values() if not answer.is_stale]
-        self._update_leases(fresh or [answer.reply for answer in leases.values()])
-        asked = {address: None for service, address in self._leases if service != FACADE} | dict.fromkeys(leases)
-        listed = {*leases, *(lease.address for lease in self._leases.values() if lease.listed and lease.alive)}
-        healths = self._scheduler.started(
-            partial(self._ask_healths.replies, [lease.address for lease in self._of(LOGGING)])
-        )
-        ask_alerts = partial(self._ask_alerts.status, [lease.address for lease in self._of(MESSAGES)], listed)
-        alerts = self._scheduler.started(ask_alerts) if self._has_alerts else None
+        # First round: the registries say which processes exist.
+        registries = self._registry_replies()
+        fingerprint = self._fingerprint(registries)
+        fresh_leases = [answer.reply for answer in registries.values() if not answer.is_stale]
+        self._update_leases(fresh_leases or [answer.reply for answer in registries.values()])
+
+        # Second round: ask those processes. Facades answer no status requests.
+        addresses = [address for service, address in self._leases if service != FACADE]
+        addresses.extend(registries)
+        listed = {lease.address for lease in self._leases.values() if lease.listed and lease.alive}
+        listed.update(registries)
+        # Healths and alerts are asked in the background, so that the three inquiries share one waiting time.
+        logging_addresses = [lease.address for lease in self._leases_of(LOGGING)]
+        pending_healths = self._scheduler.started(partial(self._ask_healths.replies, logging_addresses))
+        messages_addresses = [lease.address for lease in self._leases_of(MESSAGES)]
+        ask_alerts = partial(self._ask_alerts.status, messages_addresses, listed)
+        pending_alerts = self._scheduler.started(ask_alerts) if self._has_alerts else None
         self._ask_reports.silence_s = SINGLE_SILENCE_S if self._is_single_host() else SILENCE_S
-        answers = self._ask_reports.replies(asked, listed=listed)
-        health = self._scheduler.wait(healths)
+        answers = self._ask_reports.replies(addresses, listed=listed)
+        healths = self._scheduler.wait(pending_healths)
         self._foreign = self._ask_leases.foreign() | self._ask_reports.foreign()
+
+        # `answers` are those of all processes, and `reports` only those of the logging nodes.
         nodes = [
-            self._node(lease, answers.get(lease.address), health.get(lease.address)) for lease in self._of(LOGGING)
+            self._node_status(lease, answers.get(lease.address), healths.get(lease.address))
+            for lease in self._leases_of(LOGGING)
         ]
         reports = {node.address: answers[node.address].reply for node in nodes if node.address in answers}
+        profiles = {address: answer.reply.profile for address, answer in answers.items() if answer.reply.profile}
+
         if reports:
             self._has_alerts = any(report.has_alerts for report in reports.values())
-        self.alerts = self._scheduler.wait(alerts) if alerts else ask_alerts() if self._has_alerts else AlertStatus()
-        engine = next((report.engine for report in reports.values() if report.engine), "")
-        profiles = {address: answer.reply.profile for address, answer in answers.items() if answer.reply.profile}
-        conflicts = [*listed_elsewhere(profiles, len(nodes)), *disagreements(reports)]
-        reason = next(why_not_safe(nodes, registry_answers=bool(leases), disagreements=conflicts), "")
-        one_copy = self._is_single_host() and not conflicts and is_one_copy(nodes, registry_answers=bool(leases))
-        if (one_copy or not reason) and (unevaluated := why_unevaluated(self.alerts)):
-            reason, one_copy = unevaluated, False
-        steady = self._steady(reports)
+        if pending_alerts:
+            self.alerts = self._scheduler.wait(pending_alerts)
+        elif self._has_alerts:  # This collection is the first to learn that there are rules.
+            self.alerts = ask_alerts()
+        else:
+            self.alerts = AlertStatus()
+
+        verdict = self._judge(nodes, reports, profiles, registry_answers=bool(registries))
+
+        # `watch` may skip collections for a while only if the cluster is healthy and nothing is about to change.
+        steady = self._steady_reports(reports)
         members_have_met = all(address in steady or report.engine == "embedded" for address, report in reports.items())
         has_settled = members_have_met and not any(answer.is_stale for answer in answers.values())
-        is_quiet = (one_copy or not reason) and has_settled
-        self._collected_signs, self._quiet_until_s = signs, self._clock() + (QUIET_S if is_quiet else 0)
+        self._collected_fingerprint = fingerprint
+        self._quiet_until_s = self._clock()
+        if (verdict.safe or verdict.one_copy) and has_settled:
+            self._quiet_until_s += QUIET_S
+
         # A node that copies the files of a peer has no engine yet, and reports no topics.
         opened = {address: report for address, report in reports.items() if report.engine}
         self.topics = topics.combined(opened)
         return ClusterStatus(
-            safe=not reason,
-            one_copy=one_copy,
-            reason=ONE_COPY if one_copy else reason or SAFE,
+            safe=verdict.safe,
+            one_copy=verdict.one_copy,
+            reason=verdict.reason,
             cluster_id=next((node.cluster_id for node in nodes if node.cluster_id), ""),
             time=ids.text_of_ms(self._now_ms()),
-            engine=engine,
+            engine=next((report.engine for report in opened.values()), ""),
             registries=[
-                self._server(address, answers.get(address), address in leases) for address in self.client.registries
+                self._server_status(address, answers.get(address), is_up=address in registries)
+                for address in self.client.registries
             ],
             facades=[
-                self._server(lease.address, None, lease.alive or lease.address == self._own, lease)
-                for lease in self._of(FACADE)
+                self._server_status(lease.address, None, lease, is_up=lease.alive or lease.address == self._own)
+                for lease in self._leases_of(FACADE)
             ],
             messages_nodes=[
-                self._server(lease.address, answers.get(lease.address), lease.address in answers, lease)
-                for lease in self._of(MESSAGES)
+                self._server_status(lease.address, answers.get(lease.address), lease, is_up=lease.address in answers)
+                for lease in self._leases_of(MESSAGES)
             ],
             logging_nodes=nodes,
             topics=topics.statuses(self.topics) or msgspec.UNSET,
-            hazelcast=_hazelcast(reports, self._members),
+            hazelcast=_hazelcast_status(reports, self._members),
             traffic=self.request_rate.last(),
             warnings=[
                 *self._warnings,
@@ -284,6 +338,27 @@ class StatusCollector:
             events=[],
         )
 
+    def _judge(
+        self,
+        nodes: Sequence[NodeStatus],
+        reports: Mapping[str, Report],
+        profiles: Mapping[str, Profile],
+        *,
+        registry_answers: bool,
+    ) -> _Verdict:
+        """Decide whether the cluster is safe, is a healthy single host, or has a problem; name the gravest problem."""
+        conflicts = [*listed_elsewhere(profiles, len(nodes)), *disagreements(reports)]
+        problem = next(why_not_safe(nodes, registry_answers=registry_answers, disagreements=conflicts), "")
+        # A single host always has the problem of too few nodes, but its one copy is intended.
+        one_copy = self._is_single_host() and not conflicts and is_one_copy(nodes, registry_answers=registry_answers)
+        if problem and not one_copy:
+            return _Verdict(safe=False, one_copy=False, reason=problem)
+        if alert_problem := why_unevaluated(self.alerts):
+            return _Verdict(safe=False, one_copy=False, reason=alert_problem)
+        if one_copy:
+            return _Verdict(safe=False, one_copy=True, reason=ONE_COPY)
+        return _Verdict(safe=True, one_copy=False, reason=SAFE)
+
     def _check_tokens(self, profiles: Mapping[str, Profile], nodes: Sequence[NodeStatus]) -> list[str]:
         """The warnings that a revoked token may still work. New ones are logged, because nobody may read the status."""
         is_serving = any(node.listed for node in nodes)
@@ -297,34 +372,36 @@ class StatusCollector:
     def _registry_replies(self) -> dict[str, TimedReply[Leases]]:
         return self._ask_leases.replies(self.client.registries, listed=self.client.registries, one_suffices=True)
 
-    def _signs(self, leases: Mapping[str, TimedReply[Leases]]) -> object:
+    def _fingerprint(self, leases: Mapping[str, TimedReply[Leases]]) -> object:
         """A fingerprint of the state that needs no request to the nodes. When it changes, the nodes are asked."""
-        return (
-            {
-                address: [(lease.address, lease.listed, lease.alive) for lease in answer.reply.leases]
-                for address, answer in leases.items()
-            },
-            set(self.client.detector.suspects()),
-            sum(counts.failures.total() for counts in self.client.statistics.nodes.values()),
-            (*self._warnings, *self._auth_warnings()),
-        )
+        leases_by_registry = {
+            address: [(lease.address, lease.listed, lease.alive) for lease in answer.reply.leases]
+            for address, answer in leases.items()
+        }
+        suspects = set(self.client.detector.suspects())
+        failed_requests = sum(counts.failures.total() for counts in self.client.statistics.nodes.values())
+        warnings = (*self._warnings, *self._auth_warnings())
+        return leases_by_registry, suspects, failed_requests, warnings
 
     def _update_leases(self, answers: Sequence[Leases]) -> None:
         """Take the leases that the registries report; if none answers, keep the addresses of the last collection."""
         if not answers:
+            # A negative `renewed_s` makes the status show no age for the lease.
             self._leases = {key: lease._replace(renewed_s=-1.0) for key, lease in self._leases.items()}
             return
         self._leases = {}
-        for lease in (lease for answer in answers for lease in answer.leases):
-            key = (lease.service, lease.address)
-            best = self._leases.get(key)
-            if best is None or (lease.listed, lease.alive) > (best.listed, best.alive):
-                self._leases[key] = lease
+        for answer in answers:
+            for lease in answer.leases:
+                # Where registries disagree about a process, the most favourable lease wins: listed, then alive.
+                key = (lease.service, lease.address)
+                best = self._leases.get(key)
+                if best is None or (lease.listed, lease.alive) > (best.listed, best.alive):
+                    self._leases[key] = lease
         self._members = answers[0].members
-        listed = {*self.client.registries, *(address for _, address in self._leases)}
-        self._since = {address: since for address, since in self._since.items() if address in listed}
+        known = {*self.client.registries, *(address for _, address in self._leases)}
+        self._since = {address: since for address, since in self._since.items() if address in known}
 
-    def _of(self, service: str) -> list[LeaseInfo]:
+    def _leases_of(self, service: str) -> list[LeaseInfo]:
         return [lease for (name, _), lease in self._leases.items() if name == service]
 
     def _since_time(self, address: str, status: Reachability, report: Report | None = None) -> str:
@@ -332,129 +409,216 @@ class StatusCollector:
 
         It is the time at which this facade noticed it or, at the first collection, the time that the process reports.
         """
-        last = self._since.get(address)
-        if last is None or last[0] != status:
-            since_ms = report.since_ms if report and last is None and report.since_ms else ids.now_ms()
-            self._since[address] = last = (status, since_ms)
-        return ids.text_of_ms(last[1])
+        observed = self._since.get(address)
+        if observed is None and report and report.since_ms:
+            self._since[address] = _ObservedStatus(status, report.since_ms)
+        elif observed is None or observed.status != status:
+            self._since[address] = _ObservedStatus(status, ids.now_ms())
+        return ids.text_of_ms(self._since[address].since_ms)
 
-    def _steady(self, reports: Mapping[str, Report]) -> dict[str, Report]:
+    def _steady_reports(self, reports: Mapping[str, Report]) -> dict[str, Report]:
         """The reports of the nodes that have seen the same Hazelcast members for STEADY_S.
 
         At the first collection, a node counts as steady for as long as it has been in its state.
         """
-        now_s, before, self._views = self._clock(), self._views, {}
+        now_s = self._clock()
+        views: dict[str, _MemberView] = {}
+        since_s: dict[str, float] = {}
         for address, report in reports.items():
-            view = (report.own_member, {member.uuid for member in report.members})
-            last, since_s = before.get(address, (view, now_s - max(self._now_ms() - report.since_ms, 0) / 1_000))
-            self._views[address] = view, since_s if last == view else now_s
-        return {address: report for address, report in reports.items() if now_s - self._views[address][1] >= STEADY_S}
+            views[address] = _MemberView(report.own_member, {member.uuid for member in report.members})
+            if address not in self._views:
+                in_state_s = max(self._now_ms() - report.since_ms, 0) / 1_000
+                since_s[address] = now_s - in_state_s
+            elif views[address] == self._views[address]:
+                since_s[address] = self._view_since_s[address]
+            else:
+                since_s[address] = now_s
+        self._views = views
+        self._view_since_s = since_s
+        return {address: report for address, report in reports.items() if now_s - since_s[address] >= STEADY_S}
 
-    def _server(
-        self, address: str, answer: TimedReply[Report] | None, up: bool, lease: LeaseInfo | None = None
+    def _server_status(
+        self, address: str, answer: TimedReply[Report] | None, lease: LeaseInfo | None = None, *, is_up: bool
     ) -> ServerStatus:
         """The status of a process. Facades answer no status requests, so one is up if it has a lease."""
-        status: Reachability = "down" if not up else "suspect" if address in self.client.detector else "up"
+        status: Reachability
+        if not is_up:
+            status = "down"
+        elif address in self.client.detector:
+            status = "suspect"
+        else:
+            status = "up"
+
+        report = None
+        round_trip_ms = None
+        version = ""
+        if answer:
+            report = answer.reply
+            round_trip_ms = answer.round_trip_ms
+            version = report.version
+        elif address == self._own:
+            version = VERSION
+
         return ServerStatus(
             address=address,
             status=status,
-            since=self._since_time(address, status, answer.reply if answer else None),
-            version=answer.reply.version if answer else VERSION if address == self._own else "",
-            round_trip_ms=answer.round_trip_ms if answer else None,
+            since=self._since_time(address, status, report),
+            version=version,
+            round_trip_ms=round_trip_ms,
             lease_age_s=round(lease.renewed_s, 1) if lease and lease.renewed_s >= 0 else None,
         )
 
-    def _node(
+    def _node_status(
         self, lease: LeaseInfo, answer: TimedReply[Report] | None, health: TimedReply[LookupResult] | None
     ) -> NodeStatus:
-        address, counts = lease.address, self.client.statistics.nodes.get(lease.address, NodeCounts())
-        report = answer.reply if answer else None
-        server = self._server(address, answer, answer is not None, lease)
-        reported: dict[str, Any] = (
-            {
-                "started": ids.text_of_ms(report.started_ms),
-                "total": report.served,
-                "member": report.own_member,
-                "members": len(report.members),
-                "term": report.term,
-                "in_sync": list(report.in_sync),
-                "unconfirmed": report.unconfirmed,
-                "reason": report.reason,
-                "cluster_id": report.profile.cluster_id if report.profile else "",
-                "messages": report.messages,
-                "journal_bytes": report.journal_bytes,
-                "key_bytes": report.key_bytes,
-                "erasure_bytes": report.erasure_bytes,
-                "segments": report.segments,
-                "sealed_messages": report.sealed_messages,
-                "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",
-            }
-            if report
-            else {"reason": self._foreign[address].reason if address in self._foreign else ""}
-        )
+        """The status of a logging node: what it reports, and what this facade observed of its own requests to it."""
+        address = lease.address
+        is_up = answer is not None
+        server = self._server_status(address, answer, lease, is_up=is_up)
+
+        if answer:
+            reported = _reported_fields(answer.reply)
+        else:
+            refusal = self._foreign.get(address)
+            reported = {"state": DOWN, "reason": refusal.reason if refusal else ""}
+
+        counts = self.client.statistics.nodes.get(address, NodeCounts())
+        p50_ms = p99_ms = None
+        if counts.recent_s:
+            p50_ms = round(counts.quantile_ms(0.5), 2)
+            p99_ms = round(counts.quantile_ms(0.99), 2)
+
         return NodeStatus(
             **msgspec.structs.asdict(server),
-            state=str(report.state) if report else DOWN,
             listed=lease.listed,
             served=counts.answers,
             errors=counts.failures.total(),
-            p50_ms=round(counts.quantile_ms(0.5), 2) if counts.recent_s else None,
-            p99_ms=round(counts.quantile_ms(0.99), 2) if counts.recent_s else None,
+            p50_ms=p50_ms,
+            p99_ms=p99_ms,
             **reported,
-            **self._last_health(address, health, up=answer is not None),
+            **self._last_health(address, health, is_up=is_up),
         )
 
-    def _last_health(self, address: str, answer: TimedReply[LookupResult] | None, *, up: bool) -> dict[str, Any]:
+    def _last_health(self, address: str, answer: TimedReply[LookupResult] | None, *, is_up: bool) -> dict[str, Any]:
         """The health fields of a node's status. A node that is up but too busy to answer keeps its last values."""
-        health = self._healths.pop(address, {}) if answer is None else _health(answer)
-        if up and health:
+        health = self._healths.pop(address, {}) if answer is None else _health_fields(answer)
+        if not is_up:
+            return {}
+        if health:
             self._healths[address] = health
-        return health if up else {}
+        return health
 
 
-def _health(answer: TimedReply[LookupResult]) -> dict[str, Any]:
+def _reported_fields(report: Report) -> dict[str, Any]:
+    """The fields of a node's status that come from its report."""
+    return {
+        "state": str(report.state),
+        "started": ids.text_of_ms(report.started_ms),
+        "total": report.served,
+        "member": report.own_member,
+        "members": len(report.members),
+        "term": report.term,
+        "in_sync": list(report.in_sync),
+        "unconfirmed": report.unconfirmed,
+        "reason": report.reason,
+        "cluster_id": report.profile.cluster_id if report.profile else "",
+        "messages": report.messages,
+        "journal_bytes": report.journal_bytes,
+        "key_bytes": report.key_bytes,
+        "erasure_bytes": report.erasure_bytes,
+        "segments": report.segments,
+        "sealed_messages": report.sealed_messages,
+        "synced": ids.text_of_ms(report.synced_ms) if report.synced_ms else "",
+    }
+
+
+def _health_fields(answer: TimedReply[LookupResult]) -> dict[str, Any]:
     """The fields of a node's status about its clock and its disk."""
     try:
         health = Health.of(answer.reply)
     except ValueError:
         return {}
-    asked_ms = answer.arrived_ms - answer.round_trip_ms / 2  # when the node read its clock, by that of this facade
+    # Assume that the node read its clock halfway through the round trip.
+    asked_ms = answer.arrived_ms - answer.round_trip_ms / 2
     return {
-        "clock_ahead_s": round((health.now_ms - asked_ms) / 1_000, 2) + 0.0,  # never -0.0
+        "clock_ahead_s": round((health.now_ms - asked_ms) / 1_000, 2) + 0.0,  # Adding 0.0 turns -0.0 into 0.0.
         "free_bytes": health.free_bytes if health.free_bytes >= 0 else None,
         "full_in_s": health.full_s if health.full_s >= 0 else None,
     }
 
 
-def _hazelcast(reports: Mapping[str, Report], configured: Sequence[str]) -> HazelcastStatus:
-    """The configured Hazelcast members and those that nodes see, each as its own node reports it, if that answers."""
-    seen = {member.address: member for report in reports.values() for member in report.members}
-    for report in reports.values():  # after a split each side has its own partition table
-        seen |= {member.address: member for member in report.members if member.address == report.own_member}
-    owners = {report.own_member: address for address, report in reports.items() if report.own_member}
-    feeders = {address: report.map for address, report in reports.items() if report.map}
-    shares = {uuid: count for fed in feeders.values() for uuid, count in fed.shares}
-    members = [
-        MemberStatus(
-            address=address,
-            uuid=seen[address].uuid if address in seen else "",
-            node=owners.get(address, ""),
-            partitions=seen[address].partitions if address in seen else 0,
-            seen_by=[
-                node for node, report in reports.items() if address in {member.address for member in report.members}
-            ],
-            entries=shares.get(seen[address].uuid) if address in seen else None,
-        )
-        for address in dict.fromkeys([*configured, *seen])
-    ]
-    counters = [reports[address] for address in feeders or reports]  # a feeder has the latest count
-    entries = max((report.entries for report in counters), default=-1)
-    messages = max(((report.topics or [report])[0].messages for report in counters), default=0)  # of `default`
+def _hazelcast_status(reports: Mapping[str, Report], configured: Sequence[str]) -> HazelcastStatus:
+    """The status of the Hazelcast map, from the reports of the logging nodes by their addresses.
+
+    Args:
+        configured: the addresses of the members that should exist.
+    """
+    feeders = [address for address, report in reports.items() if report.map]
+    # A feeder has the latest counts. Without one, all nodes are consulted.
+    counting = [reports[address] for address in feeders or reports]
+    entries = max((report.entries for report in counting), default=-1)  # Negative means unknown.
+    messages = max(map(_messages_in_default_topic, counting), default=0)
+
+    known_entries = None
+    summary = ""
+    if entries >= 0:
+        known_entries = entries
+        summary = f"{min(entries, messages):,} of {messages:,} messages in the map"
+
+    # If nodes answer and none of them sees a member, as with the embedded engine, no members are shown.
+    shows_members = not reports or any(report.members for report in reports.values())
+    partition_counts = [sum(member.partitions for member in report.members) for report in reports.values()]
     return HazelcastStatus(
-        partitions=max((sum(member.partitions for member in report.members) for report in reports.values()), default=0),
-        entries=entries if entries >= 0 else None,
-        members=members if not reports or any(report.members for report in reports.values()) else [],
+        partitions=max(partition_counts, default=0),
+        entries=known_entries,
+        members=_member_statuses(reports, configured) if shows_members else [],
         messages=messages,
         feeder=next(iter(feeders), ""),
-        summary=f"{min(entries, messages):,} of {messages:,} messages in the map" if entries >= 0 else "",
+        summary=summary,
     )
+
+
+def _messages_in_default_topic(report: Report) -> int:
+    """The map holds only the topic `default`, which a report lists first, if it lists topics at all."""
+    if report.topics:
+        return report.topics[0].messages
+    return report.messages
+
+
+def _member_statuses(reports: Mapping[str, Report], configured: Sequence[str]) -> list[MemberStatus]:
+    """The configured Hazelcast members, then any others that some logging node sees."""
+    seen = {member.address: member for report in reports.values() for member in report.members}
+    # After a split, each side has its own partition table. So prefer what a member's own node says about it.
+    for report in reports.values():
+        for member in report.members:
+            if member.address == report.own_member:
+                seen[member.address] = member
+
+    node_by_member: dict[str, str] = {}
+    entries_by_uuid: dict[str, int] = {}
+    visible_by_node: dict[str, set[str]] = {}
+    for node, report in reports.items():
+        if report.own_member:
+            node_by_member[report.own_member] = node
+        if report.map:
+            entries_by_uuid.update(report.map.shares)
+        visible_by_node[node] = {member.address for member in report.members}
+
+    statuses = []
+    for address in dict.fromkeys([*configured, *seen]):
+        node = node_by_member.get(address, "")
+        if address not in seen:
+            statuses.append(MemberStatus(address=address, uuid="", node=node, partitions=0, seen_by=[]))
+            continue
+        member = seen[address]
+        statuses.append(
+            MemberStatus(
+                address=address,
+                uuid=member.uuid,
+                node=node,
+                partitions=member.partitions,
+                seen_by=[observer for observer, visible in visible_by_node.items() if address in visible],
+                entries=entries_by_uuid.get(member.uuid),
+            )
+        )
+    return statuses

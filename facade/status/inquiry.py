@@ -30,12 +30,19 @@ class TimedReply(NamedTuple, Generic[ReplyType]):
 
 @dataclass(slots=True)
 class _Process(Generic[ReplyType]):
-    """What is known about one address."""
+    """What is known about the process at one address.
+
+    Attributes:
+        last: its last reply, possibly from an earlier round.
+        request: the latest request to it, which may stay open beyond its round.
+        silent_since_s: when the oldest request without a reply was sent; None if it has replied or is unreachable.
+        foreign: its refusal of the last request, if it belongs to another cluster or runs an outdated release.
+    """
 
     last: TimedReply[ReplyType] | None = None
-    request: "asyncio.Future[None] | None" = None  # the latest one, which may outlast a round
-    silent_since_s: float | None = None  # when the oldest request without a reply was sent
-    foreign: ForeignError | None = None  # set if it has refused the last request for its cluster or its release
+    request: "asyncio.Future[None] | None" = None
+    silent_since_s: float | None = None
+    foreign: ForeignError | None = None
 
     @property
     def has_replied(self) -> bool:
@@ -66,8 +73,13 @@ class Inquiry(Generic[ReplyType]):
         clock: Callable[[], float],
         now_ms: Callable[[], int],
     ) -> None:
-        self._client, self._request, self._expect = client, request, expect
-        self._answer_s, self.silence_s, self._clock, self._now_ms = answer_s, silence_s, clock, now_ms
+        self._client = client
+        self._request = request
+        self._expect = expect
+        self._answer_s = answer_s
+        self.silence_s = silence_s
+        self._clock = clock
+        self._now_ms = now_ms
         self._processes: dict[str, _Process[ReplyType]] = {}
 
     def replies(
@@ -79,21 +91,29 @@ class Inquiry(Generic[ReplyType]):
         last reply is returned; if there is none, the round waits for the first one, unless `one_suffices` and
         another process has replied.
         """
-        scheduler, known = self._client.scheduler, self._processes
-        self._processes = processes = {address: known.get(address) or _Process() for address in addresses}
+        scheduler = self._client.scheduler
+        # Addresses that are not asked any more are forgotten.
+        processes = {address: self._processes.get(address) or _Process() for address in addresses}
+        self._processes = processes
         requests = {address: self._send(address, process) for address, process in processes.items()}
-        with contextlib.suppress(TimeoutError):
-            if requests:
+        if requests:
+            with contextlib.suppress(TimeoutError):
                 scheduler.wait(asyncio.gather(*requests.values()), self._answer_s)
+
+        # A listed process that has never replied has no earlier reply to stand in, so wait until its request ends.
         for address, process in processes.items():
-            is_needed = not (one_suffices and any(other.has_replied for other in processes.values()))
-            if is_needed and address in listed and not process.last and self._may_be_late(process):
+            if one_suffices and any(other.has_replied for other in processes.values()):
+                break
+            if address in listed and not process.last and self._may_be_late(process):
                 scheduler.wait(requests[address])
+
         replies = {}
         for address, process in processes.items():
-            if process.last and process.has_replied:
+            if not process.last:
+                continue
+            if process.has_replied:
                 replies[address] = process.last
-            elif process.last and address in listed and self._may_be_late(process):
+            elif address in listed and self._may_be_late(process):
                 replies[address] = process.last._replace(is_stale=True)
         return replies
 
@@ -102,6 +122,7 @@ class Inquiry(Generic[ReplyType]):
         return {address: process.foreign for address, process in self._processes.items() if process.foreign}
 
     def _may_be_late(self, process: _Process[ReplyType]) -> bool:
+        """True if the process owes a reply, but has not been silent long enough to count as down."""
         return process.silent_since_s is not None and self._clock() - process.silent_since_s < self.silence_s
 
     def _send(self, address: str, process: _Process[ReplyType]) -> "asyncio.Future[None]":
@@ -118,8 +139,12 @@ class Inquiry(Generic[ReplyType]):
             reply = ask(self._client.transport, address, self._request, self._expect, timeout_s=self.silence_s)
         except PeerError as error:
             process.foreign = error if isinstance(error, ForeignError) else None
-            if isinstance(error, UnreachableError | DisconnectedError):  # the next answer may be of a new process
-                process.last = process.silent_since_s = None
+            if isinstance(error, UnreachableError | DisconnectedError):
+                # The next reply may come from a new process, so nothing of the old one is kept.
+                process.last = None
+                process.silent_since_s = None
         else:
-            process.last = TimedReply(reply, round(1_000 * (self._clock() - began_s), 2), self._now_ms())
-            process.silent_since_s, process.foreign = None, None
+            round_trip_ms = round(1_000 * (self._clock() - began_s), 2)
+            process.last = TimedReply(reply, round_trip_ms, self._now_ms())
+            process.silent_since_s = None
+            process.foreign = None

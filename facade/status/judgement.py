@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
+from operator import attrgetter
 
 from common.cluster.settings import Difference
 from common.protocol.admin import ArchiveReport, Report, Sealing
@@ -9,18 +10,21 @@ from common.protocol.messages import State
 from facade.client.posts import CLOCKS_MS
 from facade.status.schema import ClusterStatus, MemberStatus, NodeStatus, StatusEvent
 
-MAY_DIE = 2  # nodes that may die at once without loss
+MAY_DIE = 2  # In a safe cluster, this many nodes may die at once without loss.
 SAFE = "any two nodes may die"
 ONE_COPY = "the cluster has one host, so every message is on one disk"
 DOWN = "down"  # the state of a node that does not answer
 CLOCKS_S = CLOCKS_MS / 1_000
-SOON_S = 30 * 86_400  # enough to order a disk
-# A node does not tell the size of its disk, so it counts as that of its journal and the free space, or as 5 GiB.
-LOW_BYTES, LOW_SHARE, DISK_BYTES = 1 << 30, 0.05, 5 << 30
-INCOMPLETE_S = 30.0  # refilling a full map takes less
-SEALING_SAVES = 0.9  # of the space of unsealed messages; real logs shrink to less than a tenth
+SOON_S = 30 * 86_400  # A disk that fills within this time gets a warning, early enough to order another.
+# A disk is almost full if less than LOW_BYTES, and also less than LOW_SHARE of its size, is free.
+LOW_BYTES = 1 << 30
+LOW_SHARE = 0.05
+# A node does not report the size of its disk. It is taken to be the journal plus the free space, and at least this.
+DISK_BYTES = 5 << 30
+INCOMPLETE_S = 30.0  # A map that is incomplete for this long gets a warning. Refilling a full map takes less.
+SEALING_SAVES = 0.9  # Sealing saves this share of the space, because real logs shrink to less than a tenth.
 GB = 1e9
-BURST = 5  # failed attempts at one node between two statuses that make a `retry-burst` event
+BURST = 5  # This many failed attempts at one node between two statuses make a `retry-burst` event.
 _UNITS = (("days", 86_400), ("hours", 3_600), ("minutes", 60))
 
 Change = tuple[str, str, str]  # kind, subject, text
@@ -54,24 +58,37 @@ def _problems(nodes: Sequence[NodeStatus], *, registry_answers: bool) -> Iterato
     if not registry_answers:
         yield "no registry answers"
     yield from _faults(nodes)
-    if unlisted := [node.address for node in nodes if not node.listed]:
+
+    unlisted = [node.address for node in nodes if not node.listed]
+    if unlisted:
         yield f"{words(unlisted)} {_be(unlisted)} not listed by a registry"
+
     yield from _out_of_sync([node for node in nodes if node.state == State.READY])
-    named = {node.address for node in nodes}
-    if strangers := sorted({address for node in nodes for address in node.in_sync} - named):
+
+    registered = {node.address for node in nodes}
+    in_sync = {address for node in nodes for address in node.in_sync}
+    strangers = sorted(in_sync - registered)
+    if strangers:
         yield f"{words(strangers)} {_be(strangers)} in the in-sync set, and no registry names the address"
 
 
 def _faults(nodes: Sequence[NodeStatus]) -> Iterator[str]:
-    """Nodes that are not ready or cannot write; first those that do not answer."""
-    faults: dict[tuple[str, str], list[str]] = {}
-    for node in nodes:
-        if node.state != State.READY or node.reason:
-            faults.setdefault((node.state, node.reason), []).append(node.address)
-    for state, reason in sorted(faults, key=lambda fault: (fault[0] == State.READY, fault[0] != DOWN)):
-        addresses = faults[state, reason]
-        separator = ", but " if state == State.READY else ": "
-        yield f"{words(addresses)} {_be(addresses)} {state}" + (f"{separator}{reason}" if reason else "")
+    """Describe the nodes that are not ready or cannot write. Nodes with the same state and reason share a sentence."""
+    down = [node for node in nodes if node.state == DOWN]
+    not_ready = [node for node in nodes if node.state not in (DOWN, State.READY)]
+    cannot_write = [node for node in nodes if node.state == State.READY and node.reason]
+
+    addresses_by_fault: dict[tuple[str, str], list[str]] = {}
+    for node in down + not_ready + cannot_write:  # the gravest first
+        addresses_by_fault.setdefault((node.state, node.reason), []).append(node.address)
+
+    for (state, reason), addresses in addresses_by_fault.items():
+        sentence = f"{words(addresses)} {_be(addresses)} {state}"
+        if state == State.READY:
+            sentence += f", but {reason}"
+        elif reason:
+            sentence += f": {reason}"
+        yield sentence
 
 
 def _out_of_sync(nodes: Sequence[NodeStatus]) -> Iterator[str]:
@@ -102,8 +119,12 @@ def describe_difference(difference: Difference, effects: Mapping[str, str]) -> s
 
 def some_names(noun: str, names: Sequence[str], limit: int = 5) -> str:
     """Such as "the topic a", or "the topics a, b, c, d, e and 95 more"."""
-    more = [f"{len(names) - limit} more"] if len(names) > limit else []
-    return f"the {noun}{'s' * (len(names) > 1)} {words([*names[:limit], *more])}"
+    shown = list(names[:limit])
+    if len(names) > limit:
+        shown.append(f"{len(names) - limit} more")
+    if len(names) > 1:
+        noun += "s"
+    return f"the {noun} {words(shown)}"
 
 
 def _be(addresses: Collection[str]) -> str:
@@ -152,18 +173,28 @@ def member_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
     Args:
         reports: those of the logging nodes that have seen the same members for some seconds, by address.
     """
-    seen = {address: {member.address for member in report.members} for address, report in reports.items()}
-    own = {address: report.own_member for address, report in reports.items() if report.own_member in seen[address]}
-    for address, report in reports.items():
-        alone = not seen[address] or (report.own_member and address not in own)
-        if report.engine == "hazelcast" and report.state is State.READY and alone:
-            yield f"{address} {'runs without its' if report.own_member else 'reaches no'} Hazelcast member"
-    for address in own:
-        if unseen := sorted({*own.values()} - seen[address]):
-            together = sorted(member for other, member in own.items() if seen[other] == seen[address])
-            verb = "does" if len(together) == 1 else "do"
-            yield f"the Hazelcast map is split: {words(together)} {verb} not see {words(unseen)}"
-            return  # the others are not seen either
+    visible: dict[str, set[str]] = {}  # the members that each node sees
+    running: dict[str, str] = {}  # the member that each node has started, if the node sees it
+    for node, report in reports.items():
+        visible[node] = {member.address for member in report.members}
+        if report.own_member in visible[node]:
+            running[node] = report.own_member
+
+    for node, report in reports.items():
+        if report.engine != "hazelcast" or report.state is not State.READY:
+            continue
+        if report.own_member and node not in running:
+            yield f"{node} runs without its Hazelcast member"
+        elif not visible[node]:
+            yield f"{node} reaches no Hazelcast member"
+
+    for node in running:
+        unseen = sorted(set(running.values()) - visible[node])
+        if unseen:
+            same_side = sorted(member for other, member in running.items() if visible[other] == visible[node])
+            verb = "does" if len(same_side) == 1 else "do"
+            yield f"the Hazelcast map is split: {words(same_side)} {verb} not see {words(unseen)}"
+            return  # The other side would only describe the same split.
 
 
 def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
@@ -179,7 +210,7 @@ def map_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
 def feeder_warnings(nodes: Sequence[NodeStatus], reports: Mapping[str, Report]) -> Iterator[str]:
     """A map that no node feeds, because the elected one cannot reach it. `reports` are as for `member_warnings`."""
     if any(node.listed and node.address not in reports for node in nodes):
-        return
+        return  # The node without a report may be the feeder.
     connected = [bool(report.members) for report in reports.values() if report.engine == "hazelcast"]
     if any(connected) and not all(connected) and not any(report.map for report in reports.values()):
         yield "no node feeds the Hazelcast map: it may lack messages and keep erased ones"
@@ -206,12 +237,19 @@ def archive_warnings(reports: Mapping[str, Report]) -> Iterator[str]:
         if report.archive and report.archive.problem:
             by_problem.setdefault(report.archive.problem, {})[address] = report.archive
     for problem, archives in by_problem.items():
-        waiting, lag_s = max((archive.waiting, archive.lag_s) for archive in archives.values())
-        lacks = f"{waiting:,} messages" if waiting else "erasures"
-        effects = [f"it is {duration(lag_s)} behind, and lacks {lacks}"] if waiting or lag_s else []
-        if damaged := max(archive.damaged_objects for archive in archives.values()):
+        effects = []
+        furthest_behind = max(archives.values(), key=attrgetter("waiting", "lag_s"))
+        lag = duration(furthest_behind.lag_s)
+        if furthest_behind.waiting:
+            effects.append(f"it is {lag} behind, and lacks {furthest_behind.waiting:,} messages")
+        elif furthest_behind.lag_s:
+            effects.append(f"it is {lag} behind, and lacks erasures")
+
+        damaged = max(archive.damaged_objects for archive in archives.values())
+        if damaged:
+            objects = "object" if damaged == 1 else "objects"
             effects.append(
-                f"reads of {damaged:,} damaged or missing object{'s' * (damaged > 1)} may fail, and erased text stays "
+                f"reads of {damaged:,} damaged or missing {objects} may fail, and erased text stays "
                 "in a damaged object until you put an intact copy back or it expires"
             )
         effect = "; ".join(effects) or "it has all messages"
@@ -228,13 +266,15 @@ def _ahead(seconds: float) -> str:
 
 def duration(seconds: float) -> str:
     """A duration in the largest unit of which it has at least two."""
-    unit, unit_s = next(((unit, unit_s) for unit, unit_s in _UNITS if seconds >= 2 * unit_s), ("seconds", 1))
-    return f"{seconds / unit_s:.0f} {unit}"
+    for unit, unit_s in _UNITS:
+        if seconds >= 2 * unit_s:
+            return f"{seconds / unit_s:.0f} {unit}"
+    return f"{seconds:.0f} seconds"
 
 
 def changes(before: ClusterStatus, after: ClusterStatus) -> Iterator[StatusEvent]:
     """An event for each change, in a plausible order of cause and effect."""
-    for compare in (_registries, _nodes, _replicas, _members, _whole):
+    for compare in (_registries, _nodes, _replicas, _members, _safety):
         for kind, subject, text in compare(before, after):
             yield StatusEvent(time=after.time, kind=kind, subject=subject, text=text)  # type: ignore[arg-type]
 
@@ -243,7 +283,8 @@ def _registries(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]
     """Registries that stopped or began to answer."""
     was = {server.address: server.status for server in before.registries}
     for server in after.registries:
-        is_down, was_down = server.status == "down", was.get(server.address) == "down"
+        is_down = server.status == "down"
+        was_down = was.get(server.address) == "down"
         if is_down and not was_down:
             yield "registry-down", server.address, f"registry {server.address} does not answer"
         elif was_down and not is_down:
@@ -265,8 +306,7 @@ def _nodes(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
 
 def _node(last: NodeStatus | None, node: NodeStatus) -> Iterator[Change]:
     """The change of the status of one logging node; `last` is None for a new one."""
-    before = (last.status, last.state) if last else ("", "")
-    if (node.status, node.state) == before:
+    if last and node.status == last.status and node.state == last.state:
         return
     if node.status == "down":
         yield "node-down", node.address, f"node {node.address} does not answer"
@@ -281,7 +321,9 @@ def _node(last: NodeStatus | None, node: NodeStatus) -> Iterator[Change]:
 def _replicas(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
     """Replicas that left or joined the in-sync set; none leaves as long as no node reports a set."""
     was, now = _in_sync(before), _in_sync(after)
-    for address in sorted(was - now if now else ()):
+    if not now:
+        return
+    for address in sorted(was - now):
         text = f"logging node {address} is not in the in-sync set any more: records are acknowledged without it"
         yield "replica-fenced", address, text
     for address in sorted(now - was):
@@ -291,7 +333,10 @@ def _replicas(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
 def _in_sync(view: ClusterStatus) -> frozenset[str]:
     """The reported in-sync set with the highest term; a fenced replica may still report an older set."""
     reports = [(node.term, node.in_sync) for node in view.logging_nodes if node.in_sync]
-    return frozenset(max(reports)[1]) if reports else frozenset()
+    if not reports:
+        return frozenset()
+    _term, addresses = max(reports)
+    return frozenset(addresses)
 
 
 def _members(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
@@ -316,7 +361,7 @@ def _visible(view: ClusterStatus) -> Mapping[str, MemberStatus]:
     return {member.address: member for member in view.hazelcast.members if member.seen_by}
 
 
-def _whole(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
+def _safety(before: ClusterStatus, after: ClusterStatus) -> Iterator[Change]:
     """A change of the cluster's safety, or of the reason for it."""
     if (before.safe, before.reason) != (after.safe, after.reason):
         yield "safe" if after.safe else "not-safe", "", after.reason

@@ -19,7 +19,7 @@ from facade.status.judgement import describe_difference, some_names, words
 from facade.status.schema import TopicStatus
 
 KEYS = UNDECLARED.__struct_fields__
-SHOWN_LIMITS = 3  # in the explanation of a warning; its command has all of them
+SHOWN_LIMITS = 3  # A warning explains at most this many limits. The command that it suggests has all of them.
 UNLIMITED = {"retention_days": "nothing is removed by age", "retention_gb": "nothing is removed by size"}
 
 CommandOf = Callable[[Sequence[str]], str]  # the command line of `threefold cluster` with some arguments
@@ -46,6 +46,7 @@ class _Obstacle:
 
 def combined(nodes: Mapping[str, Report]) -> list[TopicReport]:
     """Each topic with the figures of a node that is in sync, and with the settings in force as its settings."""
+    # The figures come from a ready node if there is one, and among those from the one with the highest term.
     ranked = sorted(nodes, key=lambda address: (nodes[address].state is not State.READY, -nodes[address].term))
     topics = []
     for topic, reports in _by_topic(nodes).items():
@@ -94,13 +95,15 @@ def topic_warnings(nodes: Mapping[str, Report], command_of: CommandOf) -> Iterat
         nodes: the reports of the logging nodes, by address.
         command_of: spells the commands in the warnings.
     """
-    missing = defaultdict[str, list[str]](list)  # topics, by where
+    missing = defaultdict[str, list[str]](list)  # topics, by the phrase that says where they are missing
     obstacles = defaultdict[str, _Obstacle](_Obstacle)  # by address
     for topic, reports in _by_topic(nodes).items():
         declared = {address: report for address, report in reports.items() if report.declared}
+        # The topic `default`, whose name here is "", needs no declaration.
+        lacking = [address for address in nodes if topic and address not in declared]
         if not declared:
             missing["stored, but missing from the configuration of every host"].append(topic)
-        elif lacking := [address for address in nodes if topic and address not in declared]:
+        elif lacking:
             missing[f"missing from the configuration of {words(lacking)}"].append(topic)
         else:
             yield from _differences(topic, declared, _in_force(topic, nodes, reports))
@@ -114,12 +117,12 @@ def topic_warnings(nodes: Mapping[str, Report], command_of: CommandOf) -> Iterat
 
 
 def _in_force(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
-    """What the nodes apply. They differ only for a moment, or during a split."""
-    applied = [report.in_force or UNDECLARED for report in _deciding(nodes, reports)]
-    return settings_in_force(topic, [*applied, _of_running(topic, nodes, reports)])
+    """The settings that the nodes apply to a topic. Nodes differ in them only for a moment, or during a split."""
+    applied = [report.in_force or UNDECLARED for report in _informed_reports(nodes, reports)]
+    return settings_in_force(topic, [*applied, _settings_of_running_hosts(topic, nodes, reports)])
 
 
-def _of_running(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
+def _settings_of_running_hosts(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
     """The settings that would be in force if the cluster had only the nodes that answer."""
     hosts = [
         TopicSettings(**{key: getattr(report, key) for key in KEYS}) for report in reports.values() if report.declared
@@ -129,13 +132,14 @@ def _of_running(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, T
     return settings_in_force(topic, hosts)
 
 
-def _deciding(nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> list[TopicReport]:
+def _informed_reports(nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> list[TopicReport]:
     """The reports of the nodes whose knowledge counts. One that is joining may not have asked its peers yet."""
     ready = [report for address, report in reports.items() if nodes[address].state is State.READY]
     return previous_release.with_settings_in_force(ready or list(reports.values()))
 
 
 def _differences(topic: str, reports: Mapping[str, TopicReport], in_force: TopicSettings) -> Iterator[str]:
+    """One warning for each setting of a topic on which the hosts disagree, with the consequence."""
     effects = {"erasable": "nothing can be erased until all hosts allow it"}
     for key in LIMIT_KEYS:
         limit = getattr(in_force, key)
@@ -150,34 +154,43 @@ def _differences(topic: str, reports: Mapping[str, TopicReport], in_force: Topic
 def _note_obstacles(
     topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport], obstacles: dict[str, _Obstacle]
 ) -> None:
-    """Add to `obstacles` how each host that is down affects one topic."""
-    deciding = _deciding(nodes, reports)
-    running = _of_running(topic, nodes, reports)
-    needs_clock = all(report.needs_clock for report in deciding)
-    views = defaultdict[str, list[AbsentHost]](list)  # what each node knows, by the address of the absent host
-    for report in deciding:
-        for host in report.absent:
-            if host.address not in nodes:
-                views[host.address].append(host)
-    for address, hosts in views.items():
+    """Add to `obstacles` how each host that is down keeps the running hosts' settings of one topic from applying.
+
+    The most generous limit of all hosts is in force, and the last settings of a host still count while it is down.
+    """
+    informed = _informed_reports(nodes, reports)
+    wanted = _settings_of_running_hosts(topic, nodes, reports)
+    needs_clock = all(report.needs_clock for report in informed)
+
+    views_by_host = defaultdict[str, list[AbsentHost]](list)  # what each running node remembers of a host that is down
+    for report in informed:
+        for view in report.absent:
+            if view.address not in nodes:
+                views_by_host[view.address].append(view)
+
+    for address, views in views_by_host.items():
         obstacle = obstacles[address]
-        obstacle.is_known &= all(host.is_known for host in hosts)
-        together = settings_in_force(topic, [running, *(host.settings for host in hosts)])
+        if not all(view.is_known for view in views):
+            obstacle.is_known = False
+        is_confirmed = all(view.is_confirmed for view in views)
+        with_host = settings_in_force(topic, [wanted, *(view.settings for view in views)])
         for key in LIMIT_KEYS:
-            limit = ConfirmedLimit(topic, key, getattr(running, key))
-            kept = getattr(together, key)
-            if kept != limit.value:
+            limit = ConfirmedLimit(topic, key, getattr(wanted, key))
+            applied = getattr(with_host, key)  # 0 means no limit.
+            if applied != limit.value:
                 obstacle.limits.append(limit)
-                value = as_written(kept) if kept else "off"
+                value = as_written(applied) if applied else "off"
                 obstacle.reasons.append(f"{key} of {shown_name(topic)} is {value}, not {as_written(limit.value)}")
-            elif key == "retention_days" and kept and needs_clock and not all(host.is_confirmed for host in hosts):
+            elif key == "retention_days" and applied and needs_clock and not is_confirmed:
+                # The limits agree, but removal by age also waits for another host to confirm the time.
                 obstacle.limits.append(limit)
                 obstacle.needs_clock = True
-        if running.erasable and not together.erasable:
+        if wanted.erasable and not with_host.erasable:
             obstacle.unerasable.append(topic)
 
 
 def _obstacle_warnings(address: str, obstacle: _Obstacle, command_of: CommandOf) -> Iterator[str]:
+    """Say what the host at `address` holds up while it is down, retention or erasures, and what the operator can do."""
     causes = []
     if obstacle.reasons:
         reasons = obstacle.reasons[:SHOWN_LIMITS]
@@ -212,6 +225,7 @@ def _named(topics: Sequence[str]) -> str:
 
 
 def _by_topic(nodes: Mapping[str, Report]) -> dict[str, dict[str, TopicReport]]:
+    """Regroup the nodes' reports about their topics: first by topic, then by the address of the node."""
     by_topic: dict[str, dict[str, TopicReport]] = {}
     for address, report in nodes.items():
         for topic in report.topics:
