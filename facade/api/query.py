@@ -27,12 +27,13 @@ from common.query.syntax.conditions import TERMS
 from common.query.text import composed, folded
 from common.query.tree import EVERYTHING, Builtin, Condition, Contains, Equals, Or
 
-LIMIT = 100  # messages in a page by default
+LIMIT = 100  # A page has this many messages by default.
 TOPIC = "topic"  # handlers ignore this parameter, because it has narrowed their client already (`Services.within`)
 SEARCH = ("q", "contains", "field.NAME", TOPIC)  # the parameters that select messages; each may be repeated
 EXTRAS = ("level", "matches", "text")  # what the parameter `with` can add to each message
-QUERIES = 4  # limit on the repetitions of `q`
-PARSE_S = 0.25  # of processor time after which no further `q` is parsed; compiling the patterns of one may take 0.2 s
+QUERIES = 4  # `q` may be given at most this many times.
+# No further `q` is parsed after this much processor time. Compiling the regular expressions of one may take 0.2 s.
+PARSE_S = 0.25
 PARAMETERS = ("after", "limit", "from", "to", "order", "position", "since", "wait", "with", *SEARCH)
 
 Parameters = Mapping[str, str | list[str]]  # a repeated parameter has a list
@@ -49,7 +50,7 @@ class Query:
         limit: limit on the messages of one page.
         newest_first: descending order of ids.
         search: what the messages must have.
-        given: the parameters, with the times that they mean: the next page has the same bounds.
+        given: the parameters, with `from` and `to` as absolute times, so that the next page has the same bounds.
         extras: those of EXTRAS that the client wants.
     """
 
@@ -84,21 +85,32 @@ def parse(parameters: Parameters, now_ns: int | None = None, *, has_topics: bool
     if "wait" in given:
         raise RequestError("wait needs a position, such as position=now&wait=10")
     refuse_unknown(given, PARAMETERS)
-    if (order := given.get("order", "asc").lower()) not in ("asc", "desc"):
+    order = given.get("order", "asc").lower()
+    if order not in ("asc", "desc"):
         raise RequestError(f"order must be asc or desc, not {order[:40]!r}")
-    cursor = message_id(given["after"], "after") if given.get("after") else ""
-    bounds = {name: ms_of(given[name], name, now_ns) for name in ("from", "to") if name in given}
-    since = ids.last_id(bounds["from"] - 1) if "from" in bounds else ""
-    until = ids.first_id(bounds["to"]) if "to" in bounds else ""
     newest_first = order == "desc"
+    cursor = message_id(given["after"], "after") if given.get("after") else ""
+
+    # Ids sort by time, so the time range becomes two exclusive bounds on ids.
+    bounds_ms = {name: ms_of(given[name], name, now_ns) for name in ("from", "to") if name in given}
+    after = ids.last_id(bounds_ms["from"] - 1) if "from" in bounds_ms else ""
+    before = ids.first_id(bounds_ms["to"]) if "to" in bounds_ms else ""
+
+    # The cursor is the last id of the previous page. It narrows the bound at which the reading starts.
+    if not newest_first:
+        after = max(after, cursor)
+    elif cursor:
+        before = min(before, cursor) if before else cursor
+
+    absolute_times = {name: ids.text_of_ms(ms) for name, ms in bounds_ms.items()}
     return Query(
-        after=since if newest_first else max(since, cursor),
-        before=min(filter(None, (until, cursor)), default="") if newest_first else until,
+        after=after,
+        before=before,
         limit=limit(given),
         newest_first=newest_first,
         search=search(parameters, has_topics=has_topics),
         extras=extras(given),
-        given={**parameters, **{name: ids.text_of_ms(ms) for name, ms in bounds.items()}},
+        given={**parameters, **absolute_times},
     )
 
 
@@ -108,10 +120,12 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
     Raises:
         RequestError: a query is not understood, or a limit is exceeded.
     """
-    given = {name: [value] if isinstance(value, str) else value for name, value in parameters.items()}
-    queries, texts = given.get("q", []), given.get("contains", [""])
+    given = {name: as_list(value) for name, value in parameters.items()}
+    queries = given.get("q", [])
+    texts = given.get("contains", [""])
     fields = {name.removeprefix(_FIELD): values for name, values in given.items() if name.startswith(_FIELD)}
     pairs = tuple((name, value) for name, values in fields.items() for value in values)
+
     if len(fields) > FIELDS:
         raise RequestError(f"{len(fields)} field filters are over the limit of {FIELDS}")
     if len(queries) > QUERIES or len(texts) + len(pairs) > TERMS:
@@ -120,12 +134,20 @@ def search(parameters: Parameters, *, parse_s: float = PARSE_S, has_topics: bool
         raise RequestError(f"field.NAME needs a name of 1 to {NAME_CHARACTERS} characters")
     if any(len(text) > CONTAINS_CHARACTERS for text in (*texts, *(value for _, value in pairs))):
         raise RequestError(f"a text to search for has at most {CONTAINS_CHARACTERS} characters")
+
     parsed = _parsed(queries, TimeBudget(parse_s), has_topics=has_topics)
     conditions = [condition for condition in parsed if condition != EVERYTHING]
-    filters = [tuple(numbers.equality(composed(name), folded(value)) for value in fields[name]) for name in fields]
-    if not conditions and len(texts) == 1 and all(list(map(type, any_of)) == [Equals] for any_of in filters):
-        return Search(texts[0], pairs)  # the documented simple form, which needs no tree
-    conditions += map(Or, filters)
+    # Each field has one alternative for each of its values.
+    alternatives_by_field = [
+        tuple(numbers.equality(composed(name), folded(value)) for value in values) for name, values in fields.items()
+    ]
+
+    # One text, and one plain value for each field, is the documented simple form. It needs no tree of conditions.
+    has_plain_fields = all(len(any_of) == 1 and type(any_of[0]) is Equals for any_of in alternatives_by_field)
+    if not conditions and len(texts) == 1 and has_plain_fields:
+        return Search(texts[0], pairs)
+
+    conditions += [Or(any_of) for any_of in alternatives_by_field]
     conditions += [Contains(Builtin.TEXT, folded(text)) for text in texts if text]
     whole = combined(conditions)
     if isinstance(whole, StagedQuery) and whole.is_too_long:
@@ -147,12 +169,15 @@ def _parsed(queries: Sequence[str], budget: TimeBudget, *, has_topics: bool) -> 
     return conditions
 
 
+def as_list(value: str | list[str]) -> list[str]:
+    """The values of a parameter that may be given once or several times."""
+    return [value] if isinstance(value, str) else value
+
+
 def topic_names(parameters: Parameters) -> list[str]:
     """The distinct names in the parameter `topic`, which may be repeated and have commas."""
-    given = parameters.get(TOPIC, [])
-    return list(
-        dict.fromkeys(name for value in ([given] if isinstance(given, str) else given) for name in value.split(","))
-    )
+    names = [name for value in as_list(parameters.get(TOPIC, [])) for name in value.split(",")]
+    return list(dict.fromkeys(names))
 
 
 def options(parameters: Parameters) -> dict[str, str]:
@@ -172,7 +197,8 @@ def extras(given: Mapping[str, str]) -> frozenset[str]:
 
 def field_name(given: Mapping[str, str], parameter: str) -> str:
     """The name of a field in a parameter, "" without it; raises RequestError."""
-    if len(name := given.get(parameter, "")) > NAME_CHARACTERS:
+    name = given.get(parameter, "")
+    if len(name) > NAME_CHARACTERS:
         raise RequestError(f"{parameter} must be a field name of at most {NAME_CHARACTERS} characters, such as took_ms")
     return name
 
@@ -180,7 +206,8 @@ def field_name(given: Mapping[str, str], parameter: str) -> str:
 def refuse_unknown(given: Parameters, known: Sequence[str], where: str = "") -> None:
     """Raise RequestError for a parameter that is not in `known`; `where` is added to the message."""
     is_search = "field.NAME" in known
-    if unknown := sorted(name for name in given if name not in known and not (is_search and name.startswith(_FIELD))):
+    unknown = sorted(name for name in given if name not in known and not (is_search and name.startswith(_FIELD)))
+    if unknown:
         listed = [name for name in known if name != TOPIC or not is_search]  # without topics, no response names them
         raise RequestError(f"there is no parameter {unknown[0][:40]!r}{where}; known: {', '.join(listed)}")
 
@@ -197,7 +224,8 @@ def single(given: Parameters) -> dict[str, str]:
 
 def message_id(text: str, name: str) -> str:
     """A message id in lower case; raises RequestError, which refers to the parameter as `name`."""
-    if not re.fullmatch(UUID, lowered := text.lower()):
+    lowered = text.lower()
+    if not re.fullmatch(UUID, lowered):
         raise RequestError(f"{name} must be the id of a message, a UUID such as {ids.first_id(0)}")
     return lowered
 
@@ -206,7 +234,8 @@ def ms_of(text: str, name: str, now_ns: int | None) -> int:
     """Milliseconds since 1970, rounded up: `from` then includes nothing earlier, and `to` excludes nothing earlier."""
     try:
         typed_ns = times.ns_of_typed(text, time.time_ns() if now_ns is None else now_ns)
-        return min(max(-(-typed_ns // 1_000_000), 1), ids.HIGHEST_MS)
+        rounded_up_ms = (typed_ns + 999_999) // 1_000_000
+        return min(max(rounded_up_ms, 1), ids.HIGHEST_MS)
     except times.NoOffsetError as error:
         raise RequestError(
             f"{name} has no offset from UTC; end it with Z for UTC, "
@@ -225,6 +254,17 @@ def step(text: str, shortest_ms: int = 1) -> StepLength:
         return parse_step(text, shortest_ms)
     except ValueError as error:
         raise RequestError(str(error)) from error
+
+
+def time_zone(given: Mapping[str, str]) -> str:
+    """The name of the time zone in the parameter `tz`, or "" without it; raises RequestError."""
+    tz = given.get("tz", "")[:64]
+    if tz:
+        try:
+            times.zone_of(tz)
+        except ValueError as error:
+            raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
+    return tz
 
 
 def limit(given: Mapping[str, str]) -> int:

@@ -122,7 +122,9 @@ def _in_force(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, Top
     return settings_in_force(topic, [*applied, _settings_of_running_hosts(topic, nodes, reports)])
 
 
-def _settings_of_running_hosts(topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]) -> TopicSettings:
+def _settings_of_running_hosts(
+    topic: str, nodes: Mapping[str, Report], reports: Mapping[str, TopicReport]
+) -> TopicSettings:
     """The settings that would be in force if the cluster had only the nodes that answer."""
     hosts = [
         TopicSettings(**{key: getattr(report, key) for key in KEYS}) for report in reports.values() if report.declared

@@ -33,7 +33,7 @@ from facade.api.alerts.views import group_values
 from facade.client.client import Client
 
 PREVIEW_S = 10.0
-MOST_ROWS = 300_000  # limit on the rows in memory, one for each group and step
+MOST_ROWS = 300_000  # A preview keeps at most this many rows in memory, one for each group and step.
 LISTED_FIRINGS = 100
 
 _WINDOW = f"{INTERNAL}window"  # the column that tells apart the windows of one table
@@ -50,32 +50,47 @@ class _Replay(NamedTuple):
 
 def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], bool]) -> AlertPreview:
     """Apply the rule's condition to the last day; raises ServiceError and TableLimitError."""
-    step_ms, to_ms = rule.step_ms or _step_ms(rule), ids.now_ms() + 1
-    from_ms = (to_ms - DAY_MS) // step_ms * step_ms
-    replay_rule = _replay_table if rule.plan else _replay_kinds if rule.new_ms else _replay_counts
+    step_ms = rule.step_ms or _step_ms(rule)
+    to_ms = ids.now_ms() + 1
+    from_ms = (to_ms - DAY_MS) // step_ms * step_ms  # rounded down to the start of a step
     tables = _Tables(client, rule, timing, must_end, limit_s=PREVIEW_S, most_rows=MOST_ROWS)
-    replay = replay_rule(tables, rule, from_ms, to_ms)
-    fired = [
-        (group, firing)
-        for group, of_group in client.scheduler.paced(replay.groups.items())
-        for firing in firings.after_cooldown(of_group, rule.cooldown_ms)
-        if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms
-    ]
-    latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=lambda pair: pair[1].from_ms)
+    if rule.plan:
+        replay = _replay_table(tables, rule, from_ms, to_ms)
+    elif rule.new_ms:
+        replay = _replay_kinds(tables, rule, from_ms, to_ms)
+    else:
+        replay = _replay_counts(tables, rule, from_ms, to_ms)
+
+    fired: list[tuple[Group, Firing]] = []
+    for group, firings_of_group in client.scheduler.paced(replay.groups.items()):
+        for firing in firings.after_cooldown(firings_of_group, rule.cooldown_ms):
+            if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms:
+                fired.append((group, firing))
+
+    latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=_start_ms)
     listed = [
         AlertFiring(
             since=ids.text_of_ms(firing.from_ms),
-            until=ids.text_of_ms(firing.to_ms) if firing.to_ms < to_ms else None,
+            until=ids.text_of_ms(firing.to_ms) if firing.to_ms < to_ms else None,  # None: it is still firing.
             group=group_values(rule.by, group),
             values=firing.values,
         )
         for group, firing in reversed(latest)
     ]
+
+    # The replay knows matches only by step, so firings that depend on the time of each match are estimates.
     is_estimate = bool(fired) and (rule.kind in (RuleKind.ANY, RuleKind.NEW) or rule.cooldown_ms > 0)
-    since, until = ids.text_of_ms(replay.from_ms), ids.text_of_ms(to_ms)
-    is_approximate = is_estimate or replay.from_ms > from_ms or bool(replay.warning)
-    warning = " ".join([*tables.caveats.sentences(), replay.warning]).strip() or UNSET
-    return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning)
+    is_shortened = replay.from_ms > from_ms
+    is_approximate = is_estimate or is_shortened or bool(replay.warning)
+    since = ids.text_of_ms(replay.from_ms)
+    until = ids.text_of_ms(to_ms)
+    warning = " ".join([*tables.caveats.sentences(), replay.warning]).strip()
+    return AlertPreview(len(fired), replay.matches, since, until, is_approximate, listed, warning=warning or UNSET)
+
+
+def _start_ms(fired: tuple[Group, Firing]) -> int:
+    _group, firing = fired
+    return firing.from_ms
 
 
 class _Tables(BoundedTables):
@@ -88,6 +103,7 @@ class _Tables(BoundedTables):
         stats = Stats(columns, (Dimension(TIME, Value(TIME)), *dimensions))
         as_numbers = Math("first", Value("first")), Math("last", Value("last"))
         rows = self.rows(Plan((stats, *as_numbers), _step_ms(self._rule)), from_ms, to_ms)
+        # A row has the time of its step, then the values of the group, and last the three aggregates.
         return ((tuple(row[1:-3]), StepMatches(*row[-3:])) for row in self.paced(rows))
 
 
@@ -101,15 +117,21 @@ def _step_ms(rule: Rule) -> int:
 
 
 def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule that fires on any match, on a number of matches, or on their absence."""
+    # To decide at `from_ms`, the rule needs the matches of this much time before it.
     lookback_ms = rule.absent_ms + rule.delay_ms if rule.absent_ms else rule.window_ms - rule.step_ms
-    read_ms = to_ms
+    read_ms = to_ms  # Everything from this time on has been read. It moves back until a limit is exhausted.
     groups: dict[Group, list[StepMatches]] = defaultdict(list)
     with contextlib.suppress(ExhaustedError):
         for begin_ms, end_ms in ranges(from_ms - lookback_ms, to_ms, _step_ms(rule)):
             for group, step in tables.matches(rule.by, begin_ms, end_ms):
                 groups[group].append(step)
             read_ms = begin_ms
-    from_ms, fired, matches = min(read_ms + lookback_ms, to_ms), {}, 0
+
+    from_ms = min(read_ms + lookback_ms, to_ms)
+    fired = {}
+    matches = 0
+    # Without any match there is still one group, so that a rule about absence can fire.
     for group, steps in tables.paced((groups or {(): []}).items()):
         steps.sort()
         matches += sum(step.messages for step in steps if step.first_ms >= from_ms)
@@ -124,49 +146,77 @@ def _replay_counts(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Re
 
 
 def _replay_kinds(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule that fires on a new kind of message."""
     fired, matches, warning = new_kinds.replay(tables, rule, from_ms, to_ms)
     return _Replay(from_ms, {group: iter(of_group) for group, of_group in fired.items()}, matches, warning)
 
 
 def _replay_table(tables: _Tables, rule: Rule, from_ms: int, to_ms: int) -> _Replay:
+    """Replay a rule whose query computes a table for each window. A group fires while the table has a row for it."""
     names = list(decoded_plan(rule.plan).schema().shown)
-    groups: dict[Group, dict[int, dict[str, Cell]]] = defaultdict(dict)
-    read_ms, matches = to_ms, 0
+    groups: dict[Group, dict[int, dict[str, Cell]]] = defaultdict(dict)  # each group's row, by the end of the window
+    read_ms = to_ms  # Everything from this time on has been read. It moves back until a limit is exhausted.
+    matches = 0
     with contextlib.suppress(ExhaustedError):
         for begin_ms, end_ms in ranges(from_ms, to_ms, rule.step_ms):
             steps = [step for _, step in tables.matches((), begin_ms - rule.window_ms, end_ms)]
             windows = _rows_by_window(tables, rule, range(begin_ms, end_ms, rule.step_ms), steps)
             for window_end_ms, row in tables.paced(windows):
                 values = dict(zip(names, row, strict=True))
+                # The columns of `by` are taken out of the row and become its group.
                 group = tuple(None if cell is None else str(cell) for cell in map(values.pop, rule.by))
                 groups[group][window_end_ms] = values
             matches += sum(step.messages for step in steps if step.first_ms >= begin_ms)
             read_ms = begin_ms
-    return _Replay(
-        read_ms, {group: firings.of_rows(rule, rows) for group, rows in tables.paced(groups.items())}, matches
-    )
+    fired = {group: firings.of_rows(rule, rows) for group, rows in tables.paced(groups.items())}
+    return _Replay(read_ms, fired, matches)
 
 
 def _rows_by_window(
     tables: _Tables, rule: Rule, ends_ms: range, steps: Sequence[StepMatches]
 ) -> list[tuple[int, list[Cell]]]:
-    """The rows of some windows, each with the end of its window. Windows that do not overlap share a scan."""
-    plan, window_ms, times_ms = decoded_plan(rule.plan), rule.window_ms, [step.first_ms for step in steps]
-    empty, by_offset = list[int](), defaultdict[int, list[int]](list)
+    """The rows that the rule's plan computes for each window, each with the end of its window.
+
+    Args:
+        ends_ms: the ends of the windows, which may overlap.
+        steps: the steps that have matches, the oldest first. They tell which windows need no scan.
+    """
+    plan = decoded_plan(rule.plan)
+    window_ms = rule.window_ms
+    match_times_ms = [step.first_ms for step in steps]
+
+    # Windows whose ends are a multiple of their length apart do not overlap, so they can share one scan.
+    empty_ends_ms: list[int] = []
+    ends_by_offset = defaultdict[int, list[int]](list)
     for end_ms in tables.paced(ends_ms):
-        has_matches = bisect_left(times_ms, end_ms - window_ms) < bisect_left(times_ms, end_ms)
-        (by_offset[end_ms % window_ms] if has_matches else empty).append(end_ms)
-    without_matches = tables.rows(plan, empty[0] - window_ms, empty[0]) if empty else []
-    rows = [(end_ms, row) for end_ms in empty for row in without_matches]
-    for disjoint in by_offset.values():
-        start_ms = disjoint[0] - window_ms
-        if shared := _by_window(plan, start_ms, window_ms):
-            table = tables.rows(shared, start_ms, disjoint[-1])
-            place = list(shared.schema().shown).index(_WINDOW)
-            rows += ((disjoint[0] + row.pop(place) * window_ms, row) for row in tables.paced(table))
+        has_matches = bisect_left(match_times_ms, end_ms - window_ms) < bisect_left(match_times_ms, end_ms)
+        if has_matches:
+            ends_by_offset[end_ms % window_ms].append(end_ms)
         else:
-            rows += ((end_ms, row) for end_ms in disjoint for row in tables.rows(plan, end_ms - window_ms, end_ms))
-    return [(end_ms, row) for end_ms, row in rows if end_ms in ends_ms]  # a scan also has the windows between them
+            empty_ends_ms.append(end_ms)
+
+    # A window without matches may still have rows, such as a count of 0. They are computed once for all such windows.
+    rows: list[tuple[int, list[Cell]]] = []
+    if empty_ends_ms:
+        rows_without_matches = tables.rows(plan, empty_ends_ms[0] - window_ms, empty_ends_ms[0])
+        rows = [(end_ms, row) for end_ms in empty_ends_ms for row in rows_without_matches]
+
+    for disjoint_ends_ms in ends_by_offset.values():
+        first_end_ms = disjoint_ends_ms[0]
+        start_ms = first_end_ms - window_ms
+        shared_plan = _by_window(plan, start_ms, window_ms)
+        if shared_plan:
+            table = tables.rows(shared_plan, start_ms, disjoint_ends_ms[-1])
+            window_column = list(shared_plan.schema().shown).index(_WINDOW)
+            for row in tables.paced(table):
+                window_number = row.pop(window_column)
+                rows.append((first_end_ms + window_number * window_ms, row))
+        else:
+            for end_ms in disjoint_ends_ms:
+                rows.extend((end_ms, row) for row in tables.rows(plan, end_ms - window_ms, end_ms))
+
+    # A shared scan also has the windows that lie between the wanted ones.
+    return [(end_ms, row) for end_ms, row in rows if end_ms in ends_ms]
 
 
 def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
@@ -177,6 +227,7 @@ def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
     """
     if plan.reads_clock or any(stage.uses_range() for stage in plan.stages):
         return None
+    # The number of a message's window is floor((its time - start_ms) / window_ms).
     elapsed = Arithmetic("-", (Value(TIME), Constant(start_ms)))
     number = Math(_WINDOW, Arithmetic("floor", (Arithmetic("/", (elapsed, Constant(window_ms))),)))
     window = Dimension(_WINDOW, Value(_WINDOW))
@@ -191,7 +242,8 @@ def _by_window(plan: Plan, start_ms: int, window_ms: int) -> Plan | None:
             return None
         else:
             stages.append(stage)
-            is_filtered |= isinstance(stage, RowStage) and not stage.writes()
+            if isinstance(stage, RowStage) and not stage.writes():  # A row stage that writes no column is a filter.
+                is_filtered = True
     try:
         return Plan((number, *stages)) if len(stages) < STAGES else None
     except ValueError:  # there is no room for the column

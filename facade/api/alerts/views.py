@@ -33,10 +33,32 @@ def alert(
     known: RuleReport | None,
 ) -> Alert:
     """A rule with its state. `known` is its part of `report`, if the evaluator has read the rule."""
-    state, is_muted = known or RuleReport(name=rule.name), entry.muted_until_ms > ids.now_ms()
+    state = known or RuleReport(name=rule.name)
     if request.context.topics is not None:
         state = _for_limited_token(state)
     caveats = state.caveats or RuleCaveats()
+
+    is_muted = entry.muted_until_ms > ids.now_ms()
+    shown_state: Literal["muted", "unknown", "firing", "ok"]
+    if is_muted:
+        shown_state = "muted"
+    elif known is None:
+        shown_state = "unknown"
+    elif state.firing:
+        shown_state = "firing"
+    else:
+        shown_state = "ok"
+
+    error: str | None = alerts.NO_EVALUATOR
+    if report:
+        error = state.error or report.problem or None
+
+    muted_groups = [
+        AlertMute(group_values(rule.by, mute.group), ids.text_of_ms(mute.until_ms), mute.author or UNSET)
+        for mute in mutes.values()
+        if mute.until_ms > ids.now_ms()
+    ]
+    # None is sent as null, while UNSET leaves the key out of the JSON.
     return Alert(
         name=rule.name,
         kind=_KINDS.get(rule.kind, "any"),
@@ -57,13 +79,9 @@ def alert(
         delay=_duration(rule.delay_ms),
         lasting=_duration(rule.for_ms),
         new=_duration(rule.new_ms),
-        state="muted" if is_muted else "unknown" if known is None else "firing" if state.firing else "ok",
+        state=shown_state,
         muted_until=_time(entry.muted_until_ms) if is_muted else None,
-        muted_groups=[
-            AlertMute(group_values(rule.by, mute.group), ids.text_of_ms(mute.until_ms), mute.author or UNSET)
-            for mute in mutes.values()
-            if mute.until_ms > ids.now_ms()
-        ],
+        muted_groups=muted_groups,
         firing=state.firing,
         last_fired=_time(state.last_fired_ms),
         lag_s=state.lag_s,
@@ -71,7 +89,7 @@ def alert(
         pending=state.pending,
         failed=state.failed,
         missed=_time(state.missed_ms),
-        error=(state.error or report.problem or None) if report else alerts.NO_EVALUATOR,
+        error=error,
         warning=caveats.warning or UNSET,
         skipped=caveats.skipped or UNSET,
         approximate=list(caveats.approximate) or UNSET,
@@ -87,15 +105,20 @@ def alert_in_detail(
 ) -> Alert:
     """A rule with its history and its firing groups."""
     state = state_of(report, rule.name)
-    history = [
-        _notification(notified)
-        for notified in (state.history if state else ())
-        if is_within(notified.notification.topics, request.context.topics)
-    ]
-    groups = [
-        AlertGroup(group_values(rule.by, firing.group), _time(firing.since_ms), dict(firing.values))
-        for firing in (state.groups if state and state.revision == entry.revision else ())
-    ]
+    history = []
+    groups = []
+    if state:
+        history = [
+            _notification(notified)
+            for notified in state.history
+            if is_within(notified.notification.topics, request.context.topics)
+        ]
+        # Until the evaluator has read the latest edit, its groups are those of an earlier version of the rule.
+        if state.revision == entry.revision:
+            groups = [
+                AlertGroup(group_values(rule.by, firing.group), _time(firing.since_ms), dict(firing.values))
+                for firing in state.groups
+            ]
     return replace(alert(request, entry, rule, mutes, report, known=state), history=history, groups=groups)
 
 
@@ -120,8 +143,12 @@ def group_values(by: tuple[str, ...], group: Group) -> dict[str, str | None]:
 
 def _for_limited_token(state: RuleReport) -> RuleReport:
     """A report without the deliveries about a rule's earlier topics, and without `behind`, which counts all topics."""
-    hidden, total = (state.hidden_pending, state.pending) if state.pending else (state.hidden_failed, state.failed)
-    is_error_hidden = 0 < hidden == total and not state.is_broken
+    # The error is hidden too if all the deliveries that it can be about are hidden. A broken rule's error is its own.
+    if state.pending:
+        are_all_hidden = state.hidden_pending == state.pending
+    else:
+        are_all_hidden = state.failed > 0 and state.hidden_failed == state.failed
+    is_error_hidden = are_all_hidden and not state.is_broken
     return replace(
         state,
         behind=0,
@@ -132,12 +159,12 @@ def _for_limited_token(state: RuleReport) -> RuleReport:
 
 
 def _notification(notified: Notified) -> AlertNotification:
-    notification, by = notified.notification, notified.by
+    notification = notified.notification
     return AlertNotification(
         id=notification.id,
         time=ids.text_of_ms(notification.made_ms),
         occasion=notification.occasion,
-        group=group_values(by, notification.group),
+        group=group_values(notified.by, notification.group),
         values=dict(notification.values),
         count=notification.count,
         ids=list(notification.ids),

@@ -1,4 +1,8 @@
-"""`GET /v1/compare`: the field values and patterns that are over-represented in a selection."""
+"""`GET /v1/compare`: the field values and patterns that are over-represented in a selection.
+
+The *matches* are the messages in the time range that the search selects. They are compared with the *others*, the
+remaining messages of the range, and with the time before the range. `facade.compare` does the statistics.
+"""
 
 from typing import Annotated, Literal, NamedTuple
 
@@ -26,11 +30,11 @@ from facade.compare.statistics import CLEAR, MatchCounts, excess_score
 
 OWN_PARAMETERS = ("against", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
-TOP = 10  # findings by default
-EARLIER_LENGTHS = 3  # the baseline is this many times as long as the range; a longer one adds little certainty
+TOP = 10  # A response has at most this many findings by default.
+EARLIER_LENGTHS = 3  # The time before is this many times as long as the range. A longer one adds little certainty.
 SHORTEST_EARLIER_MS = 600_000
-DEFAULT_RANGE_MS = 3_600_000  # without a query and a start, the range is the newest quarter of the log, up to this
-FEWEST_EARLIER = 20  # messages, or matches after a steep rise, that make the time before a reference
+DEFAULT_RANGE_MS = 3_600_000  # Without a query and a start, the range is the newest quarter of the log, up to this.
+FEWEST_EARLIER = 20  # The time before is used only if it has this many messages; after a steep rise, this many matches.
 
 Reference = Literal["both", "others"]
 _Share = Annotated[float, Meta(ge=0, le=1)]
@@ -83,7 +87,9 @@ class CompareQuestion(NamedTuple):
 
 
 def compare_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    client, context, has_topics = services.client, request.context, services.has_topics
+    client = services.client
+    context = request.context
+    has_topics = services.has_topics
     question = parse(request.params, has_topics=has_topics)
     source = ClusterSource(client, question.messages.search, context.timing, context.must_end, has_topics=has_topics)
     if not client.comparisons.acquire(LONGEST_QUESTION_S):
@@ -100,9 +106,10 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQ
     """What the parameters ask for; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
-    others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(others, has_topics=has_topics)
-    if (against := given.get("against", "both")) not in ("both", "others"):
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(selection, has_topics=has_topics)
+    against = given.get("against", "both")
+    if against not in ("both", "others"):
         raise RequestError(f"against must be both or others, not {against[:40]!r}")
     if against == "others" and not wanted.search:
         raise RequestError("without a query there are no other messages; add one, such as level>=error")
@@ -111,41 +118,53 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> CompareQ
 
 def compare(client: Client, question: CompareQuestion, source: ClusterSource, timing: Timing) -> Comparison:
     """Answer a question; raises UnavailableError or CostlyQueryError."""
-    periods, notes = _periods(client, question, timing), list[str]()
+    periods = _periods(client, question, timing)
     source.measure(periods)
-    if (against := _against(source.total, source.shares())) is Against.OTHERS:
+    against = _against(source.total, source.shares())
+    if against is Against.OTHERS:
         source.forget_earlier()
 
-    total, findings, has_more, shares = source.total, list[Finding](), False, Shares()
+    total = source.total
+    shares = Shares()  # how much of the matches and of the others was sampled
+    findings: list[Finding] = []
+    has_more = False
+    notes: list[str] = []
     if total.matches < FEWEST_MATCHES:
         notes.append(f"A comparison needs at least {FEWEST_MATCHES} matches in the range, not {total.matches}.")
     elif against is Against.OTHERS and not total.others:
         notes.append("There are no other messages and too few earlier ones; add a query, or choose a later start.")
     else:
+        # Candidates are found in a sample. The best ones are then counted exactly.
         sample, shares = source.sample(against)
         ranking = Ranking(Model(against, sample.total, shares), sample, source.paced)
         candidates = ranking.findings()
         has_more = ranking.has_more or len(candidates) > question.top
-        if candidates or source.periods != periods[: len(source.periods)]:
-            total, *counts = source.exact([(), *(candidate.group for candidate in candidates[: question.top])])
-            findings = [
-                _finding(*pair, Model(against, total), source.terms) for pair in zip(candidates, counts, strict=False)
-            ]
+        best = candidates[: question.top]
+        # If the source has shortened a period, even the totals must be counted again.
+        has_other_periods = source.periods != periods[: len(source.periods)]
+        if candidates or has_other_periods:
+            all_messages = ()  # the group that no value limits
+            total, *exact_counts = source.exact([all_messages, *(candidate.group for candidate in best)])
+            for candidate, counts in zip(best, exact_counts, strict=False):
+                findings.append(_finding(candidate, counts, Model(against, total), source.terms))
         if against is Against.OTHERS and question.uses_history:
             reason = "There are too few matches before the range" if question.messages.after else "There is no start"
             notes.append(f"{reason}, so the matches were compared only with the other messages.")
         elif against is Against.BOTH and not findings and _has_risen(total):
             notes.append("Matches have become more frequent, but with no value clearly more than with the rest.")
 
+    # The first period is the range, and the second one, if there is one, is the time before it.
     examined = [
         ComparedPeriod(ids.text_of_ms(period.from_ms), ids.text_of_ms(period.to_ms), int(matches), int(others))
         for period, (matches, others) in zip(source.periods, (total.recent, total.earlier), strict=False)
     ]
-    if is_shortened := source.periods[:1] != periods[:1]:
+    is_shortened = source.periods[:1] != periods[:1]
+    if is_shortened:
         notes.append(f"Only the messages since {examined[0].since} were examined, because the range has too many.")
     if periods and not (question.messages.after or question.messages.search):
         notes.append(f"Without a query and a start, the messages since {examined[0].since} are the selection.")
-    if is_sampled := shares.matches < 1:
+    is_sampled = shares.matches < 1
+    if is_sampled:
         notes.append(
             f"The numbers are exact, but rare values may be missed: {shares.matches:.1%} of the matches were searched."
         )
@@ -161,35 +180,54 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
 
 
 def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[Period]:
-    """The range and the time before it, each from its first message to its last, if it has any."""
+    """The range and then the time before it, each trimmed to the times of its first and its last message.
 
-    def span(after: str, before: str) -> Period | None:
-        times = []
-        for newest_first in (False, True):
-            request = Read(after=after, before=before, limit=1, newest_first=newest_first)
-            with DividedScan(client, request, Page, timing, wanted=1) as scan:
-                if not (entry := next((entry for page in scan for entry in page.entries), None)):
-                    return None
-            times.append(ids.time_ms(entry.id))
-        return Period(times[0], min(times[1] + 1, ids.HIGHEST_MS))
-
+    The list is empty if the range has no messages. It lacks the time before if that has none, or is not wanted.
+    """
     wanted = question.messages
-    if not (recent := span(wanted.after, wanted.before)):
+    recent = _occupied_period(client, wanted.after, wanted.before, timing)
+    if recent is None:
         return []
     if not (wanted.after or wanted.search):
-        recent = recent._replace(from_ms=recent.to_ms - min(max(recent.length_ms // 4, 1), DEFAULT_RANGE_MS))
-    if not (question.uses_history and (history := span("", ids.first_id(recent.from_ms)))):
+        # Everything would be selected and nothing left to compare with, so select the newest quarter.
+        quarter_ms = max(recent.length_ms // 4, 1)
+        recent = recent._replace(from_ms=recent.to_ms - min(quarter_ms, DEFAULT_RANGE_MS))
+    if not question.uses_history:
+        return [recent]
+
+    history = _occupied_period(client, "", ids.first_id(recent.from_ms), timing)
+    if history is None:
         return [recent]
     length_ms = max(EARLIER_LENGTHS * recent.length_ms, SHORTEST_EARLIER_MS)
-    return [recent, history._replace(from_ms=max(history.from_ms, history.to_ms - length_ms))]
+    earlier = history._replace(from_ms=max(history.from_ms, history.to_ms - length_ms))
+    return [recent, earlier]
+
+
+def _occupied_period(client: Client, after: str, before: str, timing: Timing) -> Period | None:
+    """The period from the first to the last message between two ids; None if there is no message between them."""
+    times_ms = []
+    for newest_first in (False, True):
+        request = Read(after=after, before=before, limit=1, newest_first=newest_first)
+        with DividedScan(client, request, Page, timing, wanted=1) as scan:
+            entry = next((entry for page in scan for entry in page.entries), None)
+        if entry is None:
+            return None
+        times_ms.append(ids.time_ms(entry.id))
+    first_ms, last_ms = times_ms
+    return Period(first_ms, min(last_ms + 1, ids.HIGHEST_MS))
 
 
 def _against(total: MatchCounts, shares: Shares) -> Against:
-    """The references that have enough messages in a sample."""
-    matches, others = total.earlier_matches * shares.matches, total.earlier_others * shares.others
-    if matches + others < FEWEST_EARLIER or (matches < FEWEST_EARLIER and _has_risen(total)):
+    """Choose what the matches are compared with, by how many earlier messages a sample of these shares would have."""
+    earlier_matches = total.earlier_matches * shares.matches
+    earlier_others = total.earlier_others * shares.others
+    if earlier_matches + earlier_others < FEWEST_EARLIER:
         return Against.OTHERS
-    return Against.BOTH if total.others and total.earlier_others else Against.BEFORE
+    if earlier_matches < FEWEST_EARLIER and _has_risen(total):
+        return Against.OTHERS
+    if total.others and total.earlier_others:
+        return Against.BOTH
+    return Against.BEFORE
 
 
 def _has_risen(total: MatchCounts) -> bool:
@@ -197,13 +235,16 @@ def _has_risen(total: MatchCounts) -> bool:
 
 
 def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: terms.Terms) -> Finding:
-    (first, *others), total = candidate.group, model.total
+    """A candidate as clients get it, with its exact counts."""
+    first, *narrowing = candidate.group  # Further values limit the finding, such as one path within one service.
+    total = model.total
+    kind = candidate.kind if narrowing else model.kind_of(counts)
     return Finding(
         field=first.field,
         value=terms.shown(first),
-        within={value.field: terms.shown(value) for value in others},
+        within={value.field: terms.shown(value) for value in narrowing},
         query=speller.query(candidate.group),
-        kind=(candidate.kind if others else model.kind_of(counts)).value,
+        kind=kind.value,
         matches=int(counts.matches),
         share=_share(counts.matches, total.matches) or 0.0,
         share_others=_share(counts.others, total.others),
@@ -214,4 +255,5 @@ def _finding(candidate: Candidate, counts: MatchCounts, model: Model, speller: t
 
 
 def _share(part: float, whole: float) -> float | None:
+    """The ratio, at most 1 and with four significant digits; None if `whole` is 0."""
     return float(f"{min(part / whole, 1):.4g}") if whole else None

@@ -1,4 +1,9 @@
-"""`GET /v1/counts`: the messages in each step of time, in groups, with statistics of a numeric field."""
+"""`GET /v1/counts`: the messages in each step of time, in groups, with statistics of a numeric field.
+
+A *step* is one interval of the time axis, such as an hour. The nodes scan the range piece by piece, and each reply has
+a summary of each step that it touches. A reply may end within a step, so the facade merges the summaries of such a
+step before it lists the step's groups (`facade.api.read.groups`).
+"""
 
 import re
 import time
@@ -38,8 +43,8 @@ OWN_PARAMETERS = ("step", "by", "top", "tz", "of", "percentiles", "group", "sort
 PARAMETERS = (*OWN_PARAMETERS, "after", "from", "to", *query.SEARCH)
 PERCENTILES = f"{PERCENT}(,{PERCENT}){{0,9}}"
 SORT = f"messages|{STATISTIC}"
-STEP_POINTS = 2_000_000  # limit on the points of all groups of a step; beyond it, they become sketches
-UNDIVIDED_S = 0.25  # a node answers a scan of up to this time in one reply
+STEP_POINTS = 2_000_000  # The groups of a step keep at most this many exact numbers. Beyond it, they become sketches.
+UNDIVIDED_S = 0.25  # A node answers a scan that takes up to this long in one reply.
 
 
 class _LossyDivisionError(Exception):
@@ -55,6 +60,20 @@ class Question(NamedTuple):
     listing: Listing
 
 
+class _Grouping(NamedTuple):
+    """How messages are grouped.
+
+    Attributes:
+        form: the parameter that the client gave, "by" or "group", or "" for neither. It decides the response's form.
+        by: the nodes group by the first of these fields that a message has.
+        group: the nodes group by all of these dimensions.
+    """
+
+    form: str
+    by: tuple[str, ...] = ()
+    group: tuple[str, ...] = ()
+
+
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question:
     """What the parameters ask for.
 
@@ -65,51 +84,37 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     given = query.options(parameters)
     step = given.get("step", "1h")
     step_ms = ALL_MS if step == "all" else query.step(step, SHORTEST_COUNTED_MS)
-    by, group = _names(given, "by", "level,severity"), _names(given, "group", "host,@shape(path)")
-    if by and group:
-        raise RequestError("give either by or group; group=host,status groups by both fields")
-    form = "by" if by else "group" if group else ""
-    plain = (dimensions.LEVEL,) if has_topics else (dimensions.LEVEL, dimensions.TOPIC)  # as earlier releases take them
-    computed = [name for name in by if not dimensions.is_field(name) and name not in plain]
-    if computed and len(by) == 1:
-        by, group = (), by
-    elif computed:
-        raise RequestError("by takes the first of several fields; to group by all, use group=host,@shape(path)")
-    sort = given.get("sort", "messages")
-    if not re.fullmatch(SORT, sort) or (sort != "messages" and not (form and given.get("of"))):
-        raise RequestError(
-            "sort must be messages, or with groups and a field sum, mean, min, max or a percentile, "
-            "such as by=path&of=took_ms&sort=p95"
-        )
-    bins = int(given["bins"]) if re.fullmatch("[0-9]{1,3}", given.get("bins", "")) else 0
-    if "bins" in given and not (1 < bins <= MOST_BINS and given.get("of")):
-        raise RequestError(f"bins needs a field and a number from 2 to {MOST_BINS}, such as of=took_ms&bins=20")
-    percentiles = given.get("percentiles", "50,90,95,99")
-    if not re.fullmatch(PERCENTILES, percentiles) or ("percentiles" in given and not given.get("of")):
-        raise RequestError("percentiles needs a field and up to 10 percentages, such as of=took_ms&percentiles=50,99.9")
-    if tz := given.get("tz", "")[:64]:
-        try:
-            zone_of(tz)
-        except ValueError as error:
-            raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
-    others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(others, has_topics=has_topics)
-    percents = [*percentiles.split(","), *([sort[1:]] if sort.startswith("p") else [])] if given.get("of") else []
-    listing = Listing(form, group, query.number(given, "top", COUNTED_VALUES), percents)
+    grouping = _grouping(given, has_topics=has_topics)
+    sort = _sort(given, has_groups=bool(grouping.form))
+    bins = _bins(given)
+    percentiles = _percentiles(given, sort)
+    tz = query.time_zone(given)
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(selection, has_topics=has_topics)
+    listing = Listing(grouping.form, grouping.group, query.number(given, "top", COUNTED_VALUES), percentiles)
+
     final = None
-    if percents and not listing.merges:
-        final = FinalSteps(wanted.after, wanted.before, tuple(percents), listing.top, listing.unlisted)
+    if listing.merges:
+        # The largest groups are known only after similar ones are merged, so the nodes send as many as they can.
+        top = PAGE_MESSAGES
+    else:
+        # Keys that will not be listed may be among the largest, and must not take the place of a listed one.
+        top = min(listing.top + len(listing.unlisted), PAGE_MESSAGES)
+        if percentiles:
+            final = FinalSteps(wanted.after, wanted.before, tuple(percentiles), listing.top, listing.unlisted)
+
+    by_level = grouping.by == (dimensions.LEVEL,)
     request = Count(
         step_ms=step_ms,
         after=wanted.after,
         before=wanted.before,
         search=wanted.search,
-        by=() if by == (dimensions.LEVEL,) else by,
-        by_level=by == (dimensions.LEVEL,),
-        top=PAGE_MESSAGES if listing.merges else min(listing.top + len(listing.unlisted), PAGE_MESSAGES),
+        by=() if by_level else grouping.by,
+        by_level=by_level,
+        top=top,
         of=query.field_name(given, "of"),
         tz=tz,
-        group=group,
+        group=grouping.group,
         sort="" if sort == "messages" else sort,
         bins=bins,
         final=final,
@@ -117,8 +122,67 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> Question
     return Question(wanted, request, step, listing)
 
 
+def _grouping(given: Mapping[str, str], *, has_topics: bool) -> _Grouping:
+    """The parameters `by` and `group`; raises RequestError."""
+    by = _names(given, "by", "level,severity")
+    group = _names(given, "group", "host,@shape(path)")
+    if by and group:
+        raise RequestError("give either by or group; group=host,status groups by both fields")
+    if group:
+        return _Grouping("group", group=group)
+    if not by:
+        return _Grouping("")
+
+    # These names are not computed dimensions in `by`, because earlier releases did not take them as such.
+    plain = (dimensions.LEVEL,) if has_topics else (dimensions.LEVEL, dimensions.TOPIC)
+    if all(dimensions.is_field(name) or name in plain for name in by):
+        return _Grouping("by", by=by)
+    if len(by) > 1:
+        raise RequestError("by takes the first of several fields; to group by all, use group=host,@shape(path)")
+    # The nodes compute a dimension such as @pattern only as a group. The client still gets the form of `by`.
+    return _Grouping("by", group=by)
+
+
+def _sort(given: Mapping[str, str], *, has_groups: bool) -> str:
+    """What ranks the groups: "messages", or a statistic of the field `of`; raises RequestError."""
+    sort = given.get("sort", "messages")
+    if sort != "messages" and not (re.fullmatch(SORT, sort) and has_groups and given.get("of")):
+        raise RequestError(
+            "sort must be messages, or with groups and a field sum, mean, min, max or a percentile, "
+            "such as by=path&of=took_ms&sort=p95"
+        )
+    return sort
+
+
+def _bins(given: Mapping[str, str]) -> int:
+    """The number of bins in the histogram of the field `of`, or 0 for no histogram; raises RequestError."""
+    if "bins" not in given:
+        return 0
+    is_valid = re.fullmatch("[0-9]{1,3}", given["bins"]) and 2 <= int(given["bins"]) <= MOST_BINS
+    if not (is_valid and given.get("of")):
+        raise RequestError(f"bins needs a field and a number from 2 to {MOST_BINS}, such as of=took_ms&bins=20")
+    return int(given["bins"])
+
+
+def _percentiles(given: Mapping[str, str], sort: str) -> list[str]:
+    """The percentiles of the field `of` to compute, including the one that ranks the groups; raises RequestError."""
+    text = given.get("percentiles", "50,90,95,99")
+    if not re.fullmatch(PERCENTILES, text) or ("percentiles" in given and not given.get("of")):
+        raise RequestError("percentiles needs a field and up to 10 percentages, such as of=took_ms&percentiles=50,99.9")
+    if not given.get("of"):
+        return []
+    percentiles = text.split(",")
+    if sort.startswith("p"):
+        percentiles.append(sort.removeprefix("p"))
+    return percentiles
+
+
 def _names(given: Mapping[str, str], parameter: str, example: str) -> tuple[str, ...]:
-    names, most = tuple(given[parameter].split(",")) if given.get(parameter) else (), dimensions.DIMENSIONS
+    """The names that a parameter lists with commas; raises RequestError, which shows `example`."""
+    if not given.get(parameter):
+        return ()
+    names = tuple(given[parameter].split(","))
+    most = dimensions.DIMENSIONS
     if len(names) > most or not all(0 < len(name) <= NAME_CHARACTERS and '"' not in name for name in names):
         raise RequestError(f"{parameter} must be the name of a field, or up to {most} with commas, such as {example}")
     if any(name.startswith("@shape(") and dimensions.is_field(name) for name in names):
@@ -149,17 +213,16 @@ def count(
     def attempt(*, probes: bool) -> tuple[Counts, DividedScan[Counted]]:
         began_s = clock()
         scan = DividedScan(client, question.request, Counted, timing, wanted=PAGE_MESSAGES, probes=probes)
-        merger = _StepMerger(
-            question,
-            client.scheduler.paced,
-            can_restart=lambda: probes and scan.has_probed and clock() - began_s < UNDIVIDED_S,
-        )
-        cursor = scan.merge(
-            merger,
-            SEARCH_S,
-            lambda: must_end() or (not merger.has_answer() and clock() - began_s > LONGEST_QUESTION_S),
-            clock,
-        )
+
+        def can_restart() -> bool:
+            """True if the probe has divided a scan that is so short that one reply could have held all of it."""
+            return probes and scan.has_probed and clock() - began_s < UNDIVIDED_S
+
+        def must_give_up() -> bool:
+            return must_end() or (not merger.has_answer() and clock() - began_s > LONGEST_QUESTION_S)
+
+        merger = _StepMerger(question, client.scheduler.paced, can_restart=can_restart)
+        cursor = scan.merge(merger, SEARCH_S, must_give_up, clock)
         if not merger.has_answer() and must_end():
             raise UnavailableError(LOGGING, "the request was ended before its first step was complete")
         if not merger.has_answer():
@@ -167,6 +230,8 @@ def count(
         answer = merger.finish(cursor, PatternSearch(client, timing, must_end))
         return replace(answer, unmatched=scan.unmatched(answer.next)), scan
 
+    # A scan begins with a probe, a short first request after which the rest can be divided among the nodes. If that
+    # cuts through a step with too many values to merge exactly, the scan is repeated without a probe.
     try:
         return attempt(probes=True)
     except _LossyDivisionError:
@@ -177,19 +242,26 @@ class _StepMerger(Merger[Counted]):
     """The steps of one response. While `can_restart`, it raises _LossyDivisionError instead of losing values."""
 
     def __init__(self, question: Question, paced: Paced, *, can_restart: Callable[[], bool]) -> None:
-        self._question, self._paced, self._can_restart = question, paced, can_restart
-        self._complete: dict[int, CountedStep | Summary] = {}  # groups that are merged wait for all steps
+        self._question = question
+        self._paced = paced
+        self._can_restart = can_restart
+        # Steps are keyed by their start in milliseconds. If similar groups are to be merged, which needs all steps,
+        # a complete step stays a Summary until `finish`.
+        self._complete: dict[int, CountedStep | Summary] = {}
         empty = partial(Summary.for_count, question.request.sort, question.request.bins)
         self._unfinished: dict[int, Summary] = defaultdict(empty)  # at most one step between two replies
-        self._skipped: Counter[int] = Counter()  # of each step
+        self._skipped: Counter[int] = Counter()  # the values of `of` that are not numbers, in each step
 
     def add(self, reply: Counted) -> None:
-        question, unfinished = self._question, self._unfinished
+        """Take the steps of the next reply. All are complete afterwards, except one within which the reply ends."""
+        question = self._question
+        unfinished = self._unfinished
         split_ms = _step_split_by(reply.next, question.request)
         if not (question.listing.form or question.request.of):
             self._add_totals(reply, split_ms)
             return
-        plain: dict[int, CountedStep] = {}
+
+        plain: dict[int, CountedStep] = {}  # the steps that needed no Summary
         for index, ((begin_ms, _, _), sent) in enumerate(zip(reply.steps, reply.summaries, strict=True)):
             is_shared = begin_ms in unfinished or begin_ms == split_ms  # with the previous reply, or the next one
             if sent.has_more and is_shared and self._can_restart():
@@ -202,22 +274,27 @@ class _StepMerger(Merger[Counted]):
             self._skipped[begin_ms] = step.skipped
             if is_shared:
                 self._limit_points(step)
-        for begin_ms in self._paced(sorted([*plain, *unfinished.keys() - {split_ms}])):
+
+        completed = sorted([*plain, *unfinished.keys() - {split_ms}])
+        for begin_ms in self._paced(completed):
             if begin_ms in plain:
                 self._complete[begin_ms] = plain[begin_ms]
                 continue
             summary = unfinished.pop(begin_ms)
-            for numbers in self._paced(list(summary.numbers.values())):  # sorting all at once would stall the server
+            # Sort the numbers group by group, because sorting all at once would stall the server.
+            for numbers in self._paced(list(summary.numbers.values())):
                 numbers.points.settle()
             self._complete[begin_ms] = summary if question.listing.merges else _step(question, begin_ms, summary)
 
     def _limit_points(self, step: Summary) -> None:
+        """Keep the numbers of a step within STEP_POINTS: compact them, and turn them into sketches if need be."""
         all_points = [numbers.points for numbers in step.numbers.values()]
         if sum(len(points.numbers) for points in all_points) <= STEP_POINTS:
             return
         for points in self._paced(all_points):
             points.settle()
-        if sum(len(points.numbers) for points in all_points) > STEP_POINTS * 3 // 4:  # or this would soon be repeated
+        # Unless a quarter of the room is free now, the next reply would soon reach the limit again.
+        if sum(len(points.numbers) for points in all_points) > STEP_POINTS * 3 // 4:
             for points in self._paced(all_points):
                 points.to_sketch()
 
@@ -229,35 +306,47 @@ class _StepMerger(Merger[Counted]):
         self._unfinished.clear()
         if split_ms is not None and split_ms in totals:
             self._unfinished[split_ms].messages = totals.pop(split_ms)
-        self._complete.update(zip(totals, map(CountedStep, map(ids.text_of_ms, totals), totals.values()), strict=True))
+        steps = map(CountedStep, map(ids.text_of_ms, totals), totals.values())
+        self._complete.update(zip(totals, steps, strict=True))
 
     def is_done(self) -> bool:
         return len(self._complete) >= PAGE_MESSAGES
 
     def has_answer(self) -> bool:
+        """False only while the first step is unfinished and has statistics, of which a part would be useless."""
         return bool(self._complete) or not (self._unfinished and self._question.request.of)
 
     def finish(self, cursor: str | None, patterns: PatternSearch) -> Counts:
-        """The first complete steps, or the start of a step if there are none."""
-        question, complete = self._question, self._complete
-        chosen = list((complete or self._unfinished).items())[:PAGE_MESSAGES]
-        if omitted := [*complete, *self._unfinished][len(chosen) :]:
-            cursor = ids.last_id(omitted[0] - 1)
+        """The first complete steps, or the start of a step if there are none. `cursor` is where the scan stopped."""
+        question = self._question
+        is_partial = not self._complete
+        available = self._complete or self._unfinished
+        chosen = list(available.items())[:PAGE_MESSAGES]
+
+        # If the scan got further than this response reaches, the next one starts with the first omitted step.
+        omitted_starts_ms = [*self._complete, *self._unfinished][len(chosen) :]
+        if omitted_starts_ms:
+            cursor = ids.last_id(omitted_starts_ms[0] - 1)
+
         if question.listing.merges and chosen:
             summaries = [step for _, step in chosen if isinstance(step, Summary)]
             patterns_of = partial(patterns.names, question.messages, question.listing.top)
             merge_similar(summaries, question.listing.dimensions, patterns_of, self._paced)
+            # If the patterns were found in only a part of the range, other responses may merge their groups otherwise.
             has_other_responses = cursor or "after" in question.messages.given
-            if patterns.is_partial and has_other_responses:  # those may merge otherwise
+            if patterns.is_partial and has_other_responses:
                 for summary in summaries:
                     summary.values.is_approximate = True
+
         steps = [
-            _step(question, begin_ms, step, is_partial=not complete) if isinstance(step, Summary) else step
+            _step(question, begin_ms, step, is_partial=is_partial) if isinstance(step, Summary) else step
             for begin_ms, step in (self._paced(chosen) if question.listing.merges else chosen)
         ]
         answer = Counts(question.step, steps, cursor, sort=question.request.sort or UNSET)
         skipped = sum(self._skipped[begin_ms] for begin_ms, _ in chosen)
-        return replace(answer, skipped={question.request.of: skipped}) if skipped else answer
+        if skipped:
+            return replace(answer, skipped={question.request.of: skipped})
+        return answer
 
 
 def _add_step(reply: Counted, index: int, step: Summary) -> None:
@@ -283,7 +372,9 @@ def _step_split_by(cursor: str | None, request: Count) -> int | None:
 
 
 def _step(question: Question, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
+    """A step as clients get it. One within which the client's cursor lies is partial: it began in an earlier answer."""
     request = question.request
-    if request.after == question.messages.given.get("after"):  # an earlier answer may have had the start of the step
-        is_partial |= begin_ms == _step_split_by(request.after, request)
+    starts_at_cursor = request.after == question.messages.given.get("after")
+    if starts_at_cursor and begin_ms == _step_split_by(request.after, request):
+        is_partial = True
     return step_of(question.listing, begin_ms, summary, is_partial=is_partial)

@@ -19,9 +19,9 @@ class Listing(NamedTuple):
 
     Attributes:
         form: the parameter that names the groups, "by" or "group"; "" for none.
-        dimensions: those in the keys of the summaries; none if the keys are plain values.
-        top: limit on the groups.
-        percentiles: as they were given; none without statistics.
+        dimensions: the dimensions whose values are encoded in each key of a summary; empty if a key is a plain value.
+        top: the most groups that a step lists.
+        percentiles: the percentages as the client wrote them, such as "99.9"; empty if it wants no statistics.
     """
 
     form: str
@@ -46,17 +46,25 @@ def merge_similar(
     patterns_of: Callable[[set[str]], Mapping[str, str]],
     paced: Paced,
 ) -> None:
-    """Replace the forms in the groups of all steps by their patterns."""
-    values = {key: values_of(key) for summary in summaries for key in paced(summary.values.counts)}
-    places = [place for place, name in enumerate(dimensions) if name == PATTERN]
-    patterns = patterns_of({group[places[0]] or "" for group in values.values()})
-    keys = {
-        key: key_of(patterns[value or ""] if place in places else value for place, value in enumerate(group))
-        for key, group in paced(values.items())
-    }
+    """Merge the groups of all steps whose texts belong to the same pattern. Changes the summaries in place.
+
+    For the dimension @pattern, the nodes group by the form of a text, which is finer than a pattern. `patterns_of`
+    maps those forms to their patterns.
+    """
+    values_by_key = {key: values_of(key) for summary in summaries for key in paced(summary.values.counts)}
+    pattern_places = [place for place, name in enumerate(dimensions) if name == PATTERN]
+    forms = {values[pattern_places[0]] or "" for values in values_by_key.values()}
+    pattern_by_form = patterns_of(forms)
+
+    new_keys = {}
+    for key, values in paced(values_by_key.items()):
+        new_keys[key] = key_of(
+            pattern_by_form[value or ""] if place in pattern_places else value for place, value in enumerate(values)
+        )
     for summary in paced(summaries):
-        summary.values.is_approximate |= summary.values.has_more  # a dropped value may belong to a listed group
-        summary.rename(keys)
+        if summary.values.has_more:  # A dropped value may belong to a listed group.
+            summary.values.is_approximate = True
+        summary.rename(new_keys)
 
 
 def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bool = False) -> CountedStep:
@@ -64,32 +72,53 @@ def step_of(listing: Listing, begin_ms: int, summary: Summary, *, is_partial: bo
     summary.drop(listing.unlisted)
     summary.keep(listing.top)
     tally = summary.values
+
+    # There are statistics under the key of each group, under "" for the whole step, and under REST for the rest.
     statistics = {key: numbers.statistics(listing.percentiles) for key, numbers in summary.numbers.items()}
     inexact = {name for numbers in summary.numbers.values() for name in numbers.approximate(listing.percentiles)}
-    values: dict[str, list[str | None]] = {key: values_of(key) if listing.dimensions else [key] for key in tally.counts}
-    lengths = [characters_of(name) for name in listing.dimensions] or [VALUE_CHARACTERS]
+    inexact_statistics = [name for name in statistics.get("", ()) if name in inexact]
+    has_sketches = any(numbers.is_sketched for numbers in summary.numbers.values())
+
+    values_by_key: dict[str, list[str | None]]
+    if listing.dimensions:
+        values_by_key = {key: values_of(key) for key in tally.counts}
+        length_limits = [characters_of(name) for name in listing.dimensions]
+    else:
+        values_by_key = {key: [key] for key in tally.counts}
+        length_limits = [VALUE_CHARACTERS]
+    # A value that is as long as the limit may have been truncated, so its group may stand for several values.
     is_truncated = any(
-        len(value or "") == length for group in values.values() for value, length in zip(group, lengths, strict=True)
+        len(value or "") == limit
+        for values in values_by_key.values()
+        for value, limit in zip(values, length_limits, strict=True)
     )
+    # A client adds up the parts of a step, and a value that is listed in one part may be left out of another.
+    is_approximate = tally.is_approximate or is_truncated or (is_partial and tally.has_more)
+
+    # `or UNSET` leaves a false or empty value out of the JSON.
     step = CountedStep(
         ids.text_of_ms(begin_ms),
         summary.messages,
         more_values=tally.has_more or UNSET,
-        approximate=tally.is_approximate or is_truncated or (is_partial and tally.has_more) or UNSET,
-        approximate_percentiles=any(numbers.is_sketched for numbers in summary.numbers.values()) or UNSET,
-        approximate_stats=[name for name in statistics.get("", ()) if name in inexact] or UNSET,
+        approximate=is_approximate or UNSET,
+        approximate_percentiles=has_sketches or UNSET,
+        approximate_stats=inexact_statistics or UNSET,
         stats=statistics.get("", UNSET),
         rest=_rest(summary, statistics) if listing.form else UNSET,
         distribution=[Bin(*members) for members in summary.histogram.to_bins()] if summary.histogram else UNSET,
     )
     if listing.form == "group":
-        groups = [CountedGroup(values[key], count, statistics.get(key, UNSET)) for key, count in tally.counts.items()]
+        groups = [
+            CountedGroup(values_by_key[key], count, statistics.get(key, UNSET)) for key, count in tally.counts.items()
+        ]
         return replace(step, groups=groups)
     if listing.form == "by":
-        names = {key: str(value) for key, (value,) in values.items()}
-        stats_by = {name: statistics[key] for key, name in names.items() if key in statistics}
+        names = {key: str(value) for key, (value,) in values_by_key.items()}
         by = {name: tally.counts[key] for key, name in names.items()}
-        return replace(step, by=by, stats_by=stats_by if listing.percentiles else UNSET)
+        if not listing.percentiles:
+            return replace(step, by=by)
+        stats_by = {name: statistics[key] for key, name in names.items() if key in statistics}
+        return replace(step, by=by, stats_by=stats_by)
     return step
 
 

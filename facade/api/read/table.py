@@ -18,7 +18,6 @@ from common.protocol.tables import PLAN_CHARACTERS, Answer, Tabulate, Tabulated,
 from common.query.parser import TableQuery, parse_table
 from common.query.plan import SEARCH_STAGES, StagedQuery, combined
 from common.query.tree import EVERYTHING
-from common.times import zone_of
 from facade.api import query, topics
 from facade.api.read import table_hints
 from facade.api.read.handlers import stream
@@ -68,25 +67,25 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> TableQue
     given = query.options(parameters)
     step = given.get("step") or "all"
     step_ms = 0 if step == "all" else query.step(step)
-    if tz := given.get("tz", "")[:64]:
-        try:
-            zone_of(tz)
-        except ValueError as error:
-            raise RequestError(f"tz must be a time zone, such as Europe/Berlin or -05:00, not {tz!r}") from error
-    queries = parameters.get("q", DEFAULT_QUERY)
-    *narrowing, text = [queries] if isinstance(queries, str) else queries
+    tz = query.time_zone(given)
+    *narrowing, text = query.as_list(parameters.get("q", DEFAULT_QUERY))
     table = parse_table(text, step_ms=step_ms, tz=tz if step_ms else "", has_topics=has_topics)
+
+    # Join the search of the other parameters with the part of the last query that selects messages.
     selection = {name: value for name, value in parameters.items() if name not in ("step", "tz")}
     wanted = query.parse(selection | {"q": narrowing}, has_topics=has_topics)
-    others = staged_of(wanted.search)
-    whole = combined([others if others.stages else others.condition, table.search])
+    narrowed = staged_of(wanted.search)
+    whole = combined([narrowed if narrowed.stages else narrowed.condition, table.search])
     if isinstance(whole, StagedQuery) and whole.is_too_long:
         raise RequestError(f"the queries have at most {SEARCH_STAGES} stages together")
-    search, plan = NO_SEARCH if whole == EVERYTHING else Search.of(whole), encoded_plan(table.plan)
+    search = NO_SEARCH if whole == EVERYTHING else Search.of(whole)
+    plan = encoded_plan(table.plan)
     if len(search.tree) > TREE_CHARACTERS or len(plan) > PLAN_CHARACTERS:
         raise RequestError(TOO_LONG)
+
     wanted = dataclasses.replace(wanted, search=search, given={**wanted.given, "q": [*narrowing, *table.filters]})
-    now_ms = ids.now_ms() if table.plan.reads_clock else 0  # a node that lacks now() refuses a request with it
+    # The time is sent only if the query needs it, because a node that lacks now() refuses a request that has it.
+    now_ms = ids.now_ms() if table.plan.reads_clock else 0
     request = Tabulate(after=wanted.after, before=wanted.before, search=search, plan=plan, now_ms=now_ms)
     return TableQuestion(wanted, table, request)
 
@@ -98,21 +97,28 @@ def _parameters_in(body: bytes) -> query.Parameters:
     lists: dict[str, list[str]] = {}
     try:
         text = body.decode("utf-8-sig").strip()
-        if re.match(r"[\w.%@-]+=|\Z", text):
+        is_form = not text or re.match(r"[\w.%@-]+=", text)  # A form begins with a name and "=".
+        if is_form:
             for name, item in parse_qsl(text, keep_blank_values=True, errors="strict", max_num_fields=1_000):
                 lists.setdefault(name, []).append(item)
         else:
-            members = ((name, value) for name, value in _decode_body(text).items() if value is not None)
-            lists = {name: value if isinstance(value, list) else [str(value)] for name, value in members}
+            for name, value in _decode_body(text).items():
+                if isinstance(value, list):
+                    lists[name] = value
+                elif value is not None:
+                    lists[name] = [str(value)]
     except (ValueError, RecursionError) as error:
         raise RequestError(f"the body must be a form, or like {_BODY_EXAMPLE}: {str(error)[:200]}") from error
     if not all(lists.values()):
         raise RequestError('a list in the body needs a value, such as "topic": ["audit"]')
+    # As in the parameters of a URL, only a repeated parameter has a list.
     return {name: values[0] if len(values) == 1 else values for name, values in lists.items()}
 
 
 def _answer(services: Services, request: falcon.Request, response: falcon.Response, given: query.Parameters) -> None:
-    question, context = parse(given, has_topics=services.has_topics), request.context
+    """Compute the table that the parameters ask for. One page is sent whole, and several are streamed."""
+    question = parse(given, has_topics=services.has_topics)
+    context = request.context
     if question.table.plan.needs_start and not question.request.after:
         raise RequestError(
             "this query divides by the length of its range; give from, such as 1h, or a step, such as 1m"
@@ -121,7 +127,8 @@ def _answer(services: Services, request: falcon.Request, response: falcon.Respon
         answer = memory.enter_context(tabulate(services.client, question.request, context.timing, context.must_end))
         response.set_header("X-Logging-Node", answer.node)
         response.content_type = falcon.MEDIA_JSON
-        chunks = _chunks(services, _without_rows(services, question, answer, context.must_end), answer.pages, memory)
+        without_rows = _without_rows(services, question, answer, context.must_end)
+        chunks = _chunks(services, without_rows, answer.pages, memory)
         if len(answer.pages) == 1:
             response.data = b"".join(chunks)
         else:
@@ -154,9 +161,15 @@ def _chunks(
     A stream outlives its handler, so with its first chunk it takes over the `memory` that is reserved for the pages.
     """
     with memory.pop_all():
+        # `rows` is the last member, so the encoded body ends with `"rows":[]}`. Leave that array open.
         yield msgspec.json.encode(without_rows).removesuffix(b"]}")
-        for number, inner in enumerate(filter(None, (page.json_rows()[1:-1] for page in pages))):
-            rows = b"," + inner if number else inner
+        separator = b""
+        for page in pages:
+            rows = page.json_rows()[1:-1]  # without the brackets of the page's own array
+            if not rows:
+                continue
+            rows = separator + rows
+            separator = b","
             for start in services.client.scheduler.paced(range(0, len(rows), CHUNK_BYTES)):
                 yield rows[start : start + CHUNK_BYTES]
         yield b"]}"

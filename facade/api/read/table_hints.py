@@ -17,23 +17,30 @@ from facade.api.services import Services
 
 
 def for_table(services: Services, wanted: query.Query, plan: Plan, answer: Answer, must_end: Callable[[], bool]) -> str:
-    """The hint for the answer to a plan; "" if nothing looks wrong."""
+    """The hint for the answer to a plan; "" if nothing looks wrong. The first check that has a hint wins."""
     wanted = replace(wanted, search=with_conditions_of(plan, wanted.search))
     has_matches = answer.messages > 0
-    if hint := hints.for_query(services, wanted, must_end, has_matches=has_matches):
-        return hint
-    if not answer.is_readable and (hint := unreadable.for_comparisons(services.client, wanted, must_end)):
-        return hint
     caveats = answer.caveats
+
+    hint = hints.for_query(services, wanted, must_end, has_matches=has_matches)
+    if not hint and not answer.is_readable:
+        hint = unreadable.for_comparisons(services.client, wanted, must_end)
+    if hint:
+        return hint
     if caveats.unreadable:
         return readability.explained(*caveats.unreadable)
-    if hint := for_missing_field(services, wanted, plan, must_end) if answer.messages else "":
-        return hint
+    if has_matches:
+        hint = for_missing_field(services, wanted, plan, must_end)
+        if hint:
+            return hint
     if caveats.skipped:
-        return caveats.about_skipped(next(iter(caveats.skipped)))
+        first_column = next(iter(caveats.skipped))
+        return caveats.about_skipped(first_column)
     hint = caveats.hint or for_stages(plan)
+    if hint:
+        return hint
     omits_nothing = bool(answer.omits_nothing)
-    return hint or hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
+    return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
 
 
 def with_conditions_of(plan: Plan, search: Search) -> Search:
@@ -41,11 +48,13 @@ def with_conditions_of(plan: Plan, search: Search) -> Search:
     conditions = tuple(_terms_on_stored_messages(plan))
     if not conditions:
         return search
+    # "Everything or these conditions" is always true, so it mentions the conditions without changing the matches.
     extended = Search.of(combined([staged_of(search), Or((EVERYTHING, *conditions))]))
     return extended if len(extended.tree) <= TREE_CHARACTERS else search
 
 
 def _terms_on_stored_messages(plan: Plan) -> Iterator[Condition]:
+    """The terms in the plan's conditions that test a message as it is stored, not a value that a stage computed."""
     stages = list(on_messages(plan.stages))
     for index, stage in enumerate(stages):
         for condition in stage.conditions():
@@ -61,6 +70,7 @@ def for_missing_field(services: Services, wanted: query.Query, plan: Plan, must_
     hint = hints.for_missing_field(
         services, wanted, (name for name in read if not is_changed(name, searched)), must_end
     )
+    # Two common mistakes look like a missing field: a guessed name for the time, and arithmetic such as a/b.
     if re.search(r"field [_@]?(time|timestamp|ts)\.$", hint):
         return f"{hint} The time of a message is {TIME}. To group by it, give a step, such as 5m."
     if re.search(r"\w[-/]\w", hint):
