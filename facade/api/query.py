@@ -102,7 +102,7 @@ def parse(parameters: Parameters, now_ns: int | None = None, *, has_topics: bool
     elif cursor:
         before = min(before, cursor) if before else cursor
 
-    absolute_times = {name: ids.text_of_ms(ms) for name, ms in bounds_ms.items()}
+    absolute_times: dict[str, str] = {name: ids.text_of_ms(ms) for name, ms in bounds_ms.items()}
     return Query(
         after=after,
         before=before,

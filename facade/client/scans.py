@@ -27,11 +27,11 @@ from common.telemetry.metrics import Timing
 from facade.client.client import Client
 from facade.scheduler import connection_closed, set_from_call
 
-AHEAD_PER_NODE = 2  # limit on the splits of one scan that run ahead or whose replies wait, for each node
-MOST_AHEAD = 24  # the same for all scans of a facade; a reply has about PAGE_BYTES at most
-MOST_SPLITS = 100  # a scan that has so many splits asks for no further cuts
-FEW_SPLITS = 3  # while more have not started, a split that slightly exceeds its time is continued, not cut
-PROBE_WORK = 0.25  # of a probe, compared with a split
+AHEAD_PER_NODE = 2  # For each node, this many splits of one scan may run ahead or hold an unread reply.
+MOST_AHEAD = 24  # All scans of a facade together may have this many. A reply has about PAGE_BYTES at most.
+MOST_SPLITS = 100  # A scan that has this many splits asks for no further cuts.
+FEW_SPLITS = 3  # While more splits than this have not started, one that slightly exceeds its time is continued, not cut.
+PROBE_WORK = 0.25  # A probe does this share of the work of an ordinary split.
 
 ReplyT = TypeVar("ReplyT", bound=BaseScanReply)
 
@@ -75,10 +75,16 @@ def rest_of(request: ScanRequest, reply: BaseScanReply) -> list[ScanRequest]:
     """The requests that cover what a reply has left of its range, in the order of the scan."""
     if reply.next is None:
         return []
-    after, before = (request.after, reply.next) if request.newest_first else (reply.next, request.before)
-    cuts = sorted({cut for cut in reply.cuts if after < cut and (not before or cut < before)})
     if request.newest_first:
-        bounds = list(zip([after, *map(ids.previous, cuts)], [*cuts, before], strict=True))[::-1]
+        after, before = request.after, reply.next
+    else:
+        after, before = reply.next, request.before
+    cuts = sorted({cut for cut in reply.cuts if after < cut and (not before or cut < before)})
+
+    # Both bounds of a request are exclusive. The id at a cut belongs to the range that the scan reaches first.
+    if request.newest_first:
+        bounds = list(zip([after, *map(ids.previous, cuts)], [*cuts, before], strict=True))
+        bounds.reverse()
     else:
         bounds = list(zip([after, *cuts], [*map(ids.following, cuts), before], strict=True))
     return [replace(request, after=after, before=before, brief=False) for after, before in bounds]
@@ -112,17 +118,23 @@ class DividedScan(Generic[ReplyT]):
         wanted: float = math.inf,
         probes: bool = True,
     ) -> None:
-        self._client, self._load, self._timing = client, client.scan_load, timing or Timing()
+        self._client = client
+        self._load = client.scan_load  # shared by all scans of this facade
+        self._timing = timing or Timing()
         self._expect: type[ReplyT] = expect
-        self._splits: list[_Split[ReplyT]] = [_Split(replace(request, brief=probes))]
-        self._ahead: set[_Split[ReplyT]] = set()
-        self._needs_scan, self._wanted = request.needs_scan, wanted
-        self._returned = self._found = 0  # results that the caller has, and those of all replies
-        self._work = 0.0  # of all replies
+        self._splits: list[_Split[ReplyT]] = [_Split(replace(request, brief=probes))]  # those not yet returned
+        self._ahead: set[_Split[ReplyT]] = set()  # those of them that were started ahead
+        self._needs_scan = request.needs_scan
+        self._wanted = wanted
+        self._returned = 0  # the results that the caller has received
+        self._found = 0  # the results of all replies, including those that the caller has not received yet
+        self._work = 0.0  # the work of all replies, in splits
         self._runs_ahead = self._needs_scan
-        self.has_probed, self.is_readable = False, True
+        self.has_probed = False
+        self.is_readable = True
         self._has_no_omission = True  # in any reply so far
         self._newest_first = request.newest_first
+        # The numbers of messages that did not fit a stage, each with the cursor up to which it was counted.
         self._unmatched: list[tuple[str | None, int]] | None = [] if stages_of(request.search) else None
         self._abandoned = client.scheduler.event()
 
@@ -145,20 +157,25 @@ class DividedScan(Generic[ReplyT]):
         split = self._splits[0]
         reply: ReplyT
         if split.reply:
+            # This split was started ahead, so wait for it. If the client leaves meanwhile, the scan is abandoned.
             self._start_ahead()
             closed = connection_closed.get() or self._abandoned
             with self._timing.measured("node"), closed.calling(self._abandoned.set):
                 reply = self._client.scheduler.wait(split.reply)  # the retry policy limits this wait
         else:
-            outcome = self._claim(split, split.node or next(iter(self._idle_nodes()), ""))
+            # Run this split in the caller's greenlet. It claims its node first, so that the splits ahead take others.
+            node = split.node or next(iter(self._idle_nodes()), "")
+            outcome = self._claim(split, node)
             self._start_ahead()
             set_from_call(outcome, lambda: self._ask(split, self._timing))
             reply = outcome.result()
+
         self._release(self._splits.pop(0))
         self._returned += reply.results
         self.is_readable &= bool(reply.is_readable)
         self._has_no_omission &= bool(reply.omits_nothing)
         if self._splits:
+            # The reply's own cursor is only about its split. The whole scan continues where the next split starts.
             following = self._splits[0].request
             reply = replace(reply, next=following.before if following.newest_first else following.after)
         if self._unmatched is not None:
@@ -188,7 +205,8 @@ class DividedScan(Generic[ReplyT]):
                     break
                 if merger.has_answer() and clock() >= ends_s:
                     self._runs_ahead = False
-                    if not (drains and self._splits[0].reply):
+                    has_next_started = self._splits[0].reply is not None
+                    if not (drains and has_next_started):
                         break
         return reply.next
 
@@ -209,38 +227,56 @@ class DividedScan(Generic[ReplyT]):
 
     def _start_ahead(self) -> None:
         """Start the earliest splits on idle nodes, unless the splits before them will probably find enough."""
-        if not self._runs_ahead or not self._work:
+        if not self._runs_ahead or not self._work:  # Before the first reply there is nothing to estimate from.
             return
-        most_ahead, expected = AHEAD_PER_NODE * len(self._client.listed_nodes()), float(self._found)
+        most_ahead = AHEAD_PER_NODE * len(self._client.listed_nodes())
+        expected_results = float(self._found)
         for split in self._splits:
             if not split.reply:
                 is_full = len(self._ahead) >= most_ahead or self._load.ahead >= MOST_AHEAD
-                if is_full or expected >= self._wanted or not (idle := self._idle_nodes()):
+                if is_full or expected_results >= self._wanted:
+                    return
+                idle = self._idle_nodes()
+                if not idle:
                     return
                 self._ahead.add(split)
                 self._load.ahead += 1
                 outcome = self._claim(split, split.node if split.node in idle else idle[0])
                 self._client.scheduler.spawn(contextvars.copy_context().run, self._run_ahead, split, outcome)
             if split.reply and not split.reply.done():
-                expected += split.work * self._found / self._work
+                # Assume that a running split finds as many results for its work as the finished ones did.
+                expected_results += split.work * self._found / self._work
 
     def _claim(self, split: _Split[ReplyT], node: str) -> "asyncio.Future[ReplyT]":
-        """Assign a split to a node, and complete its request.
+        """Assign a split to a node, and complete its request. Return the future that will hold its reply.
 
-        It asks for cuts if another node could help, and if it may be long or the other nodes will soon have no split.
+        The request asks for cuts, by naming the number of `scanners`, only if cuts are both needed and of use.
         """
-        is_continued, unstarted = bool(split.node), sum(not other.reply for other in self._splits)
-        wants_cuts = self._runs_ahead and len(self._splits) < MOST_SPLITS
-        wants_cuts &= split.request.brief or is_continued or unstarted <= FEW_SPLITS
-        nodes = self._client.listed_nodes() if wants_cuts else []
-        has_help = any(other != node and not self._load.running[other] for other in nodes) or bool(self._ahead)
-        scanners = min(len(nodes), SCANNERS) if has_help else 0
-        request = replace(split.request, scanners=scanners, brief=split.request.brief and bool(scanners))
+        # Cuts are needed if the split may be long, or if the other nodes will soon have no split to work on.
+        is_continuation = bool(split.node)  # Only the rest of a split that ran out of time has a node already.
+        may_be_long = split.request.brief or is_continuation
+        unstarted = sum(not other.reply for other in self._splits)
+        may_divide = self._runs_ahead and len(self._splits) < MOST_SPLITS
+        scanners = 0
+        if may_divide and (may_be_long or unstarted <= FEW_SPLITS):
+            # They are of use if another node is idle, or already works ahead for this scan.
+            nodes = self._client.listed_nodes()
+            if self._ahead or any(other != node and not self._load.running[other] for other in nodes):
+                scanners = min(len(nodes), SCANNERS)
+
+        # An early deadline serves only to get cuts soon.
+        request = replace(split.request, scanners=scanners, brief=split.request.brief and scanners > 0)
         if isinstance(request, Read):
-            request = replace(request, limit=int(max(1, min(request.limit, self._wanted - self._returned))))
-        split.request, split.node, split.reply = request, node, self._client.scheduler.create_future()
-        self._load.running[node] += self._needs_scan
-        self.has_probed |= request.brief
+            still_wanted = self._wanted - self._returned
+            request = replace(request, limit=int(max(1, min(request.limit, still_wanted))))
+
+        split.request = request
+        split.node = node
+        split.reply = self._client.scheduler.create_future()
+        if self._needs_scan:
+            self._load.running[node] += 1
+        if request.brief:
+            self.has_probed = True
         return split.reply
 
     def _run_ahead(self, split: _Split[ReplyT], outcome: "asyncio.Future[ReplyT]") -> None:
@@ -259,20 +295,25 @@ class DividedScan(Generic[ReplyT]):
         try:
             reply = self._client.scan(request, self._expect, timing, first=split.node)
         finally:
-            self._load.running[split.node] -= self._needs_scan
-        if reply.node != split.node:
+            if self._needs_scan:
+                self._load.running[split.node] -= 1
+        if reply.node != split.node:  # The request has failed over to another node.
             self._load.prefer_last(split.node)
         self._found += reply.results
         self._work += split.work
+
         rest: list[_Split[ReplyT]] = [_Split(following) for following in rest_of(request, reply)]
         if rest:
-            rest[0].node = reply.node
-            if len(rest) > CUT_ROUNDS * request.scanners > 0:  # the last split is long, so its cuts are needed soon
+            rest[0].node = reply.node  # That node may have read ahead from the bucket.
+            # If the node made as many cuts as it may, the last split is long. Probe it, so that its cuts come soon.
+            if request.scanners > 0 and len(rest) > CUT_ROUNDS * request.scanners:
                 rest[-1].request = replace(rest[-1].request, brief=True)
         index = self._splits.index(split) + 1
         self._splits[index:index] = rest
         return reply
 
     def _release(self, split: _Split[ReplyT]) -> None:
-        self._load.ahead -= split in self._ahead
-        self._ahead.discard(split)
+        """Stop counting a split among those that run ahead, if it was one."""
+        if split in self._ahead:
+            self._ahead.remove(split)
+            self._load.ahead -= 1

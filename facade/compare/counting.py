@@ -38,14 +38,18 @@ from facade.compare.statistics import MatchCounts
 from facade.compare.terms import Terms, is_clock, states_level
 from facade.scheduler import TimeSlices
 
-SURVEY_S, SAMPLE_S = 5.0, 15.0  # after these times, a field list and a sample leave out the older messages
-INDEX_S = 1.0  # a field list that takes longer does not come from indexes
-MOST_MESSAGES = 10_000_000  # of a period, roughly
-SAMPLE_MESSAGES, SAMPLE_CELLS = 120_000, 4_000_000  # limits on a sample; a message has a cell for each dimension
-CELL_BYTES, TEXT_BYTES = 8, 300  # the memory for a cell of a sample, and for each different text
-MOST_FORMS = 5_000
-STEPS, EARLIER_STEPS = 30, 120  # of time in the range, and at most before it
-LISTED_NAMES = 8  # in a note
+SURVEY_S = 5.0  # After this time, a field list leaves out the older messages.
+SAMPLE_S = 15.0  # After this time, a sample leaves out the older messages.
+INDEX_S = 1.0  # A field list that takes longer does not come from indexes.
+MOST_MESSAGES = 10_000_000  # A period is shortened to roughly this many messages.
+SAMPLE_MESSAGES = 120_000  # A sample has at most this many messages.
+SAMPLE_CELLS = 4_000_000  # A sample has at most this many cells; a message has one for each dimension.
+CELL_BYTES = 8  # A cell of a sample takes this much memory.
+TEXT_BYTES = 300  # Each distinct text in a sample takes about this much more.
+MOST_FORMS = 5_000  # At most this many forms of the matches, and as many of the others, are merged into patterns.
+STEPS = 30  # The range is divided into this many steps of time, to find bursts.
+EARLIER_STEPS = 120  # The time before it has at most this many steps.
+LISTED_NAMES = 8  # A note lists at most this many names.
 
 
 class Period(NamedTuple):
@@ -63,6 +67,14 @@ class Period(NamedTuple):
         return self.to_ms - self.from_ms
 
 
+class _MeasuredPeriod(NamedTuple):
+    """A period with the numbers of its matches and of all its messages."""
+
+    period: Period
+    matches: int
+    messages: int
+
+
 class ClusterSource:
     """The messages of one comparison. `measure` comes first. Its methods raise UnavailableError and RequestError.
 
@@ -75,35 +87,47 @@ class ClusterSource:
     def __init__(
         self, client: Client, search: Search, timing: Timing, must_end: Callable[[], bool], *, has_topics: bool
     ) -> None:
-        self._client, self._timing, self._has_left = client, timing, must_end
+        self._client = client
+        self._timing = timing
+        self._has_left = must_end
         self._ends_s = time.monotonic() + LONGEST_QUESTION_S
         self._slices = TimeSlices(client.scheduler)
         staged = staged_of(search)
         stages = tuple(stage for stage in staged.stages if not isinstance(stage, Where))
-        self._search, self._selection = search, staged.conditions
-        self._everything = Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH  # with extracted fields
+        self._search = search
+        self._selection = staged.conditions
+        # This search selects every message, but still runs the stages, so that the others have extracted fields too.
+        self._everything = Search.of(StagedQuery(EVERYTHING, stages)) if stages else NO_SEARCH
         # A stage such as `rename` removes what an earlier condition has tested, so the nodes must run them in order.
         self._has_other_stages = not all(isinstance(stage, Extract) for stage in stages)
         self._left_out = defaultdict[str, list[str]](list)  # names by the reason
         self.terms = Terms(has_topics=has_topics)
-        self.periods, self.total = list[Period](), MatchCounts()
+        self.periods: list[Period] = []
+        self.total = MatchCounts()
         self.is_partial = False
 
     def measure(self, periods: Sequence[Period]) -> None:
         """Count the messages of each period. One that has too many is shortened to its newest part."""
 
-        def measured(period: Period) -> tuple[Period, int, int]:
-            (messages,) = self._count([()], period, NO_SEARCH)
+        def measured(period: Period) -> _MeasuredPeriod:
+            (messages,) = self._count([()], period, NO_SEARCH)  # The empty group has all messages.
             if messages > MOST_MESSAGES:
-                period = Period(period.to_ms - math.ceil(period.length_ms * MOST_MESSAGES / messages), period.to_ms)
+                length_ms = math.ceil(period.length_ms * MOST_MESSAGES / messages)
+                period = Period(period.to_ms - length_ms, period.to_ms)
                 (messages,) = self._count([()], period, NO_SEARCH)
-            return period, self._count([()], period, self._search)[0] if self._search else messages, messages
+            matches = messages
+            if self._search:
+                (matches,) = self._count([()], period, self._search)
+            return _MeasuredPeriod(period, matches, messages)
 
-        rows = self._client.scheduler.all(partial(measured, period) for period in periods)
-        self.periods, self.total = [row[0] for row in rows], _counts([cell for row in rows for cell in row[1:]])
+        results = self._client.scheduler.all(partial(measured, period) for period in periods)
+        self.periods = [result.period for result in results]
+        self.total = _counts([number for result in results for number in (result.matches, result.messages)])
 
     def forget_earlier(self) -> None:
-        self.periods, self.total = self.periods[:1], MatchCounts(*self.total.recent)
+        """Drop the time before the range from the comparison."""
+        self.periods = self.periods[:1]
+        self.total = MatchCounts(*self.total.recent)
 
     def shares(self, dimensions: int = 1) -> Shares:
         """The shares of the messages that fit into a sample."""
@@ -114,9 +138,11 @@ class ClusterSource:
         names = tuple(dict.fromkeys(self._dimensions(against)))
         shares = self.shares(len(names))
         spellings = {name: dict[str, str]() for name in (TIME, *names)}
+        # There is a merger for the time before even if that is not compared, because a sample always has four cells.
         mergers = [_SampleMerger(spellings, self.paced, self._client.memory.sample_bytes) for _ in range(2)]
 
         def draw(period: Period, merger: _SampleMerger) -> Period:
+            """Sample one period into its merger. Return the part of it that was read before time or memory ran out."""
             request = Sample(
                 search=self._everything,
                 selection=self._search if self._has_other_stages else Search.of(self._selection),
@@ -130,25 +156,27 @@ class ClusterSource:
             cursor = scan.merge(merger, SAMPLE_S, self._must_end)
             return period._replace(from_ms=ids.time_ms(cursor)) if cursor else period
 
-        self.periods = self._client.scheduler.all(
-            partial(draw, *pair) for pair in zip(self.periods, mergers, strict=False)
-        )
+        draws = [partial(draw, period, merger) for period, merger in zip(self.periods, mergers, strict=False)]
+        self.periods = self._client.scheduler.all(draws)
         cells = [cell for merger in mergers for cell in (merger.matches, merger.others)]
         self._merge_forms(cells)
-        for name, subject in sources.SUBJECTS.items():  # a derived dimension may only repeat a field
-            if name in names and any(
-                cells[0][name] == cells[0].get(field) for field in {*sources.FIELDS[subject]} - {name}
-            ):
+
+        # Drop a derived dimension that merely repeats one of the fields from which it is derived.
+        recent_matches = cells[0]
+        for name, subject in sources.SUBJECTS.items():
+            source_fields = set(sources.FIELDS[subject]) - {name}
+            if name in names and any(recent_matches[name] == recent_matches.get(field) for field in source_fields):
                 for cell in cells:
                     del cell[name]
         return MessageSample(cells, self.paced), shares
 
     def exact(self, groups: Sequence[Group]) -> list[MatchCounts]:
         """Count the messages that the query of each group selects."""
+        # Each period has one table for its matches and one for all its messages, with a column for each group.
         tables = [(period, search) for period in self.periods for search in (self._search, self._everything)]
         calls = {table: partial(self._count, groups, *table) for table in tables}  # without a query, two are the same
         rows = dict(zip(calls, self._client.scheduler.all(calls.values()), strict=True))
-        return [_counts([rows[table][at] for table in tables]) for at in range(len(groups))]
+        return [_counts([rows[table][column] for table in tables]) for column in range(len(groups))]
 
     def paced(self, items: Iterable[Any]) -> Iterator[Any]:
         """Yield items while letting other requests run. Nested loops share one pace, and end at the deadline."""
@@ -169,6 +197,7 @@ class ClusterSource:
         return False
 
     def _count(self, groups: Sequence[Group], period: Period, search: Search) -> list[int]:
+        """For each group, the number of its messages that a search finds in a period."""
         self._must_end()
         conditions = enumerate(map(self.terms.condition, groups))
         stats = Stats(tuple(Aggregate(f"n{at}", "count", condition=wanted) for at, wanted in conditions))
@@ -178,15 +207,17 @@ class ClusterSource:
 
     def _survey(self) -> FieldMerger:
         """The fields of the matches in the range; or those of all its messages, if indexes list them quickly."""
-        searches = {self._search: SURVEY_S}
+        searches = {self._search: SURVEY_S}  # They are tried in order, each with its time limit.
         if sum(self.total.recent) > SAMPLE_MESSAGES and not self._everything:
             searches = {NO_SEARCH: INDEX_S} | searches
         for search, limit_s in searches.items():
-            request, survey = Survey(search=search, **self.periods[0].bounds), FieldMerger()
+            request = Survey(search=search, **self.periods[0].bounds)
+            survey = FieldMerger()
             scan = DividedScan(self._client, request, Surveyed, self._timing, probes=False)
             cursor = scan.merge(survey, limit_s, self._must_end)
             if not (cursor or survey.truncated or len(survey.fields) > FIELD_NAMES):
                 return survey
+        # No list was complete. Use the last one, and note why it lacks fields.
         if cursor:
             self._omit("time ran out", "the fields that only older messages have")
         else:
@@ -195,48 +226,59 @@ class ClusterSource:
 
     def _dimensions(self, against: Against) -> Iterator[str]:
         """What can be compared: patterns, the derived dimensions that no field stands for, and most fields."""
-        subjects, survey = {term.subject for term, _ in terms(self._selection)}, self._survey()
-        usual = {name for name, summary in survey.fields.items() if summary.messages == survey.messages}
+        searched = {term.subject for term, _ in terms(self._selection)}
+        survey = self._survey()
+        yield PATTERN
+
+        # A derived dimension adds nothing if every message has one of the fields that it is derived from.
+        universal_fields = {name for name, summary in survey.fields.items() if summary.messages == survey.messages}
         derived = {
-            name: subject for name, subject in sources.SUBJECTS.items() if not usual & {*sources.FIELDS[subject]}
+            name: subject
+            for name, subject in sources.SUBJECTS.items()
+            if universal_fields.isdisjoint(sources.FIELDS[subject])
         }
         if not any(map(states_level, survey.fields)):
             derived[LEVEL] = Builtin.LEVEL
         if self.terms.has_topics:
             derived[TOPIC] = Builtin.TOPIC
-        yield PATTERN
-        yield from (name for name, subject in derived.items() if subject not in subjects)
+        for name, subject in derived.items():
+            if subject not in searched:
+                yield name
 
         for name, summary in self.paced(most_common(survey.fields).items()):
             values = summary.values.counts
-            is_restated = name in subjects and against is Against.OTHERS
-            is_restated |= Builtin.LEVEL in subjects and states_level(name)
-            if name in NOTES or is_restated or summary.messages < FEWEST_MATCHES:
+            # A finding about a field that the search tests would only restate the search.
+            restates_field = name in searched and against is Against.OTHERS
+            restates_level = Builtin.LEVEL in searched and states_level(name)
+            if name in NOTES or restates_field or restates_level or summary.messages < FEWEST_MATCHES:
                 continue
             if name in (LEVEL, PATTERN, TOPIC, TIME) or name.startswith("@shape(") or not name:
                 self._left_out["their names are reserved"].append(name)
-            elif is_clock(name, values):
+                continue
+            if is_clock(name, values):
                 self._left_out["they are clocks"].append(name)
+                continue
+
+            # Paths that hardly repeat, such as /orders/17, are also compared with their variable parts masked.
+            has_plain_name = re.fullmatch(r"[\w.-]{1,200}", name)
+            is_path = has_plain_name and all(text.startswith(("/", "http")) for text in values)
+            if is_path and (summary.values.has_more or min(values.values()) < FEWEST_MATCHES):
+                yield f"@shape({name})"
+            if max(values.values()) >= FEWEST_MATCHES:
+                yield name
             else:
-                is_path = re.fullmatch(r"[\w.-]{1,200}", name) and all(
-                    text.startswith(("/", "http")) for text in values
-                )
-                if is_path and (summary.values.has_more or min(values.values()) < FEWEST_MATCHES):
-                    yield f"@shape({name})"
-                if max(values.values()) >= FEWEST_MATCHES:
-                    yield name
-                else:
-                    self._left_out["their values hardly repeat"].append(name)
+                self._left_out["their values hardly repeat"].append(name)
 
     def _merge_forms(self, cells: Sequence[Columns]) -> None:
-        """Replace each form by its template."""
-        paced, forms = self.paced, Counter(filter(None, cells[0][PATTERN] + cells[2][PATTERN]))
-        if len(forms) > MOST_FORMS:
+        """In the column PATTERN, replace the form of each text by its template. A rare form becomes None."""
+        matches, others, earlier_matches, earlier_others = (cell[PATTERN] for cell in cells)
+        match_forms = Counter(filter(None, matches + earlier_matches))
+        if len(match_forms) > MOST_FORMS:
             self._omit("the texts vary too much", "the rarer patterns")
-        others = Counter(filter(None, cells[1][PATTERN] + cells[3][PATTERN]))
-        frequent = dict(forms.most_common(MOST_FORMS) + others.most_common(MOST_FORMS))
-        template_of = {form: template for template, members in templates.merged(frequent, paced) for form in members}
-        for cell in paced(cells):
+        other_forms = Counter(filter(None, others + earlier_others))
+        frequent = dict(match_forms.most_common(MOST_FORMS) + other_forms.most_common(MOST_FORMS))
+        template_of = {form: template for template, forms in templates.merged(frequent, self.paced) for form in forms}
+        for cell in self.paced(cells):
             cell[PATTERN] = list(map(template_of.get, cell[PATTERN]))
 
     def _omit(self, reason: str, what: str) -> None:
@@ -257,23 +299,31 @@ class _SampleMerger(Merger[Sampled]):
         self._limit_bytes = limit_bytes
         self.matches: Columns = {name: [] for name in spellings}
         self.others: Columns = {name: [] for name in spellings}
-        self._spellings, self._paced, self._size_bytes = spellings, paced, 0
+        self._spellings = spellings
+        self._paced = paced
+        self._size_bytes = 0
 
     def add(self, reply: Sampled) -> None:
         for chunk in self._paced(reply.chunks):
             side = self.matches if chunk.matches else self.others
             for name, column in self._paced(zip(side, chunk.columns, strict=True)):
-                known, key_of = self._spellings[name], str if skeleton_field(name) else folded
-                size, indices = len(known), column.indices()
-                values = [text and known.setdefault(key_of(text), text) for text in column.values]
+                # A column has its distinct values, and for each message an index into them.
+                indices = column.indices()
+                spellings = self._spellings[name]
+                known_before = len(spellings)
+                key_of = str if skeleton_field(name) else folded
+                # The first spelling of a value stands for all later ones. None and "" stay as they are.
+                values = [text and spellings.setdefault(key_of(text), text) for text in column.values]
                 side[name] += [values[index] for index in indices]
-                self._size_bytes += CELL_BYTES * len(indices) + TEXT_BYTES * (len(known) - size)
+                self._size_bytes += CELL_BYTES * len(indices) + TEXT_BYTES * (len(spellings) - known_before)
 
     def is_done(self) -> bool:
         return self._size_bytes > self._limit_bytes
 
 
 def _counts(cells: Sequence[float]) -> MatchCounts:
-    """Convert the numbers of matches and of all messages in up to two periods."""
-    matches, messages, earlier_matches, earlier_messages, *_ = *cells, 0, 0, 0, 0
+    """Convert [matches, messages, earlier matches, earlier messages] to MatchCounts. Missing numbers count as 0."""
+    padding = [0] * (4 - len(cells))
+    matches, messages, earlier_matches, earlier_messages = [*cells, *padding]
+    # The numbers come from separate queries, so late messages may make the matches exceed the messages.
     return MatchCounts(matches, max(messages - matches, 0), earlier_matches, max(earlier_messages - earlier_matches, 0))

@@ -6,9 +6,9 @@ from typing import NamedTuple
 
 from facade.compare.statistics import MatchCounts, Split, excess_score, odds, rise_score
 
-FEWEST_MATCHES = 5  # of a finding
-LEAST_RATIO = 1.25  # among millions of messages, smaller differences are certain but of no interest
-FAR_MORE = 10  # the factor by which a new value has grown, and by which the odds of a symptom exceed the usual ones
+FEWEST_MATCHES = 5  # A finding has at least this many matches.
+LEAST_RATIO = 1.25  # Among millions of messages, smaller differences are certain but of no interest.
+FAR_MORE = 10  # A new value has grown by this factor, and the odds of a symptom exceed the usual ones by it.
 
 
 class Against(enum.StrEnum):
@@ -59,7 +59,10 @@ class Shares(NamedTuple):
 
     @classmethod
     def fitting(cls, total: MatchCounts, limit: int) -> "Shares":
-        """Each kind gets half of a limit, and what the other kind leaves of its half."""
+        """The largest shares with which a sample has at most `limit` messages.
+
+        The matches and the others each get half of the limit, plus whatever the other kind leaves of its half.
+        """
         matches, others = total.pooled
         room = max(limit / 2, limit - min(matches, others))
         return cls(room / max(matches, room), room / max(others, room))
@@ -74,6 +77,7 @@ class Model:
     shares: Shares = field(default_factory=Shares)
 
     def kind_of(self, counts: MatchCounts) -> FindingKind:
+        """The way in which a group with these counts could stand out. It decides which test `score` applies."""
         if self.against is Against.BEFORE:
             return FindingKind.GROWN
         if self.against is Against.OTHERS:
@@ -84,13 +88,15 @@ class Model:
 
     def messages(self, split: Split) -> float:
         """The number of messages for which some sampled matches and others stand."""
-        return split[0] / self.shares.matches + split[1] / self.shares.others
+        matches, others = split
+        return matches / self.shares.matches + others / self.shares.others
 
     def is_new(self, counts: MatchCounts) -> bool:
         """True if a group had too few messages before to have a rate of its own."""
-        size, total = self.messages, self.total
-        growth = size(counts.recent) * size(total.earlier), size(counts.earlier) * size(total.recent)
-        return growth[0] > FAR_MORE * growth[1] and counts.earlier_matches < FEWEST_MATCHES
+        # Its share of all messages must have grown FAR_MORE times. Both shares are multiplied by both totals.
+        recent_share = self.messages(counts.recent) * self.messages(self.total.earlier)
+        earlier_share = self.messages(counts.earlier) * self.messages(self.total.recent)
+        return recent_share > FAR_MORE * earlier_share and counts.earlier_matches < FEWEST_MATCHES
 
     def score(
         self, kind: FindingKind, counts: MatchCounts, expected: Expected, least_ratio: float = LEAST_RATIO
@@ -101,28 +107,50 @@ class Model:
         rest = self.total - counts
 
         def excess(observed: Split, reference: Split, ratio: float = 1.0) -> float:
-            is_large = observed[0] * reference[1] >= least_ratio * ratio * observed[1] * reference[0]
-            if ratio > LEAST_RATIO:  # when all rates rise by one factor, the odds of a high one rise by more
-                rates = observed[0] * self.messages(reference), reference[0] * self.messages(observed)
-                is_large &= rates[0] >= least_ratio * ratio * rates[1]
-            return excess_score(observed, reference, ratio) if is_large else 0.0
+            """The evidence that odds are over `ratio` times the reference; 0 unless they exceed it by `least_ratio`."""
+            matches, others = observed
+            reference_matches, reference_others = reference
+            needed_ratio = least_ratio * ratio
+            if matches * reference_others < needed_ratio * others * reference_matches:
+                return 0.0
+            if ratio > LEAST_RATIO:
+                # When all rates rise by one factor, the odds of a high one rise by more. So compare the rates too.
+                rate = matches * self.messages(reference)
+                reference_rate = reference_matches * self.messages(observed)
+                if rate < needed_ratio * reference_rate:
+                    return 0.0
+            return excess_score(observed, reference, ratio)
 
+        # Without a history, the group is compared with the rest of the range.
         if kind is FindingKind.NEW or self.against is Against.OTHERS:
             return excess(counts.recent, rest.recent, expected.mix)
+
+        # A risen group must pass two tests: its odds rose, and they rose by more than those of the rest.
         if kind is FindingKind.RISEN:
-            overall = odds(rest.recent) / odds(rest.earlier)
-            trend = expected.trend or overall
-            own = excess(counts.recent, counts.earlier, max(expected.mix, trend if rest.earlier_matches else 1))
-            return own and min(own, rise_score(counts, rest, trend / overall))
-        share = excess((counts.matches, rest.matches), (counts.earlier_matches, rest.earlier_matches))
+            rise_of_rest = odds(rest.recent) / odds(rest.earlier)
+            trend = expected.trend or rise_of_rest
+            expected_rise = max(expected.mix, trend if rest.earlier_matches else 1)
+            against_own_past = excess(counts.recent, counts.earlier, expected_rise)
+            if not against_own_past:
+                return 0.0
+            return min(against_own_past, rise_score(counts, rest, trend / rise_of_rest))
+
+        # For a grown value or a symptom, the test is whether its share of the matches rose.
+        among_matches = excess((counts.matches, rest.matches), (counts.earlier_matches, rest.earlier_matches))
         if kind is FindingKind.GROWN:
-            return share
+            return among_matches
         # The share of a symptom also grows when other matches end, so it must have grown among all messages too.
-        among_all = (counts.matches, self.total.others), (counts.earlier_matches, self.total.earlier_others)
-        return min(share, excess(*among_all, expected.mix))
+        among_all = excess(
+            (counts.matches, self.total.others), (counts.earlier_matches, self.total.earlier_others), expected.mix
+        )
+        return min(among_matches, among_all)
 
     def mirrored(self) -> "Model":
+        """The model with the two periods exchanged, in which a value that has vanished looks new."""
         return Model(self.against, self.total.mirrored(), self.shares)
 
     def _mostly_matches(self, split: Split) -> bool:
-        return split[0] >= split[1] * max(self.shares.matches / self.shares.others, FAR_MORE * odds(self.total.pooled))
+        """True if a split stands for more matches than others, and its odds are FAR_MORE times the usual ones."""
+        matches, others = split
+        even_odds = self.shares.matches / self.shares.others  # how equal numbers appear in the sample
+        return matches >= others * max(even_odds, FAR_MORE * odds(self.total.pooled))

@@ -11,11 +11,14 @@ import operator
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-ITERATIONS, PRECISION = 60, 1e-6  # of a fit
-BURST_DEVIATIONS = 5
-NOTABLE, CLEAR = 4.0, 9.0  # the scores of two and three standard deviations
-FEWEST_SAMPLES = 6  # from which a dispersion is estimated
-LOWER_MEAN = 0.3685  # of the lowest three quarters of a chi-squared distribution with one degree of freedom
+ITERATIONS = 60  # A fit takes at most this many steps.
+PRECISION = 1e-6  # A fit ends when the logarithm of its ratio is this close to the wanted one.
+BURST_DEVIATIONS = 5  # A step is a burst if it exceeds the usual count by this many standard deviations.
+NOTABLE = 4.0  # This is the score of two standard deviations.
+CLEAR = 9.0  # This is the score of three standard deviations.
+FEWEST_SAMPLES = 6  # A dispersion is estimated only from at least this many numbers.
+# This is the mean of the lowest three quarters of a chi-squared distribution with one degree of freedom.
+LOWER_MEAN = 0.3685
 
 Split = tuple[float, float]  # the messages with some property, and those without
 
@@ -51,7 +54,9 @@ class MatchCounts:
     def __sub__(self, other: "MatchCounts") -> "MatchCounts":
         """No count becomes negative, even if `other` is an estimate."""
         cells = list(map(operator.sub, self.cells, other.cells))
-        return MatchCounts(*(cells if min(cells) >= 0 else [max(cell, 0) for cell in cells]))
+        if min(cells) < 0:
+            cells = [max(cell, 0) for cell in cells]
+        return MatchCounts(*cells)
 
     def mirrored(self) -> "MatchCounts":
         """The same counts with the two periods exchanged."""
@@ -59,23 +64,31 @@ class MatchCounts:
 
 
 def p_value(score: float) -> float:
+    """The probability of a score at least this high by chance alone."""
     return math.erfc(math.sqrt(score / 2)) / 2 if score > 0 else 1.0
 
 
 def odds(split: Split) -> float:
     """The odds of a split. Half a message on each side keeps them finite."""
-    return (split[0] + 0.5) / (split[1] + 0.5)
+    matches, others = split
+    return (matches + 0.5) / (others + 0.5)
 
 
 def excess_score(observed: Split, reference: Split, expected_ratio: float = 1.0) -> float:
     """The evidence that the `observed` odds are more than `expected_ratio` times those of the `reference`."""
+    matches, others = observed
+    reference_matches, reference_others = reference
+    # The ratio of the two odds is the product of the first two cells divided by that of the other two.
+    numerator = (matches, reference_others)
+    denominator = (others, reference_matches)
     if expected_ratio != 1:
-        return _score_of_ratio((observed[0], reference[1]), (observed[1], reference[0]), expected_ratio)
-    surplus = observed[0] * reference[1] - observed[1] * reference[0]
+        return _score_of_ratio(numerator, denominator, expected_ratio)
+    # For equal odds, the best fit has a closed form, and needs no iteration.
+    surplus = matches * reference_others - others * reference_matches
     if surplus <= 0:
         return 0.0
     shift = surplus / (sum(observed) + sum(reference))
-    return _deviance((observed[0], reference[1]), (observed[1], reference[0]), shift)
+    return _deviance(numerator, denominator, shift)
 
 
 def difference_score(first: Split, second: Split) -> float:
@@ -104,28 +117,37 @@ def mix_factor(strata: Sequence[MatchCounts]) -> float:
     whole = sum(strata, MatchCounts())
     if not (whole.others and whole.earlier_others and whole.earlier_matches):
         return 1.0
-    surplus = variance = 0.0
+    surplus = 0.0  # the matches that the earlier period would have gained with the recent mix of traffic
+    variance = 0.0
     for stratum in strata:
         rest = whole - stratum
-        traffic = (stratum.others, rest.others), (stratum.earlier_others, rest.earlier_others)
-        if stratum.earlier_others and difference_score(*traffic) > CLEAR:
+        recent_traffic = (stratum.others, rest.others)
+        earlier_traffic = (stratum.earlier_others, rest.earlier_others)
+        # Only a stratum whose share of the traffic has clearly changed counts.
+        if stratum.earlier_others and difference_score(recent_traffic, earlier_traffic) > CLEAR:
             earlier_share = stratum.earlier_others / whole.earlier_others
             growth = stratum.others / whole.others / earlier_share - 1
-            usual = whole.earlier_matches * earlier_share
+            usual = whole.earlier_matches * earlier_share  # its matches if it had had the average odds
             surplus += (stratum.earlier_matches - usual) * growth
             variance += max(stratum.earlier_matches, usual) * growth**2
-    return 1 + surplus / whole.earlier_matches if surplus > 2 * math.sqrt(variance) else 1.0
+    if surplus > 2 * math.sqrt(variance):
+        return 1 + surplus / whole.earlier_matches
+    return 1.0
 
 
 def inherited_odds(others: Iterable[tuple[float, MatchCounts]], whole: MatchCounts) -> float:
-    """The earlier odds of some strata of a whole, each weighted with a number of other messages."""
-    expected = size = 0.0
+    """The weighted mean of the earlier odds of some strata of a whole. `others` has each stratum after its weight.
+
+    A stratum counts with odds of its own only if they differ clearly from the rest, and else with those of the whole.
+    """
+    weighted_odds = 0.0
+    total_weight = 0.0
     for weight, stratum in others:
-        splits = stratum.earlier, (whole - stratum).earlier
-        differs = stratum.earlier_others and difference_score(*splits) > CLEAR
-        expected += weight * odds((stratum if differs else whole).earlier)
-        size += weight
-    return expected / size if size else odds(whole.earlier)
+        rest = whole - stratum
+        differs = stratum.earlier_others and difference_score(stratum.earlier, rest.earlier) > CLEAR
+        weighted_odds += weight * odds(stratum.earlier if differs else whole.earlier)
+        total_weight += weight
+    return weighted_odds / total_weight if total_weight else odds(whole.earlier)
 
 
 def dispersion_among(scores: Iterable[float]) -> float:
@@ -146,21 +168,29 @@ def dispersion_in_time(steps: Sequence[Split]) -> float:
         rate = (first + second) / size
         squares += (first - rate * first_size) ** 2
         variance += rate * (1 - rate) * first_size * second_size / (size - 1)
-    return _beyond_chance(squares / variance, len(filled)) if variance and len(filled) >= FEWEST_SAMPLES else 1.0
+    if not variance or len(filled) < FEWEST_SAMPLES:
+        return 1.0
+    return _beyond_chance(squares / variance, len(filled))
 
 
 def without_bursts(steps: Sequence[Split]) -> list[Split]:
     """The steps with the usual count in place of each that is far higher. At most a tenth of them are bursts."""
-    overall = odds((sum(count for count, _ in steps), sum(rest for _, rest in steps)))
-    ordered = sorted(range(len(steps)), key=lambda index: overall * steps[index][1] - steps[index][0])
-    highest, calm = ordered[: len(steps) // 10], ordered[len(steps) // 10 :]
-    usual = sum(steps[index][0] for index in calm), sum(steps[index][1] for index in calm)
+    counts = [count for count, _ in steps]
+    rests = [rest for _, rest in steps]
+    overall_odds = odds((sum(counts), sum(rests)))
+    shortfalls = [overall_odds * rest - count for count, rest in steps]
+    highest_first = sorted(range(len(steps)), key=shortfalls.__getitem__)
+    suspects = highest_first[: len(steps) // 10]
+    calm = highest_first[len(steps) // 10 :]
+    # The usual odds come from the calm steps alone, so that a burst does not raise its own threshold.
+    usual_odds = odds((sum(counts[index] for index in calm), sum(rests[index] for index in calm)))
+
     levelled = list(steps)
-    for index in highest:
-        count, rest = steps[index]
-        expected = odds(usual) * rest
-        if count - expected > BURST_DEVIATIONS * math.sqrt(expected * (1 + odds(usual)) + 1):
-            levelled[index] = expected, rest
+    for index in suspects:
+        expected = usual_odds * rests[index]
+        deviation = math.sqrt(expected * (1 + usual_odds) + 1)
+        if counts[index] - expected > BURST_DEVIATIONS * deviation:
+            levelled[index] = expected, rests[index]
     return levelled
 
 
@@ -181,14 +211,21 @@ def _score_of_ratio(numerator: Sequence[float], denominator: Sequence[float], ra
     """
     if math.prod(numerator) <= ratio * math.prod(denominator):
         return 0.0
-    low, high = 0.0, min(numerator)
+    # Find the amount, `shift`, at which the table has exactly `ratio`. It lies between `low` and `high`.
+    low = 0.0
+    high = min(numerator)
     shift = high / 2
-    for _ in range(ITERATIONS):  # Newton's method, with a bisection whenever it leaves the interval
-        above, below = [cell - shift for cell in numerator], [cell + shift for cell in denominator]
+    for _ in range(ITERATIONS):
+        above = [cell - shift for cell in numerator]
+        below = [cell + shift for cell in denominator]
         error = math.log(math.prod(above) / math.prod(below) / ratio)
         if abs(error) < PRECISION or high - low < high * PRECISION**2:
             break
-        low, high = (shift, high) if error > 0 else (low, shift)
+        if error > 0:
+            low = shift
+        else:
+            high = shift
+        # Take a step of Newton's method, and bisect instead if that leaves the interval.
         shift += error / sum([1 / cell for cell in above + below])
         if not low < shift < high:
             shift = (low + high) / 2
@@ -198,6 +235,7 @@ def _score_of_ratio(numerator: Sequence[float], denominator: Sequence[float], ra
 def _deviance(numerator: Sequence[float], denominator: Sequence[float], shift: float) -> float:
     """The score of a table against its fit. Small counts would overstate it without the continuity correction."""
     fitted = [(cell - shift, 1) for cell in numerator] + [(cell + shift, -1) for cell in denominator]
-    if (corrected := shift - 0.25) <= 0:
+    corrected = shift - 0.25
+    if corrected <= 0:
         return 0.0
     return max(2 * sum((cell + sign * corrected) * math.log1p(sign * corrected / cell) for cell, sign in fitted), 0.0)

@@ -44,7 +44,9 @@ def shown(value: Trait) -> str:
     """A value for people."""
     if value.field == PATTERN:
         return masking.shown(value.text)
-    return value.text[:TERM_CHARACTERS] + "…" * (len(value.text) > TERM_CHARACTERS)
+    if len(value.text) > TERM_CHARACTERS:
+        return value.text[:TERM_CHARACTERS] + "…"
+    return value.text
 
 
 def states_level(name: str) -> bool:
@@ -62,6 +64,7 @@ def is_measurement(name: str, values: int) -> bool:
 
 
 def _term(value: Trait) -> str:
+    """The term of a query that selects one value, such as `status=500`."""
     name, text = value
     if name == PATTERN:
         return f"{name}={_quoted(masking.spelled(text))}"

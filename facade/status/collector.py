@@ -552,8 +552,7 @@ def _health_fields(answer: TimedReply[LookupResult]) -> dict[str, Any]:
 def _hazelcast_status(reports: Mapping[str, Report], configured: Sequence[str]) -> HazelcastStatus:
     """The status of the Hazelcast map, from the reports of the logging nodes by their addresses.
 
-    Args:
-        configured: the addresses of the members that should exist.
+    `configured` has the addresses of the members that should exist.
     """
     feeders = [address for address, report in reports.items() if report.map]
     # A feeder has the latest counts. Without one, all nodes are consulted.

@@ -46,8 +46,8 @@ from facade.client.client import Client
 
 log = structlog.get_logger()
 
-RULE_BYTES = MESSAGE_BYTES // 2  # limit on a rule; the rest of its message is for its positions
-MOST_MUTES = 10_000  # limit on the muted groups of a rule
+RULE_BYTES = MESSAGE_BYTES // 2  # A rule has at most this size. The rest of its message is for its positions.
+MOST_MUTES = 10_000  # A rule has at most this many muted groups.
 MINIMAL = "return=minimal"  # RFC 7240. A server of 0.4.0 ignores a header, but would refuse a parameter.
 _RULE_EXAMPLE = '{"query": "level>=error", "notify": ["ops"]}'
 
@@ -81,9 +81,9 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
     alert = views.alert_in_detail(request, entry, rule, stored.mutes.of(entry), report)
     retired = views.retired_groups(request, rule, stored.retirements.of(entry))
     alert = replace(alert, retired_groups=retired or msgspec.UNSET)
-    if request.get_header("Prefer") != MINIMAL:
-        found = recent_warning(services.within(rule.topics), rule, request.context.must_end)
-        alert = _with_warning(alert, found or _omission(services, request, rule))
+    if request.get_header("Prefer") != MINIMAL:  # The following warnings cost searches of the log.
+        warning = recent_warning(services.within(rule.topics), rule, request.context.must_end)
+        alert = _with_warning(alert, warning or _omission(services, request, rule))
         if rule.kind is RuleKind.ABSENT:
             senders = _senders(services, request, entry, rule, stored, report=report)
             stopped = senders.stopped()
@@ -95,37 +95,49 @@ def get(services: Services, request: falcon.Request, response: falcon.Response, 
 def put(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Make or change a rule. Both take effect at the end of the log, so for every post after the response."""
     query.refuse_unknown(request.params, ("dry_run", "topic"))
-    if (dry_run := request.params.get("dry_run", "false")) not in ("true", "false"):
+    dry_run = request.params.get("dry_run", "false")
+    if dry_run not in ("true", "false"):
         raise RequestError("dry_run must be true or false")
-    client, timing, rule = services.client, request.context.timing, _rule(services, request, name)
+    is_dry_run = dry_run == "true"
+    client = services.client
+    timing = request.context.timing
+    rule = _rule(services, request, name)
     validation.check_destinations(rule.notify, services.destinations)
+
     stored = _read(client, timing)
     old = stored.entries.get(name)
-    change: Change
     rule = _spelled_as_stored(rule, old)
-    if old is None or old.rule is None:
+    change: Change
+    if old is None or old.rule is None:  # An entry without a rule marks a removed one.
         if sum(entry.rule is not None for entry in stored.entries.values()) >= MOST_RULES:
             raise RequestError(f"there are {MOST_RULES:,} rules, which is the limit; remove one first")
-        change, response.status = "created", falcon.HTTP_201
+        change = "created"
+        response.status = falcon.HTTP_201
     elif not is_within(old.rule.topics, request.context.topics):
         raise ForbiddenError(f"the {request.context.principal} may not use the name {name}; choose another one")
     else:
         change = "unchanged" if old.rule == rule else "changed"
-    position = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
-    entry = entries.with_rule(old, rule, new_version(old), position, ids.now_ms())
+
+    end_of_log = client.since(NOW, 1, NO_SEARCH, each=False, timing=timing).next
+    entry = entries.with_rule(old, rule, new_version(old), end_of_log, ids.now_ms())
     if change != "unchanged":
         alerts.check_evaluators(client, rule)
         entry = entries.with_author(entry, request.context.client, ids.now_ms())
-    if change != "unchanged" and dry_run == "false":
-        objects.write(client, RULES, entry, timing)
-        log.info("alert rule stored", rule=name, change=change, client=request.context.client)
-    report = None if change == "created" or dry_run == "true" else alerts.report(client, name)
+        if not is_dry_run:
+            objects.write(client, RULES, entry, timing)
+            log.info("alert rule stored", rule=name, change=change, client=request.context.client)
+
+    report = None if change == "created" or is_dry_run else alerts.report(client, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=views.state_of(report, name))
     alert = _with_warning(alert, _omission(services, request, rule))
     if rule.kind is RuleKind.ABSENT and change != "unchanged":
-        earlier = None if change == "created" else report or alerts.report(client, name)  # also for a dry run
-        stopped = _senders(services, request, entry, rule, stored, report=earlier).stopped()
+        # Warn of senders that have already stopped. That needs the state of the old rule, even in a dry run.
+        old_report = report
+        if change == "changed" and not old_report:
+            old_report = alerts.report(client, name)
+        stopped = _senders(services, request, entry, rule, stored, report=old_report).stopped()
         alert = _with_warning(alert, stopped.warning)
+    # Without a report, `views.alert` claims that no node evaluates the rules, although none may have been asked.
     json_body.answer(response, replace(alert, change=change, error=alert.error if report else None))
 
 
@@ -143,16 +155,19 @@ def mute(services: Services, request: falcon.Request, response: falcon.Response,
     """Hold back the notifications of a rule or of one group for some time, or end that."""
     body = json_body.decode(request, MuteRequest, '{"for": "2h"}')
     duration_ms = validation.duration_ms(body.duration, "a mute")
-    (entry, rule, stored), now_ms = _find(services, request, name), ids.now_ms()
+    entry, rule, stored = _find(services, request, name)
+    now_ms = ids.now_ms()
     if body.group is None:
         entry = replace(entries.with_mute(entry, duration_ms, now_ms), muted_by=request.context.client)
         alert = _amend(services, request, entry, None)
     else:
-        group, mutes = validation.group(body.group, rule), stored.mutes.of(entry)
+        group = validation.group(body.group, rule)
+        mutes = stored.mutes.of(entry)
         others = sum(muted.until_ms > now_ms for muted in mutes.values() if muted.group != group)
         if duration_ms and others >= MOST_MUTES:
             raise RequestError(f"{MOST_MUTES:,} groups are muted, which is the limit; mute the whole rule instead")
         muted = entries.group_mute(entry, group, mutes.get(group), duration_ms, now_ms)
+        # A duration of 0 ends the mute. Then it does not matter whether the group fires.
         alert = _amend(services, request, replace(muted, author=request.context.client), group if duration_ms else None)
     json_body.answer(response, alert)
     log.info("alert rule muted", rule=name, seconds=duration_ms / 1_000, client=request.context.client)
@@ -187,12 +202,16 @@ def send_test(services: Services, request: falcon.Request, response: falcon.Resp
 def show_preview(services: Services, request: falcon.Request, response: falcon.Response, name: str) -> None:
     """Answer with when the rule in the body would have fired. It needs no destination yet."""
     query.refuse_unknown(request.params, ("topic",))
-    if (rule := _rule(services, request, name)).notify:
+    rule = _rule(services, request, name)
+    if rule.notify:
         validation.check_destinations(rule.notify, services.destinations)
     answer = preview.preview(services.client, rule, request.context.timing, request.context.must_end)
     if rule.kind is RuleKind.ABSENT:
         answer = replace(answer, senders=_survey(services, request, rule))
-    within, must_end = services.within(rule.topics), request.context.must_end
+
+    # The rule's query gets the hints that it would get as a table or as a search.
+    within = services.within(rule.topics)
+    must_end = request.context.must_end
     if rule.plan:
         question = table.parse({"q": rule.query}, has_topics=services.has_topics)
         counted = Answer([Tabulated(rows=b"[]", messages=answer.matches)])
@@ -238,10 +257,11 @@ def _omission(services: Services, request: falcon.Request, rule: Rule) -> str:
 
 def _rule(services: Services, request: falcon.Request, name: str) -> Rule:
     """The rule in the body, which reads no other topics than the request may."""
-    body, limit = json_body.decode(request, AlertRequest, _RULE_EXAMPLE), services.client.topics
+    body = json_body.decode(request, AlertRequest, _RULE_EXAMPLE)
+    rule_topics = services.client.topics
     if body.topic is not None:
-        limit = topics.named_in_body(services, request, validation.names(body.topic) or [""])
-    rule = validation.rule(name, body, limit, has_topics=services.has_topics)
+        rule_topics = topics.named_in_body(services, request, validation.names(body.topic) or [""])
+    rule = validation.rule(name, body, rule_topics, has_topics=services.has_topics)
     if len(msgspec.json.encode(rule)) > RULE_BYTES:
         raise RequestError(f"the rule takes over {RULE_BYTES:,} bytes, which is the limit; shorten the query")
     return rule
@@ -260,12 +280,14 @@ def _mean_the_same(stored: Search, new: Search) -> bool:
 
 
 def _read(client: Client, timing: Timing) -> _StoredRules:
-    texts, paced = objects.read_texts(client, RULES.topic, timing), client.scheduler.paced
+    texts = objects.read_texts(client, RULES.topic, timing)
+    paced = client.scheduler.paced
     rules = RuleTable(paced(texts))
     return _StoredRules(rules.entries, GroupTable(GroupMute, paced(texts)), GroupTable(Retirement, paced(texts)))
 
 
 def _find(services: Services, request: falcon.Request, name: str) -> tuple[RuleEntry, Rule, _StoredRules]:
+    """The rule with a name, its entry, and all that is stored; raises MissingError unless the request may see it."""
     query.refuse_unknown(request.params, ("topic",))
     stored = _read(services.client, request.context.timing)
     entry = stored.entries.get(validation.rule_name(name))
@@ -281,7 +303,8 @@ def _amend(
     services: Services, request: falcon.Request, amendment: RuleEntry | GroupMute | Retirement, group: Group | None
 ) -> Alert:
     """Store a mute or a retirement. Returns the rule as it is then, with a hint if the group did not fire."""
-    client, name = services.client, amendment.name
+    client = services.client
+    name = amendment.name
     report = alerts.report(client, name)
     if isinstance(amendment, RuleEntry):
         objects.write(client, RULES, amendment, request.context.timing)
@@ -290,6 +313,7 @@ def _amend(
     entry, rule, stored = _find(services, request, name)
     state = views.state_of(report, name)
     alert = views.alert(request, entry, rule, stored.mutes.of(entry), report, known=state)
+    # A report may list only some of the firing groups. Only a complete list shows that this one is not among them.
     if group and state and state.firing == len(state.groups) and all(firing.group != group for firing in state.groups):
         return replace(alert, hint="No group with these values fires now. Values must match exactly, also in case.")
     return alert

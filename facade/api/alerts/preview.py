@@ -63,9 +63,8 @@ def preview(client: Client, rule: Rule, timing: Timing, must_end: Callable[[], b
 
     fired: list[tuple[Group, Firing]] = []
     for group, firings_of_group in client.scheduler.paced(replay.groups.items()):
-        for firing in firings.after_cooldown(firings_of_group, rule.cooldown_ms):
-            if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms:
-                fired.append((group, firing))
+        notified = firings.after_cooldown(firings_of_group, rule.cooldown_ms)
+        fired += [(group, firing) for firing in notified if firing.from_ms < to_ms and firing.to_ms >= replay.from_ms]
 
     latest = heapq.nlargest(LISTED_FIRINGS, client.scheduler.paced(fired), key=_start_ms)
     listed = [
@@ -177,9 +176,8 @@ def _rows_by_window(
 ) -> list[tuple[int, list[Cell]]]:
     """The rows that the rule's plan computes for each window, each with the end of its window.
 
-    Args:
-        ends_ms: the ends of the windows, which may overlap.
-        steps: the steps that have matches, the oldest first. They tell which windows need no scan.
+    The windows end at `ends_ms`, and may overlap. `steps` are those with matches, the oldest first; they tell which
+    windows need no scan.
     """
     plan = decoded_plan(rule.plan)
     window_ms = rule.window_ms

@@ -23,12 +23,13 @@ from facade.api.alerts.schema import AlertRequest, Scalar
 from facade.api.read import table
 
 DAY_MS = 86_400_000
-LONGEST_MS = 366 * DAY_MS  # of a cooldown, an absence, `new` or a mute
+LONGEST_MS = 366 * DAY_MS  # A cooldown, an absence, `new` and a mute last at most this long.
 HIGHEST_THRESHOLD = 10**12
-MOST_DESTINATIONS = 10  # of one rule
-MOST_COST = STEP_WORK // MESSAGE_BYTES  # so that even the longest message fits one step of a scan
-MOST_OVERLAP = 1_440  # the windows that a record is in, and so how often it is read: a day, every minute
-MOST_LABELS, LABEL_CHARACTERS = 20, 200
+MOST_DESTINATIONS = 10  # One rule notifies at most this many.
+MOST_COST = STEP_WORK // MESSAGE_BYTES  # At this cost, even the longest message fits one step of a scan.
+MOST_OVERLAP = 1_440  # A record is in at most this many windows, and is read once for each: a day, every minute.
+MOST_LABELS = 20
+LABEL_CHARACTERS = 200
 RUNBOOK_CHARACTERS = 500
 
 _LABEL_NAME = "[A-Za-z][A-Za-z0-9_]{0,63}"  # valid in Alertmanager
@@ -45,10 +46,12 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
     _check_options(body)
     if is_computed:
         question = table.parse({"q": body.query}, has_topics=has_topics)
-        by, plan = _table_dimensions(question.table.plan, names(body.by)), question.request.plan
+        by = _table_dimensions(question.table.plan, names(body.by))
+        plan = question.request.plan
         search = question.request.search
     else:
-        by, plan = _dimensions(names(body.by)), ""
+        by = _dimensions(names(body.by))
+        plan = ""
         search = query.search({"q": body.query}, has_topics=has_topics)
     if search_cost(search) > MOST_COST:
         raise CostlyQueryError("the query is too costly for a rule, which tests every new message")
@@ -78,13 +81,17 @@ def rule(name: str, body: AlertRequest, topics: Topics, *, has_topics: bool) -> 
 
 def group(given: Mapping[str, Scalar | None], rule: Rule) -> Group:
     """The group of a rule with these values. Long values are truncated, as the evaluator does."""
-    if not (by := rule.by):
+    if not rule.by:
         raise RequestError("this rule has no by, and so no groups; mute or remove the whole rule")
-    if given.keys() != set(by):
-        example = " and ".join(f"{name}=VALUE" for name in by)
+    if given.keys() != set(rule.by):
+        example = " and ".join(f"{name}=VALUE" for name in rule.by)
         raise RequestError(f"group needs one value for each dimension of the rule, and no others: {example}")
-    lengths = {name: dimensions.COMPUTED_CHARACTERS if rule.plan else dimensions.characters_of(name) for name in by}
-    return tuple(None if (value := given[name]) is None else _text(value)[: lengths[name]] for name in by)
+    values = []
+    for name in rule.by:
+        value = given[name]
+        length = dimensions.COMPUTED_CHARACTERS if rule.plan else dimensions.characters_of(name)
+        values.append(None if value is None else _text(value)[:length])
+    return tuple(values)
 
 
 def rule_name(name: str) -> str:
@@ -113,8 +120,9 @@ def check_destinations(notify: Collection[str], configured: Collection[str]) -> 
 
 def names(given: str | list[str] | None) -> tuple[str, ...]:
     """The distinct names in a list, or in a text with commas."""
-    texts = [] if not given else [given] if isinstance(given, str) else given
-    return tuple(dict.fromkeys(name.strip() for text in texts for name in text.split(",")))
+    if not given:
+        return ()
+    return tuple(dict.fromkeys(name.strip() for text in query.as_list(given) for name in text.split(",")))
 
 
 def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_ms: int = LONGEST_MS) -> int:
@@ -132,7 +140,9 @@ def duration_ms(given: str | float | None, member: str, least_ms: int = 0, most_
 
 def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
     """Refuse members that do not make exactly one condition."""
-    has_above, has_window, has_absent = (member is not None for member in (body.above, body.window, body.absent))
+    has_above = body.above is not None
+    has_window = body.window is not None
+    has_absent = body.absent is not None
     if is_computed and (has_above or has_absent):
         raise RequestError(f"a query with stats takes no above or absent; use where, as in {_TABLE_EXAMPLE}")
     if is_computed and not has_window:
@@ -151,7 +161,8 @@ def _check_condition(body: AlertRequest, *, is_computed: bool) -> None:
 
 def _check_options(body: AlertRequest) -> None:
     """Refuse the options that would have no effect on the condition."""
-    has_window, has_absent = body.window is not None, body.absent is not None
+    has_window = body.window is not None
+    has_absent = body.absent is not None
     if body.every is not None and not has_window:
         raise RequestError("every needs a window that slides, such as above 100, window 5m and every 1m")
     if body.remind is not None and not (has_window or has_absent):
@@ -186,6 +197,7 @@ def _check_new(body: AlertRequest, *, is_computed: bool) -> None:
 
 
 def _every_ms(given: str | float | None, window_ms: int) -> int:
+    """How often a sliding window is evaluated; 0 if the windows do not overlap."""
     every_ms = duration_ms(given, "every", max(window_ms // MOST_OVERLAP, 1_000), window_ms)
     return 0 if every_ms == window_ms else every_ms
 
@@ -200,7 +212,7 @@ def _table_dimensions(plan: Plan, given: tuple[str, ...]) -> tuple[str, ...]:
     by = tuple(schema.dimension_names())
     if given and given != by:
         raise RequestError(f"a query with stats has its by in the query, as in {_TABLE_EXAMPLE}")
-    if len(by) < schema.dimensions:
+    if len(by) < schema.dimensions:  # A stage after the last stats has dropped a dimension. Find it for the error.
         stats = next(stage for stage in reversed(plan.stages) if isinstance(stage, Stats))
         kept = {column.dimension for column in schema.columns.values()}
         lost = next(dimension.name for place, dimension in enumerate(stats.by) if place not in kept)

@@ -143,10 +143,7 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         # If the source has shortened a period, even the totals must be counted again.
         has_other_periods = source.periods != periods[: len(source.periods)]
         if candidates or has_other_periods:
-            all_messages = ()  # the group that no value limits
-            total, *exact_counts = source.exact([all_messages, *(candidate.group for candidate in best)])
-            for candidate, counts in zip(best, exact_counts, strict=False):
-                findings.append(_finding(candidate, counts, Model(against, total), source.terms))
+            total, findings = _count_exactly(source, against, best)
         if against is Against.OTHERS and question.uses_history:
             reason = "There are too few matches before the range" if question.messages.after else "There is no start"
             notes.append(f"{reason}, so the matches were compared only with the other messages.")
@@ -177,6 +174,20 @@ def compare(client: Client, question: CompareQuestion, source: ClusterSource, ti
         approximate=is_shortened or is_sampled or source.is_partial,
         notes=[*notes, *source.notes()],
     )
+
+
+def _count_exactly(
+    source: ClusterSource, against: Against, candidates: list[Candidate]
+) -> tuple[MatchCounts, list[Finding]]:
+    """Count all messages, and those of each candidate, on the nodes. Return the total and the findings."""
+    all_messages = ()  # This group has no value that limits it.
+    total, *exact_counts = source.exact([all_messages, *(candidate.group for candidate in candidates)])
+    model = Model(against, total)
+    findings = [
+        _finding(candidate, counts, model, source.terms)
+        for candidate, counts in zip(candidates, exact_counts, strict=True)
+    ]
+    return total, findings
 
 
 def _periods(client: Client, question: CompareQuestion, timing: Timing) -> list[Period]:

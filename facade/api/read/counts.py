@@ -158,7 +158,7 @@ def _bins(given: Mapping[str, str]) -> int:
     """The number of bins in the histogram of the field `of`, or 0 for no histogram; raises RequestError."""
     if "bins" not in given:
         return 0
-    is_valid = re.fullmatch("[0-9]{1,3}", given["bins"]) and 2 <= int(given["bins"]) <= MOST_BINS
+    is_valid = re.fullmatch("[0-9]{1,3}", given["bins"]) and 1 < int(given["bins"]) <= MOST_BINS
     if not (is_valid and given.get("of")):
         raise RequestError(f"bins needs a field and a number from 2 to {MOST_BINS}, such as of=took_ms&bins=20")
     return int(given["bins"])

@@ -32,21 +32,21 @@ def get_logs(services: Services, request: falcon.Request, response: falcon.Respo
 
 def list_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a page, with all matching messages as NDJSON, or with new ones as server-sent events."""
-    last = request.get_header("Last-Event-ID")
+    last_event_id = request.get_header("Last-Event-ID")
     response.append_header("Vary", "Accept, Accept-Encoding")
-    match form := request.client_prefers((falcon.MEDIA_JSON, coding.NDJSON, EVENTS)):
-        case _ if request.params.keys() & {"position", "since"} or (
-            form == EVENTS and last and last.startswith(PREFIX)
-        ):
-            _since(services, request, response, form, last if form == EVENTS else None)
-        case "text/event-stream":
-            _follow(services, request, response, last)
-        case "application/x-ndjson":
-            if "limit" in request.params:
-                raise RequestError(f"limit applies only to JSON pages, not to {coding.NDJSON}")
-            _everything(services, request, response, query.parse(request.params, has_topics=services.has_topics))
-        case _:
-            _page(services, request, response, query.parse(request.params, has_topics=services.has_topics))
+    form = request.client_prefers((falcon.MEDIA_JSON, coding.NDJSON, EVENTS))
+    # A client of events that reconnects sends the id of its last event, which is a position or the id of a message.
+    resumes_at_position = form == EVENTS and last_event_id and last_event_id.startswith(PREFIX)
+    if "position" in request.params or "since" in request.params or resumes_at_position:
+        _from_position(services, request, response, form, last_event_id if form == EVENTS else None)
+    elif form == EVENTS:
+        _follow(services, request, response, last_event_id)
+    elif form == coding.NDJSON:
+        if "limit" in request.params:
+            raise RequestError(f"limit applies only to JSON pages, not to {coding.NDJSON}")
+        _everything(services, request, response, query.parse(request.params, has_topics=services.has_topics))
+    else:
+        _page(services, request, response, query.parse(request.params, has_topics=services.has_topics))
 
 
 def get_message(services: Services, request: falcon.Request, response: falcon.Response, message_id: str) -> None:
@@ -60,19 +60,25 @@ def get_message(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def count_messages(services: Services, request: falcon.Request, response: falcon.Response) -> None:
-    question, context = counts.parse(request.params, has_topics=services.has_topics), request.context
+    """Answer with the counts of each step of time, and with the first hint that applies."""
+    context = request.context
+    question = counts.parse(request.params, has_topics=services.has_topics)
     answer, scan = counts.count(services.client, question, context.timing, context.must_end)
-    wanted, field = question.messages, question.request.of
+
+    wanted = question.messages
     has_matches = bool(answer.counts)
     hint = _mistake(services, request, wanted, has_matches=has_matches, end=answer.next, is_readable=scan.is_readable)
-    if field and answer.counts and not (hint or scan.is_readable):
-        hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next) or hint
-    lacks_numbers = answer.counts and field and not any(step.stats for step in answer.counts)
-    if lacks_numbers and not (hint or answer.next):
-        hint = f"None of these messages has a number in the field {field}."
-    hint = hint or _omission(
-        services, request, wanted, has_matches=has_matches, end=answer.next, omits_nothing=scan.omits_nothing
-    )
+    field = question.request.of  # the numeric field of the statistics
+    if field and has_matches:
+        if not hint and not scan.is_readable:
+            hint = unreadable.for_statistics(services.client, wanted, field, context.must_end, answer.next)
+        is_last_response = not answer.next
+        if not hint and is_last_response and not any(step.stats for step in answer.counts):
+            hint = f"None of these messages has a number in the field {field}."
+    if not hint:
+        hint = _omission(
+            services, request, wanted, has_matches=has_matches, end=answer.next, omits_nothing=scan.omits_nothing
+        )
     response.data = msgspec.json.encode(replace(answer, hint=hint or msgspec.UNSET))
 
 
@@ -104,7 +110,11 @@ def _hint(
     is_readable: bool = False,
     omits_nothing: bool = False,
 ) -> str | msgspec.UnsetType:
-    """The hint of a response whose `next` is `end`."""
+    """The hint of a response, about a mistake in the query or else about messages that it leaves out.
+
+    `end` is the cursor of the next response; None in the last one. `is_readable` and `omits_nothing` say that the nodes
+    have already ruled out unreadable values and omissions, which saves a search for them.
+    """
     hint = _mistake(services, request, wanted, has_matches=has_matches, end=end, is_readable=is_readable)
     hint = hint or _omission(services, request, wanted, has_matches=has_matches, end=end, omits_nothing=omits_nothing)
     return hint or msgspec.UNSET
@@ -121,7 +131,7 @@ def _mistake(
 ) -> str:
     """The hint for a mistake in a query. Only the first and the last response check for missing fields."""
     must_end = request.context.must_end
-    if end and "after" in wanted.given:
+    if _is_in_the_middle(wanted, end):
         hint = hints.for_text(wanted)
     else:
         hint = hints.for_query(services, wanted, must_end, has_matches=has_matches)
@@ -140,16 +150,25 @@ def _omission(
     omits_nothing: bool,
 ) -> str:
     """The hint for what a query leaves out. Only the first and the last response look for that."""
-    if end and "after" in wanted.given:
+    if _is_in_the_middle(wanted, end):
         return ""
     must_end = request.context.must_end
     return hints.for_omissions(services, wanted, must_end, has_matches=has_matches, omits_nothing=omits_nothing)
 
 
-def _since(
+def _is_in_the_middle(wanted: query.Query, end: str | None) -> bool:
+    """True for a response that continues an earlier one, and that a later one continues."""
+    return bool(end) and "after" in wanted.given
+
+
+def _from_position(
     services: Services, request: falcon.Request, response: falcon.Response, form: str | None, last: str | None
 ) -> None:
-    """Answer with what a position lacks; that of a client which reconnects is `last`."""
+    """Answer with the messages that were stored after a position, as events, as NDJSON or as a JSON page.
+
+    `form` is the preferred media type. `last` is the Last-Event-ID of a client that reconnects, and takes precedence
+    over the position in the parameters.
+    """
     params = query.options(request.params)
     name = "since" if "since" in params else "position"
     if params.keys() >= {"position", "since"}:
@@ -158,14 +177,14 @@ def _since(
         query.refuse_unknown(params, feed.STREAM_PARAMETERS, f" with {name} for {form}")
     else:
         query.refuse_unknown(params, feed.PAGE_PARAMETERS, f" with {name}")
-    seal = request.context.seal()
+
+    seal = request.context.seal()  # It decodes the position of this client, and encodes the next one.
     position = feed.position(last, "Last-Event-ID", seal) if last else feed.position(params[name], name, seal)
     reader = _feed(services, request, position, params, is_live=form == EVENTS)
     response.cache_control = ["no-store"]
     if form == EVENTS:
-        _send_events(
-            services, request, response, events.by_position(reader, check_interval_s=services.check_interval_s)
-        )
+        chunks = events.by_position(reader, check_interval_s=services.check_interval_s)
+        _send_events(services, request, response, chunks)
         return
     if form == coding.NDJSON:
         if position == NOW:
@@ -175,10 +194,13 @@ def _since(
         response.content_type = coding.NDJSON
         stream(request, response, reader.lines(lambda: response.set_header("X-Truncated", "true")), services.streams)
         return
-    limit, wait_s = query.limit(params), feed.wait_s(params)
+
+    limit = query.limit(params)
+    wait_s = feed.wait_s(params)
     page = reader.page(limit)
     if wait_s and not (page.entries or page.truncated):
-        services.streams.admit()  # else readers that wait could take the place of all posts
+        # A waiting reader counts as a stream. Otherwise such readers could take the place of all posts.
+        services.streams.admit()
         try:
             page = reader.awaited_page(limit, wait_s)
         finally:
@@ -186,9 +208,11 @@ def _since(
     response.set_header("X-Logging-Node", page.node)
     following = seal.sealed(page.next)
     response.append_link(f"/v1/messages?{urlencode({**request.params, name: following}, doseq=True)}", "next")
+
     messages = list(reader.presenter.bodies(page.entries))
     wanted = query.Query(search=reader.search, given=request.params)
-    if position in (BEGINNING, NOW):  # a reader that polls does not look for fields again
+    # Only a reader's first request gets the hints that cost requests to the nodes, because it may poll often.
+    if position in (BEGINNING, NOW):
         hint = _hint(services, request, wanted, has_matches=bool(messages))
     else:
         hint = hints.for_text(wanted) or msgspec.UNSET
@@ -218,7 +242,9 @@ def _feed(
 
 
 def _page(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
-    limit, context = wanted.limit, request.context
+    """Answer with one JSON page. A search may need several replies of the nodes to fill it."""
+    limit = wanted.limit
+    context = request.context
     with DividedScan(services.client, wanted.request(limit), Page, context.timing, wanted=limit) as scan:
         page = responses.fill_page(scan, limit, context.must_end) if wanted.search else next(scan)
     response.set_header("X-Logging-Node", page.node)
@@ -239,6 +265,7 @@ def _page(services: Services, request: falcon.Request, response: falcon.Response
 
 
 def _everything(services: Services, request: falcon.Request, response: falcon.Response, wanted: query.Query) -> None:
+    """Stream all matches as NDJSON. The first page is read before the status is sent, so that its errors get one."""
     scan = DividedScan(services.client, wanted.request(), Page, request.context.timing)
     first = next(scan)  # no split runs ahead before the next page is requested
     presenter = _presenter(services, wanted)
@@ -248,6 +275,7 @@ def _everything(services: Services, request: falcon.Request, response: falcon.Re
 
 
 def _follow(services: Services, request: falcon.Request, response: falcon.Response, last: str | None) -> None:
+    """Send new messages as server-sent events, beginning after the message `last` or `after`, if one is given."""
     params = query.options(request.params)
     query.refuse_unknown(params, ("after", "with", *query.SEARCH), f" for {EVENTS}")
     given = last or params.get("after")
@@ -275,7 +303,7 @@ def stream(
     """Stream chunks, as gzip if the client asks for it; nothing for HEAD, whose response has no length either.
 
     Raises:
-        OverloadError: `streams` has none left. None: this stream is not counted.
+        OverloadError: `streams` admits no further stream. If `streams` is None, this stream is not counted.
     """
     if request.method == "HEAD":
         response.stream = iter(())

@@ -42,10 +42,12 @@ from facade.api.services import Services
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
-CHECK_S = 2.0  # limit on looking for the fields; without a definite answer there is no hint
-SEEN_FIELDS = 1_000  # limit on the fields of which a facade remembers one message
+CHECK_S = 2.0  # Looking for fields takes at most this long. Without a definite answer there is no hint.
+SEEN_FIELDS = 1_000  # A facade remembers one message for each of at most this many fields.
 
+# A text in quotes. Its `owner` is what makes it a pattern rather than a phrase, such as ~ or `| extract`.
 _QUOTED = re.compile(r'(?P<owner>~|@pattern!?=|\|\s*(?:extract|regexp)\s*)?"(?:[^"\\]|\\.)*"', re.DOTALL)
+# `| extract` or `| regexp` without the spaces or the quotes that would make it a stage.
 _STAGE_AS_WORDS = (
     r"\A[^|]*(?:\|(?:extract|regexp)\b|[^\s\")]\|\s+(?:extract|regexp)\b|\|\s+(?:extract|regexp)\s+[^\s\"])"
 )
@@ -122,17 +124,22 @@ def for_text(wanted: query.Query) -> str:
     whole = _range(wanted)
     if whole.before and ids.time_ms(whole.before) <= ids.time_ms(whole.after or ids.first_id(0)):
         return "The range ends before it starts. Relative times count backwards, such as from=2h and to=1h."
-    if not (typed := _typed(wanted)):
+    typed = _typed(wanted)
+    if not typed:
         return ""
-    if hint := next(filter(None, map(_for_stage_as_word, _queries(wanted))), ""):
-        return hint
-    if hint := next(filter(None, map(dialects.hint, _queries(wanted))), ""):
-        return hint
-    if re.search(_STAGE_AS_WORDS, _unquoted(typed)):
+
+    # The first hint wins: about stages, about another query language, about single terms, and last about stars.
+    for check in (_for_stage_as_word, dialects.hint):
+        for text in _queries(wanted):
+            if hint := check(text):
+                return hint
+    unquoted = _unquoted(typed)
+    if re.search(_STAGE_AS_WORDS, unquoted):
         return 'A stage has spaces around its | and a pattern in double quotes, such as slow | extract "took <ms>ms".'
-    used = (term for term, _ in terms(staged_of(wanted.search).conditions))
-    hint = next(filter(None, (_for_syntax(term, typed) for term in used)), "")
-    return hint or _expanded((re.search(pattern, _unquoted(typed)), template) for pattern, template in _LEADING_STARS)
+    for term, _ in terms(staged_of(wanted.search).conditions):
+        if hint := _for_syntax(term, typed):
+            return hint
+    return _first_hint(_LEADING_STARS, re.search, unquoted)
 
 
 def for_search(services: Services, wanted: query.Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
@@ -169,12 +176,12 @@ def _for_stage_as_word(text: str) -> str:
         return _for_call_as_word(_unquoted(text))
     if re.search(_PIPE_BETWEEN_COMPARISONS, _unquoted(text)):
         return _ADD_SPACE
-    before_stages = re.split(_FIRST_EXTRACTION, _unquoted(text))[0]
-    for found in re.finditer(_WORD_AFTER_PIPE, before_stages):
-        stage = stages.by_keyword().get(found[1].lower())
+    before_stages, *_ = re.split(_FIRST_EXTRACTION, _unquoted(text))
+    for word in re.findall(_WORD_AFTER_PIPE, before_stages):
+        stage = stages.by_keyword().get(word.lower())
         if stage is None or issubclass(stage, Extract):
             continue
-        as_word = f"Here, {found[1]} is a word to search for."
+        as_word = f"Here, {word} is a word to search for."
         if issubclass(stage, RowStage):
             return (
                 f"{as_word} To make it a stage, put a space before its |. A search must also begin with > and a space."
@@ -201,26 +208,35 @@ def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bo
 
     If the search `has_matches`, the fields that it requires exist, so they are not looked up.
     """
-    if (hint := for_text(wanted)) or not (typed := _typed(wanted)):
+    if hint := for_text(wanted):
         return hint
-    whole, staged = _range(wanted), staged_of(wanted.search)
+    typed = _typed(wanted)
+    if not typed:
+        return ""
+    whole = _range(wanted)
+    staged = staged_of(wanted.search)
     if hint := _for_topics(services, staged):
         return hint
+
     proven = _required_fields(staged.condition) if has_matches else set()
     if any(term.subject is Builtin.LEVEL for term, _ in terms(staged.conditions)):
-        proven.add(LEVEL)  # `@level=error` needs no such field
+        proven.add(LEVEL)  # `@level=error` needs no such field.
     unproven = (field for field in _stored_fields(staged) if field not in proven)
-    if name := _missing_field(services, whole, unproven, must_end):
-        if f"@{name}" in SUBJECTS and (hint := for_omissions(services, wanted, must_end, has_matches=has_matches)):
-            return f"No message has a field {name}. {hint}"
-        return f"{_for_field(services, whole, name)}To search the text, quote it."
+    missing = _missing_field(services, whole, unproven, must_end)
+    if missing:
+        # For a name such as `service`, the hint about omissions can say what @service would find.
+        if f"@{missing}" in SUBJECTS and (hint := for_omissions(services, wanted, must_end, has_matches=has_matches)):
+            return f"No message has a field {missing}. {hint}"
+        return f"{_for_field(services, whole, missing)}To search the text, quote it."
+
     if re.search(_ESCAPE_IN_PATH, typed):
         return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
-    outside = _unquoted(typed)
-    hint = _expanded((re.search(pattern, outside), template) for pattern, template in _FOREIGN_CONDITIONS)
-    if not (hint or has_matches):  # an array may have both values
-        hint = _expanded([(re.search(_TWO_VALUES, outside), _USE_LIST)])
-    return hint
+    unquoted = _unquoted(typed)
+    if hint := _first_hint(_FOREIGN_CONDITIONS, re.search, unquoted):
+        return hint
+    if has_matches:
+        return ""  # Requiring two values of one field can be right, because an array may have both.
+    return _first_hint([(_TWO_VALUES, _USE_LIST)], re.search, unquoted)
 
 
 def for_dimensions(services: Services, search: Search, by: Iterable[str], must_end: Callable[[], bool]) -> str:
@@ -258,12 +274,12 @@ def _for_topics(services: Services, staged: StagedQuery) -> str:
 
 
 def _range(wanted: query.Query) -> query.Query:
+    """A query for the whole time range of `wanted`, without its search and its cursor."""
     return query.parse({name: wanted.given[name] for name in ("from", "to") if name in wanted.given})
 
 
 def _queries(wanted: query.Query) -> list[str]:
-    queries = wanted.given.get("q", [])
-    return [queries] if isinstance(queries, str) else queries
+    return query.as_list(wanted.given.get("q", []))
 
 
 def _with_spaced_stages(text: str) -> str:
@@ -287,15 +303,20 @@ def _stored_fields(staged: StagedQuery) -> Iterator[str]:
     yield from (subject for subject in subjects(staged.condition) if isinstance(subject, str))
     for index, stage in enumerate(staged.stages):
         read = (subject for subject in stage.reads() if not is_changed(subject, staged.stages[:index]))
-        # The subject of a term is the name of a field, whatever it looks like.
-        yield from (name for name in read if isinstance(name, str)) if stage.conditions() else fields_behind(read)
+        if stage.conditions():
+            # The subject of a term is the name of a field, whatever it looks like.
+            yield from (name for name in read if isinstance(name, str))
+        else:
+            yield from fields_behind(read)
 
 
 def fields_behind(names: Iterable[Subject]) -> Iterator[str]:
     """The stored fields that some names of a stage or of a grouping stand for. `@host` and the like need none."""
     for name in names:
         if isinstance(name, str) and name not in (*SUBJECTS, TIME, f"@shape({TEXT})") and not is_internal(name):
-            yield from filter(None, [name if is_field(name) else skeleton_field(name)])
+            field = name if is_field(name) else skeleton_field(name)  # @shape(path) stands for the field path.
+            if field:
+                yield field
 
 
 def _required_fields(condition: Condition) -> set[Subject]:
@@ -312,7 +333,8 @@ def _required_fields(condition: Condition) -> set[Subject]:
 
 def _missing_field(services: Services, whole: query.Query, names: Iterable[str], must_end: Callable[[], bool]) -> str:
     """The first of the names that no message in a range has; "" if none. A field that was seen needs no request."""
-    ends_s, seen = time.monotonic() + CHECK_S, services.seen_fields
+    ends_s = time.monotonic() + CHECK_S
+    seen = services.seen_fields  # the id of one message with each field, by the request's topics and the field
     with suppress(ServiceError):  # the result stands without a hint
         for name in dict.fromkeys(names):
             key = services.client.topics, name
@@ -320,6 +342,7 @@ def _missing_field(services: Services, whole: query.Query, names: Iterable[str],
                 continue
             if time.monotonic() >= ends_s or must_end():
                 break
+            # Every value contains "", so this asks for the newest message that has the field.
             exists = replace(whole, newest_first=True, search=Search.of(Contains(name, ""))).request(1)
             with DividedScan(services.client, exists, Page, wanted=1) as scan:
                 for page in scan:
@@ -328,7 +351,7 @@ def _missing_field(services: Services, whole: query.Query, names: Iterable[str],
                             seen.clear()
                         seen[key] = page.entries[0].id
                     elif page.next is None:
-                        return name
+                        return name  # The scan has reached the end of the range without a message.
                     if page.entries or time.monotonic() >= ends_s or must_end():
                         break
     return ""
@@ -340,19 +363,33 @@ def _alternative(client: Client, whole: query.Query, name: str) -> str:
     with suppress(ServiceError):
         survey = client.ask("logging-service", Survey(after=whole.after, before=whole.before), Surveyed)
         known += [other for other, _ in survey.fields]
-    lowered = "msg" if name.lower() in ("message", "text", "_msg") else name.lower()
-    similar = (other for other in known if other != name and f".{other.lower()}".endswith(f".{lowered}"))
-    if (derived := f"@{lowered.lstrip('@')}") in SUBJECTS and not set(FIELDS[SUBJECTS[derived]]).isdisjoint(known):
-        given = (other for other in similar if not other.startswith("collector."))  # its guesses are only a fallback
-        return f"Did you mean {next(given, derived)}? "
-    return next((f"Did you mean {other}? " for other in similar), "")
+
+    lowered = name.lower()
+    if lowered in ("message", "text", "_msg"):
+        lowered = "msg"
+    # A similar name differs only in case, or ends with this one after a dot, as http.status does for status.
+    similar = [other for other in known if other != name and f".{other.lower()}".endswith(f".{lowered}")]
+
+    derived = f"@{lowered.lstrip('@')}"
+    if derived in SUBJECTS and any(field in known for field in FIELDS[SUBJECTS[derived]]):
+        # The collector's fields are guesses, so a derived name such as @host is the better advice than those.
+        similar = [other for other in similar if not other.startswith("collector.")]
+        similar.append(derived)
+    return f"Did you mean {similar[0]}? " if similar else ""
 
 
-def _expanded(matches: Iterable[tuple[re.Match[str] | None, str]]) -> str:
-    return next((found.expand(template) for found, template in matches if found), "")
+def _first_hint(
+    hints: Iterable[tuple[str, str]], find: Callable[[str, str], re.Match[str] | None], text: str
+) -> str:
+    """Try each (pattern, template) on a text with `find`. Return the first match's template, filled in; else ""."""
+    for pattern, template in hints:
+        if match := find(pattern, text):
+            return match.expand(template)
+    return ""
 
 
 def _for_syntax(term: Term, typed: str) -> str:
+    """The hint for one term that looks like the syntax of another tool; else ""."""
     match term:
         case Contains(Builtin.ANY_TEXT, text):
             parts: Sequence[str] = [text]
@@ -364,11 +401,16 @@ def _for_syntax(term: Term, typed: str) -> str:
             return "A network is an address and the length of its prefix, such as 10.0.0.0/8 or 2001:db8::/32."
         case _:
             return ""
+
+    # The parsed term has lost its case and its stars, so look up how it was typed.
     spelling = r"\*+".join(map(re.escape, parts))
-    found = re.search(rf"(?<![^\s(-])\**{spelling}\**", typed, re.IGNORECASE)
-    if not found or re.search(f'"{spelling}"', typed, re.IGNORECASE):  # a phrase is meant as it is
+    occurrence = re.search(rf"(?<![^\s(-])\**{spelling}\**", typed, re.IGNORECASE)
+    if not occurrence or re.search(f'"{spelling}"', typed, re.IGNORECASE):  # A phrase in quotes is meant as it is.
         return ""
-    word = (found[0] if ":" in found[0] else found[0].lower())[:100]  # field names are case-sensitive
-    hint = _expanded((re.fullmatch(pattern, word), template) for pattern, template in _FOREIGN)
-    is_negated_field = ":" in word and typed.endswith("-", 0, found.start())
+    word = occurrence.group()
+    if ":" not in word:  # With a colon it may name a field, and names of fields are case-sensitive.
+        word = word.lower()
+    word = word[:100]
+    hint = _first_hint(_FOREIGN, re.fullmatch, word)
+    is_negated_field = ":" in word and typed.endswith("-", 0, occurrence.start())
     return f"{hint} Keep the minus before it." if hint and is_negated_field else hint

@@ -1,4 +1,9 @@
-"""`GET /v1/patterns`: the kinds of the matching messages. Nodes count forms, and the facade merges similar ones."""
+"""`GET /v1/patterns`: the kinds of the matching messages.
+
+The *form* of a message is its text with the variable parts, such as numbers, masked. The nodes count the messages of
+each form. The facade merges similar forms into one *template*, which clients see as a *pattern*. With `new_since`, it
+also scans the *history* before that time, and lists only the patterns that do not occur there.
+"""
 
 import heapq
 import time
@@ -32,12 +37,15 @@ from facade.client.scans import DividedScan, Merger
 
 OWN_PARAMETERS = ("new_since", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
-TOP = 50  # patterns by default
-# Time limits. Their sum stays below the 60 s after which proxies close a silent connection.
-RANGE_S, HISTORY_S, EXAMPLES_S = 15.0, 20.0, 10.0
-NAMES_S = 4.0  # for each of these steps after a count
-MOST_FORMS = 30_000  # after which a scan of the range ends, and one of the history only strikes out forms
-MOST_CHARACTERS = 3_000_000  # of these forms
+TOP = 50  # A response lists this many patterns by default.
+# These are the time limits of the three steps of a request. Their sum stays below the 60 s after which proxies close a
+# silent connection.
+RANGE_S = 15.0
+HISTORY_S = 20.0
+EXAMPLES_S = 10.0
+NAMES_S = 4.0  # When the groups of a count are named, the scan and the examples each get this long.
+MOST_FORMS = 30_000  # With this many forms, a scan of the range ends, and one of the history only looks for recent ones.
+MOST_CHARACTERS = 3_000_000  # The same happens when the forms have this many characters together.
 EXAMPLE_CHARACTERS = 4_000
 EXAMPLES_AT_ONCE = 4
 
@@ -61,17 +69,23 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> PatternQ
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
     now_ns = time.time_ns()
-    others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
     if not has_topics:
-        others.pop(query.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
-    wanted = query.parse(others, now_ns, has_topics=has_topics)
-    end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
-    return PatternQuestion(wanted, end, query.number(given, "top", TOP))
+        selection.pop(query.TOPIC, None)  # a pattern's query cannot name it, because `@topic` is a field
+    wanted = query.parse(selection, now_ns, has_topics=has_topics)
+    history_end = ids.first_id(query.ms_of(given["new_since"], "new_since", now_ns)) if given.get("new_since") else ""
+    return PatternQuestion(wanted, history_end, query.number(given, "top", TOP))
 
 
 @dataclass(slots=True)
 class _PatternTally:
-    """The messages of a form or a template; see `FormCount`. `trend` is by a time within each step."""
+    """The messages of a form or a template.
+
+    Attributes:
+        level: the index in LEVELS of their highest level; -1 if none has a level.
+        first_ms, last_id: the time of the oldest one, and the id of the newest one.
+        trend: their number in each step of time, by the start of the step.
+    """
 
     messages: int = 0
     level: int = -1
@@ -80,8 +94,11 @@ class _PatternTally:
     trend: Counter[int] = field(default_factory=Counter)
 
     def add(self, other: "FormCount | _PatternTally") -> None:
-        self.messages, self.level = self.messages + other.messages, max(self.level, other.level)
-        self.first_ms, self.last_id = min(self.first_ms, other.first_ms), max(self.last_id, other.last_id)
+        """Add other messages, except for their trend."""
+        self.messages += other.messages
+        self.level = max(self.level, other.level)
+        self.first_ms = min(self.first_ms, other.first_ms)
+        self.last_id = max(self.last_id, other.last_id)
 
 
 class _FormMerger(Merger[Classified]):
@@ -89,8 +106,11 @@ class _FormMerger(Merger[Classified]):
 
     def __init__(self, paced: Paced) -> None:
         self.tallies: dict[str, _PatternTally] = {}
-        self._paced, self._characters = paced, 0
-        self._first_ms, self._last_ms, self._step_ms = ids.HIGHEST_MS, 0, 1_000
+        self._paced = paced
+        self._characters = 0  # of all forms together
+        self._first_ms = ids.HIGHEST_MS
+        self._last_ms = 0
+        self._step_ms = 1_000
 
     def add(self, reply: Classified) -> None:
         for counted in self._paced(reply.forms):
@@ -102,8 +122,12 @@ class _FormMerger(Merger[Classified]):
             self._first_ms = min(self._first_ms, counted.first_ms)
             self._last_ms = max(self._last_ms, ids.time_ms(counted.last_id))
             for step, messages in zip(counted.steps, counted.counts, strict=True):
+                # The reply numbers its steps. Convert to a time, and round that down to a step of this merger.
                 tally.trend[step * reply.step_ms // self._step_ms * self._step_ms] += messages
-        if self.tallies and (step_ms := trend_step_ms(self._first_ms, self._last_ms)) > self._step_ms:
+        if not self.tallies:
+            return
+        step_ms = trend_step_ms(self._first_ms, self._last_ms)
+        if step_ms > self._step_ms:
             self._step_ms = step_ms
             for tally in self._paced(self.tallies.values()):
                 tally.trend = _coarser(tally.trend, step_ms)
@@ -118,7 +142,9 @@ class _HistoryMerger(Merger[Classified]):
     def __init__(self, recent: Iterable[str], paced: Paced) -> None:
         self.earlier: dict[str, Seen] = {}
         self.lacks_forms = False  # some that are not recent were dropped
-        self._unseen, self._paced, self._characters = set(recent), paced, 0
+        self._unseen = set(recent)  # the recent forms that have not occurred in the history so far
+        self._paced = paced
+        self._characters = 0  # of all earlier forms together
 
     def add(self, reply: Classified) -> None:
         for form, messages, level, *_ in self._paced(reply.forms):
@@ -153,7 +179,10 @@ class PatternSearch:
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._client, self._timing, self._must_end, self._clock = client, timing, must_end, clock
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+        self._clock = clock
         self._paced = client.scheduler.paced
         self._notes: list[str] = []  # on what was left out
         self._unmatched: int | UnsetType = UNSET
@@ -165,26 +194,34 @@ class PatternSearch:
 
     def answer(self, question: PatternQuestion) -> PatternList:
         """The patterns of the newest matches that can be examined within the limits."""
-        wanted, history_end = question.messages, question.history_end
+        wanted = question.messages
+        history_end = question.history_end
+        # With `new_since`, the range starts no earlier than where the history ends.
         after = max(wanted.after, ids.previous(history_end)) if history_end else wanted.after
         tallies = self._tallies(Classify(after=after, before=wanted.before, search=wanted.search), RANGE_S)
         if history_end and tallies:
-            groups = self._new(tallies, Classify(before=history_end, search=wanted.search, dated=False))
+            history = Classify(before=history_end, search=wanted.search, dated=False)
+            forms_by_template = dict(self._new(tallies, history))
         else:
-            groups = templates.merged(tallies, self._paced)
-        members = dict(groups)
-        totals = self._totals(members, tallies)
-        # Among new patterns, a rare error is more important than frequent chatter.
-        chosen = heapq.nlargest(
-            question.top, totals, lambda key: (bool(history_end) and totals[key].level, totals[key].messages, key)
-        )
+            forms_by_template = dict(templates.merged(tallies, self._paced))
+        totals = self._totals(forms_by_template, tallies)
+
+        def importance(template: str) -> tuple[int, int, str]:
+            """Among new patterns, a rare error is more important than frequent chatter."""
+            level = totals[template].level if history_end else 0
+            return level, totals[template].messages, template
+
+        chosen = heapq.nlargest(question.top, totals, key=importance)
         chosen.sort(key=lambda template: -totals[template].messages)
+
         step_ms, steps = _steps(wanted, list(tallies.values()))
         examples = self._examples([totals[template].last_id for template in chosen], EXAMPLES_S)
-        listed, search = [], _as_one_query(wanted.given)
+        search = _as_one_query(wanted.given)
+        listed = []
         for template, example in self._paced(zip(chosen, examples, strict=True)):
-            total, trend = totals[template], Counter[int]()
-            for form in self._paced(members[template]):
+            total = totals[template]
+            trend = Counter[int]()
+            for form in self._paced(forms_by_template[template]):
                 trend.update(_coarser(tallies[form].trend, step_ms))
             listed.append(
                 ListedPattern(
@@ -215,12 +252,19 @@ class PatternSearch:
         """
         whole = query.parse({name: value for name, value in wanted.given.items() if name != "after"})
         tallies = self._tallies(Classify(after=whole.after, before=whole.before, search=wanted.search), NAMES_S)
-        members = dict(templates.merged(counted.union(tallies), self._paced))
-        totals = self._totals(members, tallies)
-        chosen = heapq.nlargest(max(top, TOP), totals, lambda key: (totals[key].messages, key))
-        examples = dict(zip(chosen, self._examples([totals[key].last_id for key in chosen], NAMES_S), strict=True))
-        names = {key: masking.shown(key, examples.get(key, _Example()).words) for key in self._paced(members)}
-        return {form: names[template] for template, similar in self._paced(members.items()) for form in similar}
+        forms_by_template = dict(templates.merged(counted.union(tallies), self._paced))
+        totals = self._totals(forms_by_template, tallies)
+
+        # A pattern takes the case of its words from an example. Only the most frequent ones are worth that request.
+        frequent = heapq.nlargest(max(top, TOP), totals, key=lambda template: (totals[template].messages, template))
+        newest_ids = [totals[template].last_id for template in frequent]
+        examples = dict(zip(frequent, self._examples(newest_ids, NAMES_S), strict=True))
+
+        pattern_by_form: dict[str, str] = {}
+        for template, forms in self._paced(forms_by_template.items()):
+            pattern = masking.shown(template, examples.get(template, _Example()).words)
+            pattern_by_form.update(dict.fromkeys(forms, pattern))
+        return pattern_by_form
 
     def _totals(self, members: dict[str, list[str]], tallies: dict[str, _PatternTally]) -> dict[str, _PatternTally]:
         """The messages of each template that has any, without their trend."""
@@ -231,7 +275,9 @@ class PatternSearch:
         return totals
 
     def _tallies(self, request: Classify, limit_s: float) -> dict[str, _PatternTally]:
-        scan, merger = DividedScan(self._client, request, Classified, self._timing), _FormMerger(self._paced)
+        """The messages of each form in a range. If a limit ends the scan early, a note says so."""
+        scan = DividedScan(self._client, request, Classified, self._timing)
+        merger = _FormMerger(self._paced)
         cursor = scan.merge(merger, limit_s, self._must_end, self._clock, drains=False)
         self._unmatched = scan.unmatched()
         if cursor:
@@ -248,7 +294,7 @@ class PatternSearch:
         merger = _HistoryMerger(tallies, self._paced)
         cursor = scan.merge(merger, HISTORY_S, self._must_end, self._clock, drains=False)
         if merger.is_done():
-            return
+            return  # Every recent form occurs in the history.
         if cursor:
             self._notes.append(
                 f"Some patterns may not be new: there was no time to read further back than {ids.time_text(cursor)}"
@@ -260,20 +306,31 @@ class PatternSearch:
             )
         recent = {form: Seen(tally.messages, tally.level) for form, tally in self._paced(tallies.items())}
         for template, members in templates.new_among(recent, merger.earlier, self._paced):
-            # An old form that is unknown here might fit a template.
-            yield from ((form, [form]) for form in members) if merger.lacks_forms else [(template, members)]
+            if merger.lacks_forms:
+                # An old form that is unknown here might fit the template, so each form is listed by itself.
+                yield from ((form, [form]) for form in members)
+            else:
+                yield template, members
 
     def _examples(self, message_ids: list[str], limit_s: float) -> list[_Example]:
+        """Fetch these messages, a few at a time. One that is gone, or not fetched within `limit_s`, is left empty."""
         ends_s = self._clock() + limit_s
 
         def example(message_id: str) -> _Example:
-            if self._must_end() or self._clock() >= ends_s or not (message := self._client.find(message_id)[0]):
+            if self._must_end() or self._clock() >= ends_s:
                 return _Example()
-            stored, inner = message.msg[:EXAMPLE_CHARACTERS], unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
+            message, _node = self._client.find(message_id)
+            if not message:
+                return _Example()
+            stored = message.msg[:EXAMPLE_CHARACTERS]
+            # The pattern is that of the text inside any wrapper, such as a JSON line. It is listed only if it differs.
+            inner = unwrapped(message.msg)[0][:EXAMPLE_CHARACTERS]
             listed = PatternExample(message_id, ids.time_text(message_id), stored, UNSET if inner == stored else inner)
-            return _Example(listed, f"{inner} {masking.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]}")
+            error = masking.error_of(fields_of(message.fields))[:EXAMPLE_CHARACTERS]
+            return _Example(listed, words=f"{inner} {error}")
 
-        calls, examples = [partial(example, message_id) for message_id in message_ids], []
+        calls = [partial(example, message_id) for message_id in message_ids]
+        examples = []
         for start in range(0, len(calls), EXAMPLES_AT_ONCE):
             examples += self._client.scheduler.all(calls[start : start + EXAMPLES_AT_ONCE])
         return examples
@@ -289,9 +346,11 @@ class PatternSearch:
 
 def _as_one_query(given: query.Parameters) -> str | None:
     """The search that some parameters describe, as a query that a term may follow; None if there is no such query."""
-    conditions, pipelines = list[str](), list[str]()
+    # Every piece ends with the separator that lets the next one follow.
+    conditions: list[str] = []
+    pipelines: list[str] = []  # the queries with stages
     for name, value in given.items():
-        values = [value] if isinstance(value, str) else value
+        values = query.as_list(value)
         if name == "q":
             for text in filter(str.strip, values):
                 parsed = parser.parse(text)
@@ -310,6 +369,8 @@ def _as_one_query(given: query.Parameters) -> str | None:
             conditions.append(f"({' OR '.join(equalities)}) ")
     if topics := query.topic_names(given):
         conditions.append(f"({' OR '.join(f'@topic={topic}' for topic in topics)}) ")
+
+    # The result is of use only if it still parses with a pattern's term after it, and has at most one pipeline.
     combined = "".join([*pipelines, *conditions])
     try:
         parser.parse(f'{combined}@pattern=""')
@@ -327,6 +388,7 @@ def _quoted(text: str) -> str:
 
 
 def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
+    """The same trend in steps of `step_ms`."""
     coarser = Counter[int]()
     for time_ms, messages in trend.items():
         coarser[time_ms - time_ms % step_ms] += messages
@@ -335,10 +397,15 @@ def _coarser(trend: Counter[int], step_ms: int) -> Counter[int]:
 
 def _steps(wanted: query.Query, tallies: list[_PatternTally]) -> tuple[int, range]:
     """The length and the starts of the steps of all trends. They cover the range, or without bounds the matches."""
-    times = [ids.time_ms(wanted.after) + 1] if wanted.after else []
-    times += [ids.time_ms(wanted.before) - 1] if wanted.before else []
+    times_ms = []
+    if wanted.after:
+        times_ms.append(ids.time_ms(wanted.after) + 1)
+    if wanted.before:
+        times_ms.append(ids.time_ms(wanted.before) - 1)
     if tallies:
-        times += [min(tally.first_ms for tally in tallies), ids.time_ms(max(tally.last_id for tally in tallies))]
-    first_ms, last_ms = min(times, default=0), max(times, default=0)
+        times_ms.append(min(tally.first_ms for tally in tallies))
+        times_ms.append(ids.time_ms(max(tally.last_id for tally in tallies)))
+    first_ms = min(times_ms, default=0)
+    last_ms = max(times_ms, default=0)
     step_ms = trend_step_ms(first_ms, last_ms)
     return step_ms, range(first_ms - first_ms % step_ms, last_ms + 1, step_ms)
