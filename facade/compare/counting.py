@@ -241,9 +241,7 @@ class ClusterSource:
             derived[LEVEL] = Builtin.LEVEL
         if self.terms.has_topics:
             derived[TOPIC] = Builtin.TOPIC
-        for name, subject in derived.items():
-            if subject not in searched:
-                yield name
+        yield from (name for name, subject in derived.items() if subject not in searched)
 
         for name, summary in self.paced(most_common(survey.fields).items()):
             values = summary.values.counts
@@ -323,7 +321,7 @@ class _SampleMerger(Merger[Sampled]):
 
 def _counts(cells: Sequence[float]) -> MatchCounts:
     """Convert [matches, messages, earlier matches, earlier messages] to MatchCounts. Missing numbers count as 0."""
-    padding = [0] * (4 - len(cells))
-    matches, messages, earlier_matches, earlier_messages = [*cells, *padding]
+    padded = list(cells) + [0] * (4 - len(cells))
+    matches, messages, earlier_matches, earlier_messages = padded
     # The numbers come from separate queries, so late messages may make the matches exceed the messages.
     return MatchCounts(matches, max(messages - matches, 0), earlier_matches, max(earlier_messages - earlier_matches, 0))

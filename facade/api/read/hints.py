@@ -228,7 +228,11 @@ def for_query(services: Services, wanted: query.Query, must_end: Callable[[], bo
         if f"@{missing}" in SUBJECTS and (hint := for_omissions(services, wanted, must_end, has_matches=has_matches)):
             return f"No message has a field {missing}. {hint}"
         return f"{_for_field(services, whole, missing)}To search the text, quote it."
+    return _for_conditions(typed, has_matches=has_matches)
 
+
+def _for_conditions(typed: str, *, has_matches: bool) -> str:
+    """The hint for a condition that is valid, but rarely means what it says; else ""."""
     if re.search(_ESCAPE_IN_PATH, typed):
         return r'Inside quotes, double each backslash of a path, such as "C:\\temp\\new".'
     unquoted = _unquoted(typed)
@@ -378,9 +382,7 @@ def _alternative(client: Client, whole: query.Query, name: str) -> str:
     return f"Did you mean {similar[0]}? " if similar else ""
 
 
-def _first_hint(
-    hints: Iterable[tuple[str, str]], find: Callable[[str, str], re.Match[str] | None], text: str
-) -> str:
+def _first_hint(hints: Iterable[tuple[str, str]], find: Callable[[str, str], re.Match[str] | None], text: str) -> str:
     """Try each (pattern, template) on a text with `find`. Return the first match's template, filled in; else ""."""
     for pattern, template in hints:
         if match := find(pattern, text):
