@@ -50,7 +50,7 @@ def test_a_node_is_ready_or_only_alive(config):
 def test_what_does_not_answer_is_named(config):
     """A process that is down is not alive, and an address has a port."""
     settings = load(config)
-    for address, arguments in ((settings.registry.addresses[0], [settings.registry.addresses[0]]), ("facade", [])):
+    for address, arguments in ((settings.registry.addresses[0], [settings.registry.addresses[0]]), ("the server", [])):
         code, sentence = run(config, *arguments, "--alive")
         assert 1 == code, sentence
         assert address in sentence, sentence
