@@ -25,11 +25,17 @@ def main(folder: Path, node: int | None, path: Path) -> None:
     with closing(Cluster(path)) as cluster:
         numbers = range(1, len(cluster.settings.service_ips.logging_service) + 1) if node is None else [node]
         ready = {cluster.journal(number).resolve() for number in numbers if cluster.is_ready(number)}
-        journals = [file for file in dict.fromkeys(cluster.journal(n).resolve() for n in numbers) if file.is_file()]
+        distinct_files = dict.fromkeys(cluster.journal(number).resolve() for number in numbers)
+        journals = [file for file in distinct_files if file.is_file()]
     if not journals:
         raise FatalError(f"there is no journal in {cluster.folder}: run this on the host of a logging node")
+
+    # A node that is ready has the whole log. If none is, the journal with the most records lacks the fewest.
+    candidates = [file for file in journals if file in ready]
+    if not candidates:
+        candidates = sorted(journals, key=_records, reverse=True)
     failures = []
-    for journal in [file for file in journals if file in ready] or sorted(journals, key=_records, reverse=True):
+    for journal in candidates:  # The first one that can be copied is enough.
         try:
             manifest, copied = backup.back_up(journal, expanded(folder))
         except FatalError as error:  # the lock of the folder

@@ -89,18 +89,20 @@ def up(cluster: Cluster) -> None:
 def status(cluster: Cluster) -> None:
     """Show all processes. Exit with 1 if one of them is not ready."""
     table = Table("process", "address", "pid", "state", "Hazelcast member", "members seen")
-    found = cluster.status()
-    for row in found:
-        state = row.state or ("no answer" if row.pid else "down")
+    rows = cluster.status()
+    for row in rows:
+        state = row.state
+        if not state:
+            state = "no answer" if row.pid else "down"
         seen = str(row.members) if row.spec.member else ""
         table.add_row(row.spec.name, row.spec.address, str(row.pid or ""), state, row.spec.member or "", seen)
     console = output.PlainConsole()
     console.width = max(console.width, TABLE_COLUMNS)  # so that addresses are never truncated, even in a file
     console.print(table)
-    if any(row.pid for row in found):
+    if any(row.pid for row in rows):
         with output.while_read():
             output.warnings(_warnings(cluster))
-    sys.exit(0 if all(row.ready for row in found) else 1)
+    sys.exit(0 if all(row.ready for row in rows) else 1)
 
 
 def _warnings(cluster: Cluster) -> list[str]:
@@ -148,14 +150,14 @@ def wipe(cluster: Cluster, numbers: tuple[int, ...], yes: bool) -> None:
 def verify(cluster: Cluster) -> None:
     """Compare and repair the journals of all nodes. Exit with 1 if they still differ."""
     table = Table("logging node", "messages", "digest", "repaired")
-    found = cluster.verify()
-    for row in found:
+    reports = cluster.verify()
+    for row in reports:
         table.add_row(row.node, str(row.messages), f"{row.digest:x}", str(row.repaired))
     output.PlainConsole().print(table)
     click.echo("messages of the last 30 s are not compared: they may still be in flight")
-    if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in found}):
+    if silent := sorted(set(cluster.logging_nodes()) - {row.node for row in reports}):
         click.echo(f"warning: no answer, so not compared: {', '.join(silent)}", err=True)
-    if not are_equal(found):
+    if not are_equal(reports):
         raise FatalError("the journals differ: run `verify` again while no records with old times arrive")
 
 

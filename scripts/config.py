@@ -52,26 +52,34 @@ def show(context: click.Context, path: Path, form: Format | None, data: Path | N
     """
     served = selection.host_config(path, data)
     file = config.readable(path, os.environ)
-    settings, in_file = config.load(path, os.environ), config.by_heading(config.tables_in(file))
+    settings = config.load(path, os.environ)
+    in_file = config.by_heading(config.tables_in(file))
     variables = {(override.table, override.key): override.variable for override in config.overrides(os.environ)}
     configured = config.by_heading(msgspec.to_builtins(settings))
     if served != path:
         settings = config.load(served, os.environ)
         click.echo(f"note: these are the settings with which the host of {served.parent} was started", err=True)
-    found = []
+
+    listed = []
     for table, keys in config.by_heading(msgspec.to_builtins(settings)).items():
         written = in_file.get(table, {})
         for key, value in keys.items():
-            source = f"file:{file}" if isinstance(written, dict) and key in written else "default"
-            if value != configured.get(table, {}).get(key):
-                source = f"file:{served}"
+            if (table, key) in variables:
+                source = variables[table, key]
+            elif value != configured.get(table, {}).get(key):
+                source = f"file:{served}"  # The running host has another value, such as an address from --host.
+            elif isinstance(written, dict) and key in written:
+                source = f"file:{file}"
+            else:
+                source = "default"
             shown = config.HIDDEN if value and config.is_secret(table, key) else value
-            found.append({"table": table, "key": key, "value": shown, "source": variables.get((table, key), source)})
+            listed.append({"table": table, "key": key, "value": shown, "source": source})
+
     match form or context.find_root().params.get("form"):
         case "json":
-            click.echo(json.dumps(found))
+            click.echo(json.dumps(listed))
         case "ndjson":
-            click.echo("\n".join(map(json.dumps, found)))
+            click.echo("\n".join(map(json.dumps, listed)))
         case _:
             cells = [
                 [
@@ -79,7 +87,7 @@ def show(context: click.Context, path: Path, form: Format | None, data: Path | N
                     json.dumps(setting["value"]),
                     printable(str(setting["source"]), sys.stdout),
                 ]
-                for setting in found
+                for setting in listed
             ]
             output.rows(("key", "value", "source"), cells)
 

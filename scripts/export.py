@@ -212,12 +212,14 @@ _spelling_decoder = msgspec.json.Decoder(float_hook=values.number)
 
 def _decoded(line: str | bytes) -> list[tuple[Line, str]]:
     """The messages of a line, each with its fields as they are stored. `threefold read` prints numbers as sent."""
-    found = _decoder.decode(line)
-    items = found if isinstance(found, list) else [found]
+    decoded = _decoder.decode(line)
+    items = decoded if isinstance(decoded, list) else [decoded]  # A line of `read -o json` is an array of messages.
     fields = [item.fields for item in items]
     if any(float in map(type, members.values()) for members in fields):
+        # The first decoder has turned 19.90 into 19.9, so the line is decoded again, keeping such spellings.
         spelled = _spelling_decoder.decode(line)
-        fields = [item.get("fields", {}) for item in (spelled if isinstance(spelled, list) else [spelled])]
+        spelled_items = spelled if isinstance(spelled, list) else [spelled]
+        fields = [item.get("fields", {}) for item in spelled_items]
     return list(zip(items, map(_stored, fields), strict=True))
 
 

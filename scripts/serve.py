@@ -130,24 +130,28 @@ def main(
     """  # noqa: D301 (click keeps the lines after a backspace character)
     processor.check()
     forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
+
+    # Check the options.
     own, others = _addresses(host, peers, port)
-    earlier = _address("--moved-from", moved_from, port) if moved_from else ""
-    given = certificate.with_files(config.load(path, os.environ), path.parent, tls)
+    old_address = _address("--moved-from", moved_from, port) if moved_from else ""
+    given = certificate.with_files(config.load(path, os.environ), path.parent, tls)  # the user's settings
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
-    _check_reachable(own, others, folder, moved_from=earlier)
+    _check_reachable(own, others, folder, moved_from=old_address)
     secrets = expanded(secrets).resolve() if secrets else None
-    key = secret.read_secret(secrets) if secrets else None
+    key = secret.read_secret(secrets) if secrets else None  # The keys of all hosts are derived from this secret.
 
-    for number in _stop_signals():  # no process runs yet
+    for number in _stop_signals():  # No process runs yet, so a signal can end this command at once.
         signal.signal(number, lambda *_: sys.exit(0))
     with host_files.locked(folder):
-        stored = _stored_roster(folder, own, earlier)
-        if earlier and not (stored or others):  # it would found a new cluster
-            raise FatalError(f"{folder} has no {FILE}: use the data folder of {earlier} as --data, or add --peers")
+        # Make the settings of this host. They are checked first, because joining changes the other hosts.
+        stored = _stored_roster(folder, own, old_address)
+        if old_address and not stored and not others:  # It would found a new cluster instead of moving.
+            raise FatalError(f"{folder} has no {FILE}: use the data folder of {old_address} as --data, or add --peers")
         admin = AdminToken(given, path, folder, _token_file(given, path, secrets), require=require_token)
-        if {*others, *(stored.active if stored else ())} - {own, earlier}:
+        remembered_hosts = stored.active if stored else ()
+        if {*others, *remembered_hosts} - {own, old_address}:
             admin.check_for_several_hosts()
         if engine is None and config.is_set(path, os.environ, "storage", "engine"):
             engine = given.storage.engine
@@ -156,7 +160,11 @@ def main(
         _check_listeners(settings)
         if stored:
             host_files.keep_earlier_limits(folder, stored)
-        _store_roster(folder, _enter(settings, folder, others, stored, key))
+
+        # Join the cluster, restart in it, or found it.
+        roster = _enter(settings, folder, others, stored, key)
+        _store_roster(folder, roster)
+
         _warn_if_open(settings)
         if shortage := memory.why_too_small(settings):
             log.warning("the memory of this host does not suffice, so its processes may be killed", reason=shortage)
@@ -166,6 +174,8 @@ def main(
         if collector_token:
             provide_collector_token(expanded(collector_token), admin.file)
         data_folder.remember(path, folder, os.environ)
+
+        # The processes read the configuration that is written into the data folder, so no variable may override it.
         environ = config.without_overrides(os.environ)
         with closing(Cluster(host_files.write_config(folder, settings, path), environ=environ)) as cluster:
             specs = sorted(cluster.specs, key=lambda spec: START_ORDER.index(spec.name.partition("-")[0]))
@@ -178,9 +188,10 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     signals: list[int] = []
     for number in _stop_signals():
         signal.signal(number, lambda received, _: signals.append(received))
-    hosts, settings = RosterFile(cluster.folder), cluster.settings
-    signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler ends the SignalPause
-    keyed: Roster | None = None  # the roster whose keys are written
+    hosts = RosterFile(cluster.folder)
+    settings = cluster.settings
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # Only a signal with a handler ends the SignalPause.
+    roster_with_keys: Roster | None = None  # the last roster for whose hosts the keys were written
     is_starting = True
     budget_mb = memory.budget_bytes(settings) // memory.MIB
     log.info(
@@ -188,16 +199,18 @@ def _run(cluster: Cluster, supervisor: Supervisor, relay: NotifyRelay, key: byte
     )
     watch = RemovalWatch(hosts, cluster.hosts_client)
     signal.signal(UNSTORED_SIGNAL, lambda *_: watch.doubt())
-    pause, idle_memory = SignalPause(), IdleMemory()
+    pause = SignalPause()
+    idle_memory = IdleMemory()
     try:
         while not signals:
             roster = watch.roster()
-            if key and keyed != roster and _write_keys(cluster.folder, key, roster):
-                keyed = roster
+            # A host that has joined needs its keys here. If they cannot be written, the next round tries again.
+            if key and roster != roster_with_keys and _write_keys(cluster.folder, key, roster):
+                roster_with_keys = roster
             if roster.is_removed and _hand_over(cluster, supervisor, watch, signals):
                 return
             relay.check()
-            supervisor.check(is_starting=is_starting)
+            supervisor.check(is_starting=is_starting)  # This restarts the processes that have ended.
             if is_starting and cluster.all_are_ready():
                 is_starting = False
                 log.info("ready", url=settings.facade.local_url, hosts=len(hosts.roster.active))
@@ -287,11 +300,17 @@ def _check_reachable(own: str, peers: Sequence[str], folder: Path, *, moved_from
 def _address(option: str, text: str, port: int) -> str:
     """The host:port in the value of an option, which may leave out the port, in the spelling that all hosts use."""
     text = text.strip().lower()
-    host, port = hostport.split(text) if hostport.ADDRESS.fullmatch(text) else (text.strip("[]"), port)
-    is_name = hostport.is_name(host)
-    host = host if is_name else str(ipaddress.ip_address(host))
+    if hostport.ADDRESS.fullmatch(text):
+        host, port = hostport.split(text)
+    else:
+        host = text.strip("[]")
+    is_mistyped_ip = False
+    if hostport.is_name(host):
+        is_mistyped_ip = bool(re.fullmatch(r"[\d.]+|.*:.*", host))  # such as 10.0.0.256 or fd00:::1
+    else:
+        host = str(ipaddress.ip_address(host))  # An IPv6 address has several spellings.
     address = hostport.join(host, port)
-    is_valid = hostport.ADDRESS.fullmatch(address) and not (is_name and re.fullmatch(r"[\d.]+|.*:.*", host))
+    is_valid = hostport.ADDRESS.fullmatch(address) and not is_mistyped_ip
     if not is_valid or port > HIGHEST_FIRST_PORT or len(host) > NAME_CHARACTERS:
         raise click.UsageError(
             f"{option} has {text[:80]!r}: expected an IP address or a name of up to {NAME_CHARACTERS} characters, "
@@ -309,18 +328,21 @@ def _enter(
     settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
 ) -> Roster:
     """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
-    own, shared = settings.serve.host, shared_settings(settings)
+    own = settings.serve.host
+    shared = shared_settings(settings)
     journal = folder / journal_name(ports_of(own).node)
-    journal_id, former = _origin_of(journal)
-    if key:
-        known = [entry.address for entry in stored.entries] if stored else []
-        secret.write_keys(folder / secret.KEYS, key, own, [*peers, *known, *former])
+    journal_id, journal_hosts = _origin_of(journal)
+    if key:  # The requests below need the keys of every host that they may go to.
+        stored_hosts = [entry.address for entry in stored.entries] if stored else []
+        secret.write_keys(folder / secret.KEYS, key, own, [*peers, *stored_hosts, *journal_hosts])
     with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
         client = HostsClient(transport, settings.hazelcast.cluster_name)
-        stored = client.move(stored, own) if stored and stored.own != own else stored
+        if stored and stored.own != own:  # --moved-from
+            stored = client.move(stored, own)
         roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
         if settings.archive.url and roster.cluster_id != journal_id.text:
-            check_own_archive(journal_id.text, shared, client.profiles(former - {*roster.active}))
+            # The journal may be a copy from a cluster that still runs. The two must not write to the same archive.
+            check_own_archive(journal_id.text, shared, client.profiles(journal_hosts - set(roster.active)))
         if not stored and roster.has_joined:
             client.announce(roster, peers)
     if stored and stored.cluster_id != roster.cluster_id:

@@ -99,16 +99,19 @@ class Client:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         urls = urls or url or os.environ.get("FACADE_URL", "")
+        is_default_url = not urls
         listed = split_urls(urls or URL) if isinstance(urls, str) else list(urls)
-        token = (os.environ.get("FACADE_TOKEN", "") if token is None else token).strip()
-        if not token.isascii() or not token.isprintable():  # the error of a library would show it
+        if token is None:  # An empty token means none, even if the variable is set.
+            token = os.environ.get("FACADE_TOKEN", "")
+        token = token.strip()
+        if not token.isascii() or not token.isprintable():  # The error of the HTTP library would reveal the token.
             raise ValueError("the token must consist of printable ASCII characters")
         self._connection = Connection(
             listed,
             token,
             ca_file=ca_file,
             retry_s=retry_s,
-            proxy_loopback=proxy_loopback and bool(urls),
+            proxy_loopback=proxy_loopback and not is_default_url,
             parse_float=parse_float,
             pause_s=pause_s,
             sleep=sleep,
@@ -169,7 +172,10 @@ class Client:
             message_line(key, message) if isinstance(message, str) else message_line(key, *message)
             for key, message in zip(new_keys(), messages, strict=False)
         )
-        bodies, results, sent = Lookahead(batches(lines)), list[dict[str, Any]](), list[Sent]()
+        # While the server stores one batch, `meanwhile` converts the results of the previous one and encodes the next.
+        bodies = Lookahead(batches(lines))
+        results: list[dict[str, Any]] = []  # those that are not converted yet
+        sent: list[Sent] = []
 
         def convert_results() -> None:
             sent.extend([Sent(result.get("id", ""), result.get("message", "")) for result in results])
@@ -337,13 +343,18 @@ class Client:
             UnavailableError: no server answers it.
             ValueError: `position` is quoted or bytes, or is combined with a time or an order.
         """
-        # 0.1.0 took these names for fields. A value that the parameter cannot have still is one.
+        # In release 0.1.0 these keywords were names of fields, as in `read(position="left")`. So a value that the
+        # parameter cannot have is still treated as the value of a field.
         if position is not None and not _is_position(position):
-            more["position"], position = _position_field(position), None
+            more["position"] = _position_field(position)
+            position = None
         if not isinstance(context_lines, SupportsIndex):
-            more["context_lines"], context_lines = context_lines, 0
+            more["context_lines"] = context_lines
+            context_lines = 0
         if on_progress is not None and not callable(on_progress):
-            more["on_progress"], on_progress = on_progress, None
+            more["on_progress"] = on_progress
+            on_progress = None
+
         search = search_parameters(query, contains, fields, more)
         if position is not None:
             if since or until or newest_first or context_lines:
@@ -351,17 +362,24 @@ class Client:
                     "a position chooses the start and the order: leave out since, until, newest_first and context_lines"
                 )
             return Results(itertools.islice(self._lines_since(position, search), limit))
-        search |= time_parameters(since, until) | ({"order": "desc"} if newest_first else {})
+
+        search |= time_parameters(since, until)
+        if newest_first:
+            search["order"] = "desc"
         matches = self.find(search, limit, on_progress)
 
         def messages() -> Iterator[dict[str, Any]]:
-            found = stored_context(self.find, matches, context_lines, newest_first=newest_first)
-            first = list(itertools.islice(found, 1))
-            if hint := query and matches.hint:  # before the first message, because the caller may stop there
+            with_context = stored_context(self.find, matches, context_lines, newest_first=newest_first)
+            # The hint arrives with the first page. It is issued before any message, because the caller may stop there.
+            first = list(itertools.islice(with_context, 1))
+            hint = matches.hint if query else ""
+            if hint:
                 warnings.warn(hint, HintWarning, stacklevel=3)
             yield from first
-            yield from found
-            if not hint and not matches.count and limit != 0 and more.keys() & {"q", "query"}:
+            yield from with_context
+            # `read(query="…")` searches for a field named query, which is rarely meant.
+            has_found_nothing = matches.count == 0 and limit != 0
+            if has_found_nothing and not hint and ("q" in more or "query" in more):
                 warnings.warn('pass the query without a name: read("status>=500")', HintWarning, stacklevel=3)
 
         return Results(messages(), matches)
@@ -503,8 +521,10 @@ class Client:
             ValueError: more than one start is given, or `position` is bytes.
         """
         if not isinstance(position, str | None):  # earlier releases took it for a field
-            more["position"], position = _position_field(position), None
-        if (position is not None) + (since is not None) + bool(after) > 1:
+            more["position"] = _position_field(position)
+            position = None
+        starts = [given for given in (position, since, after or None) if given is not None]
+        if len(starts) > 1:
             raise ValueError("give either position (or since, its earlier name), or after, the id of a message")
         start = next(given for given in (position, since, NOW) if given is not None)
         return map(Message.of, self._follow(start, after, search_parameters(query, contains, fields, more)))
@@ -546,25 +566,31 @@ class Client:
 
     def _history(self, after: str, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
         """Yield the messages after an id, except those that arrived after `position`: the stream will bring them."""
-        newest = max((message["id"] for message in self.find({"order": "desc"}, 1)), default="")
-        stored = itertools.takewhile(lambda message: message["id"] <= newest, self.find({**search, "after": after}))
-        arrived: set[str] = set()
-        while messages := list(itertools.islice(stored, PAGE_MESSAGES)):
+        # Without an upper bound, this would never end while messages keep arriving.
+        newest_id = max((message["id"] for message in self.find({"order": "desc"}, 1)), default="")
+        stored = itertools.takewhile(lambda message: message["id"] <= newest_id, self.find({**search, "after": after}))
+        arrived_ids: set[str] = set()
+        while batch := list(itertools.islice(stored, PAGE_MESSAGES)):
+            # Read what has arrived by now. A new message may have an old time, and so be in this batch or a later one.
+            first_id = batch[0]["id"]
             has_more = True
             while has_more:
                 page = self._page(position, {**search, "limit": str(PAGE_MESSAGES)})
-                arrived.update(new["id"] for new in page["messages"] if messages[0]["id"] <= new["id"] <= newest)
-                position, has_more = page["next"], page["more"]
-            yield from (message for message in messages if message["id"] not in arrived)
+                arrived_ids.update(new["id"] for new in page["messages"] if first_id <= new["id"] <= newest_id)
+                position = page["next"]
+                has_more = page["more"]
+            yield from (message for message in batch if message["id"] not in arrived_ids)
 
     def _events_since(self, position: str, search: Parameters) -> Iterator[dict[str, Any]]:
+        """Yield the messages of a stream of server-sent events. When it ends or breaks, resume at the last position."""
         decode = json.JSONDecoder(parse_float=self._connection.parse_float).decode
         while True:
             event: dict[str, str] = {}
             with contextlib.suppress(BrokenStreamError):
                 for line in self._connection.lines(self._path_since(position, search), {"Accept": EVENTS}):
-                    if line:  # an event counts only when it is complete
-                        name, _, event[name] = line.partition(": ")
+                    if line:  # An event counts only at the empty line that completes it.
+                        name, _, value = line.partition(": ")
+                        event[name] = value
                         continue
                     position = event.get("id", position)
                     if event.get("event") == "truncated":

@@ -30,8 +30,8 @@ __all__ = ["Connection", "Error", "RefusedError", "UnavailableError", "checked_u
 ANSWER_S = 15.0  # timeout of one attempt; a server answers within 10 s unless it is slow, which a health check tells
 HEALTH_S = 5.0  # timeout of that check
 BACKOFF = Backoff(0.2, 5.0, jitter=0.5)  # between two rounds of attempts
-AGAIN = (408, 429, 500, 502, 503, 504)  # statuses that are worth a retry
-NOT_DONE = (408, 429, 503)  # those that mean that nothing was stored, unless the response names messages
+AGAIN = (408, 429, 500, 502, 503, 504)  # These statuses are worth a retry.
+NOT_DONE = (408, 429, 503)  # These mean that nothing was stored, unless the response names messages.
 EVENTS, LINES = "text/event-stream", "application/x-ndjson"
 UNKNOWN_ISSUER = (18, 19, 20)  # OpenSSL's codes for a self-signed certificate or chain, and for a missing CA
 PART_BYTES = 65_536  # limit of one read of a streamed response
@@ -68,17 +68,19 @@ class Connection:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         bearer = {"Authorization": f"Bearer {token}"} if token else {}
-        self._endpoints = [
-            Endpoint(url, bearer or basic, proxy_for(url, loopback=proxy_loopback))
-            for url, basic in (split_credentials(checked_url(given), "Authorization") for given in urls)
-        ]
+        self._endpoints: list[Endpoint] = []
+        for given in urls:
+            url, basic = split_credentials(checked_url(given), "Authorization")
+            self._endpoints.append(Endpoint(url, bearer or basic, proxy_for(url, loopback=proxy_loopback)))
         if not self._endpoints:
             raise ValueError("give the URL of a server, such as http://localhost:5000")
         if not ca_file and any(endpoint.url.startswith("https:") for endpoint in self._endpoints):
             ca_file = os.environ.get("FACADE_CA_FILE")
-        self._ca_file = (
-            ca_file if isinstance(ca_file, ssl.SSLContext) else os.path.realpath(ca_file) if ca_file else None
-        )
+        self._ca_file: str | ssl.SSLContext | None = None
+        if isinstance(ca_file, ssl.SSLContext):
+            self._ca_file = ca_file
+        elif ca_file:
+            self._ca_file = os.path.realpath(ca_file)  # An unpickled copy reads it again, perhaps in another folder.
         self._context = _context(self._ca_file)
         self.parse_float = parse_float
         self._retry_s = retry_s
@@ -123,11 +125,13 @@ class Connection:
         """
 
         def send(endpoint: Endpoint) -> tuple[dict[str, Any], Mapping[str, str]]:
-            sent, more = (
-                (_then(body, meanwhile), {"Content-Length": str(len(body))}) if body and meanwhile else (body, {})
-            )
+            content: _Body = body
+            all_headers = dict(headers or {})
+            if body and meanwhile:
+                content = _then(body, meanwhile)
+                all_headers["Content-Length"] = str(len(body))  # urllib3 would send a generator with chunked coding.
             with patience.waiting_while(partial(self._is_alive, endpoint) if is_patient else None):
-                response = self._request(endpoint, method, path, sent, {**(headers or {}), **more}, timeout_s=timeout_s)
+                response = self._request(endpoint, method, path, content, all_headers, timeout_s=timeout_s)
             return _document(response, self.parse_float), response.headers
 
         retry_s = self._retry_s if retry_s is None else retry_s
@@ -160,12 +164,13 @@ class Connection:
             is_stream = response.headers.get("Content-Type", "").startswith((EVENTS, LINES))
             if response.status != HTTPStatus.OK or not is_stream:
                 with response:
-                    raise UnavailableError(str(_document(response).get("message") or "the response is not a stream"))
+                    document = _document(response)  # This raises the proper error for a status that means failure.
+                    raise UnavailableError(str(document.get("message") or "the response is not a stream"))
             return response
 
         with self._retry(send, self._retry_s) as response:
             on_headers(response.headers)
-            rest = b""
+            rest = b""  # the start of a line whose end has not arrived
             try:
                 while part := response.read1(PART_BYTES):
                     *lines, rest = (rest + part).split(b"\n")
@@ -197,35 +202,54 @@ class Connection:
     def _retry(
         self, send: Callable[[Endpoint], Result], retry_s: float, *, is_post: bool = False, may_repeat: bool = True
     ) -> Result:
-        """Call `send` for each server until one succeeds, in rounds with pauses; the last round is after `retry_s`."""
-        now_s, count, first = self._clock(), len(self._endpoints), self._current
-        ends_s, pauses, may_be_stored = now_s + retry_s, self._backoff.pauses(), False
-        not_before_s = {(first + step) % count: now_s for step in range(count)}  # by server, in the order of attempts
+        """Call `send` for one server after another until one succeeds, and return its result.
+
+        If all fail, pause and start another round. The last round starts after `retry_s`.
+
+        Raises:
+            RefusedError: a server refuses the request, so no other is asked.
+            UnavailableError: the last failure. Unless the request `may_repeat`, it is raised as soon as a POST may have
+                been stored.
+        """
+        now_s = self._clock()
+        ends_s = now_s + retry_s
+        pauses = self._backoff.pauses()
+        may_be_stored = False  # by any attempt so far
+        # When each server may be asked next, by its index. The server that answered last is asked first.
+        first = self._current
+        count = len(self._endpoints)
+        not_before_s = {(first + step) % count: now_s for step in range(count)}
         while True:
-            for index in [index for index, due_s in not_before_s.items() if due_s <= now_s]:
+            due = [index for index, due_s in not_before_s.items() if due_s <= now_s]
+            for index in due:
                 try:
                     result = send(self._endpoints[index])
                 except RefusedError as error:
-                    error.may_be_stored = may_be_stored  # by an earlier attempt
+                    error.may_be_stored = may_be_stored
                     raise
                 except (UnavailableError, exceptions.HTTPError) as error:
                     failure = error if isinstance(error, UnavailableError) else _failure(error)
                     not_before_s[index] = self._clock() + failure.retry_after_s
                     if _is_untrusted(error) or failure.retry_after_s > retry_s:
-                        del not_before_s[index]
+                        del not_before_s[index]  # Asking this server again within `retry_s` is useless.
                 else:
                     self._current = index
                     return result
-                failure.args = (f"{self._endpoints[index]}: {failure}",)
-                failure.may_be_stored = may_be_stored = may_be_stored or (is_post and failure.may_be_stored)
+                failure.args = (f"{self._endpoints[index]}: {failure}",)  # The text names the server.
+                if is_post and failure.may_be_stored:
+                    may_be_stored = True
+                failure.may_be_stored = may_be_stored
                 if may_be_stored and not may_repeat:
                     raise failure
+
             now_s = max(now_s, self._clock())
             if now_s >= ends_s or not not_before_s:
                 raise failure
-            next_s = min(max(now_s + next(pauses), min(not_before_s.values())), ends_s)
-            self._sleep(next_s - now_s)
-            now_s = next_s
+            # Wait for the pause of the back-off, and until some server's Retry-After is over, but not beyond the end.
+            next_round_s = max(now_s + next(pauses), min(not_before_s.values()))
+            next_round_s = min(next_round_s, ends_s)
+            self._sleep(next_round_s - now_s)
+            now_s = next_round_s
 
     def _is_alive(self, endpoint: Endpoint) -> bool:
         """True if a server answers a health check, which it does under any load."""
@@ -303,7 +327,8 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         RefusedError: the request is wrong.
         UnavailableError: a retry may help.
     """
-    status, is_success = response.status, response.status < HTTPStatus.MULTIPLE_CHOICES
+    status = response.status
+    is_success = status < HTTPStatus.MULTIPLE_CHOICES
     try:
         document = {} if status == HTTPStatus.NO_CONTENT else json.loads(response.data, parse_float=parse_float)
     except ValueError:
@@ -312,6 +337,7 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         document = {"message": f"the response has no JSON object: {response.data[:80]!r}"}
     elif is_success or (status == HTTPStatus.BAD_REQUEST and "results" in document):
         return document
+
     reason = str(document.get("message") or "the server gave no reason")
     if location := response.get_redirect_location():
         reason = f"the server redirects to {redacted(location)}; give the client the new URL"
@@ -323,9 +349,11 @@ def _document(response: urllib3.BaseHTTPResponse, parse_float: Callable[[str], o
         retry_after_s = urllib3.Retry().get_retry_after(response) or 0.0
     except (exceptions.InvalidHeader, ValueError, OverflowError):
         retry_after_s = 0.0
+    # A response that names messages shows that some may be stored, whatever its status.
+    names_messages = "uuid" in document or "results" in document
     raise UnavailableError(
         f"{status}: {reason}",
-        may_be_stored=status not in NOT_DONE or bool(document.keys() & {"uuid", "results"}),
+        may_be_stored=status not in NOT_DONE or names_messages,
         results=document.get("results", ()),
         retry_after_s=retry_after_s,
     )
@@ -348,8 +376,13 @@ def _is_untrusted(error: Exception) -> bool:
 def _failure(error: Exception) -> UnavailableError:
     """Translate an error of urllib3, whose text has the names of its objects."""
     is_proxy = isinstance(error, exceptions.ProxyError)
-    error = getattr(error, "original_error", error)
-    reason = str(error.__cause__ or (error.args[-1] if error.args else error))
+    error = getattr(error, "original_error", error)  # A ProxyError wraps the actual error.
+    if error.__cause__:
+        reason = str(error.__cause__)
+    elif error.args:
+        reason = str(error.args[-1])
+    else:
+        reason = str(error)
     if isinstance(error.__cause__, ConnectionRefusedError) and not is_proxy:
         failure = UnavailableError("connection refused: check the URL, or start the server with `threefold serve`")
         failure.__cause__ = error.__cause__
@@ -362,8 +395,10 @@ def _failure(error: Exception) -> UnavailableError:
         reason += "; to trust a private CA or a self-signed certificate, set FACADE_CA_FILE=ca.pem"
     elif is_plain_port:
         reason += "; this port does not serve HTTPS: use http://, or set [facade] tls_cert and tls_key"
-    is_unsent = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
-    return UnavailableError(reason, may_be_stored=not (is_unsent or is_plain_port or _is_untrusted(error)))
+    # Only a request that failed before the connection was established, including TLS, is certainly not stored.
+    has_not_connected = isinstance(error, exceptions.ConnectTimeoutError | exceptions.NewConnectionError)
+    is_unsent = has_not_connected or is_plain_port or _is_untrusted(error)
+    return UnavailableError(reason, may_be_stored=not is_unsent)
 
 
 def split_urls(text: str) -> list[str]:
@@ -404,13 +439,17 @@ def split_credentials(url: str, header: str) -> tuple[str, dict[str, str]]:
 def proxy_for(url: str, *, loopback: bool) -> str:
     """The proxy that HTTP_PROXY, HTTPS_PROXY, ALL_PROXY and NO_PROXY choose for a URL without credentials, or "".
 
-    A URL on loopback has a proxy only with `loopback`, and only a local one: no other can reach it.
+    A URL on loopback gets a proxy only if `loopback` is true and the proxy is on loopback, too. A proxy on another
+    machine could not reach the URL.
 
     Raises:
         ValueError: it is not an HTTP or HTTPS proxy.
     """
-    parts, proxies = urlsplit(url), urllib.request.getproxies()
-    proxy, host = proxies.get(parts.scheme) or proxies.get("all"), parts.hostname or ""
+    parts = urlsplit(url)
+    host = parts.hostname or ""
+    proxies = urllib.request.getproxies()
+    proxy = proxies.get(parts.scheme) or proxies.get("all")
+    # `proxy_bypass` knows the names in NO_PROXY, but not networks such as 10.0.0.0/8.
     if not proxy or urllib.request.proxy_bypass(parts.netloc) or _in_networks(host, proxies.get("no", "")):
         return ""
     try:
@@ -420,7 +459,10 @@ def proxy_for(url: str, *, loopback: bool) -> str:
             return ""
         hint = f"use one such as http://proxy:3128, or add {host} to NO_PROXY"
         raise ValueError(f"the proxy {redacted(proxy)} is not supported: {hint}") from None
-    return "" if _is_loopback(host) and not (loopback and _is_loopback(urlsplit(proxy).hostname or "")) else proxy
+    if not _is_loopback(host):
+        return proxy
+    is_local_proxy = _is_loopback(urlsplit(proxy).hostname or "")
+    return proxy if loopback and is_local_proxy else ""
 
 
 def _is_loopback(host: str) -> bool:

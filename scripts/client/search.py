@@ -161,24 +161,33 @@ def _time_text(value: Time) -> str:
 def stored_context(
     find: Callable[[Parameters, int], Iterable[Json]], matches: Iterable[Json], lines: int, *, newest_first: bool
 ) -> Iterator[Json]:
-    """Yield sorted matches, each between its neighbours in the whole log; `find` is that of a client."""
+    """Yield the sorted `matches`, each with up to `lines` messages of the whole log before and after it.
+
+    `find` is `Client.find`. In its parameters, `after` means "next in the given order".
+    """
     forward, backward = ("desc", "asc") if newest_first else ("asc", "desc")
 
     def precedes(first: Json, second: Json) -> bool:
         return bool(first["id"] > second["id"] if newest_first else first["id"] < second["id"])
 
     def excerpt() -> Iterator[tuple[Json, bool]]:
-        last: Json = {}
-        ahead: list[Json] = []  # the neighbours after `last`, held back because they may be matches, too
+        """Yield the matches and their neighbours in order, each once, and each with whether it is a match."""
+        last: Json = {}  # the last message that was yielded
+        ahead: list[Json] = []  # The neighbours after `last` are held back, because they may be matches, too.
         for match in matches:
             between = [message for message in ahead if precedes(message, match)]
-            if len(between) == len(ahead):  # else the match is among them
-                last = between[-1] if between else last
-                behind = find({"order": backward, "after": match["id"]}, lines + 1)  # one more reveals a gap
-                between += [message for message in behind if not last or precedes(last, message)][::-1]
+            if len(between) == len(ahead):
+                # The match lies beyond those neighbours, so the messages before it have to be fetched.
+                if between:
+                    last = between[-1]
+                # With one more than `lines`, `_near_matches` can tell that there is a gap.
+                behind = find({"order": backward, "after": match["id"]}, lines + 1)
+                unseen = [message for message in behind if not last or precedes(last, message)]
+                between += reversed(unseen)
             yield from ((message, False) for message in between)
             yield match, True
-            last, ahead = match, list(find({"order": forward, "after": match["id"]}, lines))
+            last = match
+            ahead = list(find({"order": forward, "after": match["id"]}, lines))
         yield from ((message, False) for message in ahead)
 
     return _near_matches(excerpt(), lines) if lines else iter(matches)
@@ -190,15 +199,18 @@ def arriving_context(
     """Yield the matches that arrive after a position, each between the messages that arrived around it."""
 
     def arriving() -> Iterator[tuple[Json, bool]]:
+        """Read the log twice: all messages, and the matches, which only the server can tell from the others."""
         read_to = searched_to = position
         matches: dict[str, Json] = {}
         while True:
             page = page_since(read_to, {"limit": str(PAGE_MESSAGES), "wait": str(WAIT_S)})
-            read_to, has_more = page["next"], bool(page["messages"])
-            while has_more:  # after reading the page, so that the search covers all of it
-                found = page_since(searched_to, {**search, "limit": str(PAGE_MESSAGES)})
-                matches |= {match["id"]: match for match in found["messages"]}
-                searched_to, has_more = found["next"], found["more"]
+            read_to = page["next"]
+            has_more = bool(page["messages"])
+            while has_more:  # The search runs after the page was read, so that it covers all of the page.
+                matching = page_since(searched_to, {**search, "limit": str(PAGE_MESSAGES)})
+                matches |= {match["id"]: match for match in matching["messages"]}
+                searched_to = matching["next"]
+                has_more = matching["more"]
             for message in sorted(page["messages"], key=itemgetter("id")):  # a batch may arrive through several nodes
                 match = matches.pop(message["id"], None)
                 yield match or message, match is not None
@@ -208,16 +220,21 @@ def arriving_context(
 
 def _near_matches(messages: Iterable[tuple[Json, bool]], lines: int) -> Iterator[Json]:
     """Yield the matches and up to `lines` messages on both sides; each message comes with whether it matches."""
-    held: deque[Json] = deque(maxlen=lines)
-    distance = None  # messages since the last match
+    held: deque[Json] = deque(maxlen=lines)  # the latest messages, which are the context if a match follows
+    distance = None  # the number of messages since the last match; None before the first match
     for message, is_match in messages:
         if is_match:
             first, *others = *held, message
-            yield first | {"gap": True} if distance and distance > 2 * lines else first
+            # Between two matches, `lines` messages after the one and `lines` before the other are shown.
+            has_gap = distance is not None and distance > 2 * lines
+            yield first | {"gap": True} if has_gap else first
             yield from others
             held.clear()
             distance = 0
-        elif distance is not None and (distance := distance + 1) <= lines:
+            continue
+        if distance is not None:
+            distance += 1
+        if distance is not None and distance <= lines:
             yield message | {"context": True}
         else:
             held.append(message | {"context": True})

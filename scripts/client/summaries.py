@@ -92,11 +92,17 @@ class Counts:
     @classmethod
     def of(cls, document: Mapping[str, Any]) -> Self:
         """Convert a response of `GET /v1/counts`."""
+
+        def values_of(step: Mapping[str, Any]) -> dict[str, int]:
+            """The counts by value: in the server's order if it has sorted them, else the most frequent first."""
+            counts: dict[str, int] = step.get("by", {})
+            return counts if "sort" in document else dict(Counter(counts).most_common())
+
         steps = [
             Step(
                 time=None if document["step"] == WHOLE_RANGE else datetime.fromisoformat(step["time"]),
                 messages=step["messages"],
-                by=step.get("by", {}) if "sort" in document else dict(Counter(step.get("by", {})).most_common()),
+                by=values_of(step),
                 stats=step.get("stats", {}),
                 stats_by=step.get("stats_by", {}),
                 approximate=step.get("approximate", False),
@@ -170,7 +176,7 @@ def count_parameters(
     given = {
         "by": dimension(by),
         "group": ",".join(dimension(name.strip()) for name in group.split(",")),
-        "top": (by or group) and str(top),
+        "top": str(top) if by or group else "",
         "sort": sort,
         "of": of,
         "percentiles": percentiles,

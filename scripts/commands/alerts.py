@@ -135,8 +135,8 @@ def show(terminal: Terminal, name: str) -> None:
     lines = [f"{fact}: {text}" for fact, text in facts.items() if text]
     groups = alert.get("groups", [])
     lines += (f"firing since {row['since'] or '-'}  {_pairs_text(row['group'] | row['values'])}" for row in groups)
-    if groups and (unlisted := alert["firing"] - len(groups)):
-        lines.append(f"and {unlisted:,} more")
+    if groups and alert["firing"] != len(groups):  # The server lists only some of the firing groups.
+        lines.append(f"and {alert['firing'] - len(groups):,} more")
     if "stopped" in alert:
         lines += _seen_lines("already stopped, and not watched", alert["stopped"], len(alert["stopped"]["groups"]))
     for row in alert.get("muted_groups", ()):
@@ -211,10 +211,12 @@ def send_test(terminal: Terminal, name: str) -> None:
 @click.pass_obj
 def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None:
     """Set the rules of a TOML file, each a table [alerts.NAME]. If one is invalid, nothing changes."""
-    rules, client = _rules_in(file), terminal.client()
-    planned = _plan(client, rules, file)
+    rules = _rules_in(file)
+    client = terminal.client()
+    planned = _plan(client, rules, file)  # by name: "created", "changed" or "unchanged"
     others = [alert["name"] for alert in client.alerts() if alert["name"] not in rules]
-    planned |= dict.fromkeys(others if prune else (), "removed")
+    if prune:
+        planned |= dict.fromkeys(others, "removed")
     changes = []
     try:
         for name, change in planned.items():
@@ -224,11 +226,11 @@ def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None
                 client.put_alert(name, **_arguments(rules[name]))
             changes.append({"name": name, "change": change})
             if terminal.form == "table":
-                click.echo(f"{change} {name}{' (dry run)' * dry_run}")
+                click.echo(f"{change} {name} (dry run)" if dry_run else f"{change} {name}")
     except Error as error:
         raise ApiError(f"{file} is not fully applied, repeat the command: {name}: {error}") from error
     finally:
-        if terminal.form != "table":
+        if terminal.form != "table":  # Also after a failure, a script learns which changes were made.
             output.listing({"changes": changes, "dry_run": dry_run}, "changes", terminal.form)
     if others and not prune:
         notify("note", f"not in {file}, and kept without --prune: {', '.join(others)}")
@@ -236,7 +238,8 @@ def apply(terminal: Terminal, file: Path, *, prune: bool, dry_run: bool) -> None
 
 def _add_stopped(client: Client, listed: list[dict[str, Any]]) -> None:
     """Warn of the jobs that had stopped before their rule began. The server searches for them one rule at a time."""
-    deadline_s, unchecked = time.monotonic() + CHECK_S, 0
+    deadline_s = time.monotonic() + CHECK_S
+    unchecked = 0
     for alert in listed:
         if alert["kind"] != "absent":
             continue
@@ -270,7 +273,8 @@ def _rules_in(file: Path) -> dict[str, dict[str, Any]]:
 
 def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[str, str]:
     """What storing each rule would change; raises ApiError with the mistakes of all rules."""
-    planned, mistakes = {}, []
+    planned = {}
+    mistakes = []
     refusal: RefusedError | None = None
     for name, rule in rules.items():
         try:
@@ -281,7 +285,8 @@ def _plan(client: Client, rules: dict[str, dict[str, Any]], file: Path) -> dict[
             else:
                 alert = client.put_alert(name, **_arguments(rule), dry_run=True)
                 planned[name] = alert["change"]
-                notify("warning", f"{name}: {alert['warning']}" if "warning" in alert else "")
+                if "warning" in alert:
+                    notify("warning", f"{name}: {alert['warning']}")
         except (RefusedError, ValueError) as error:
             mistakes.append(f"[alerts.{name}] {error}")
             if isinstance(error, RefusedError):
@@ -378,15 +383,19 @@ def _value_text(value: object) -> str:
 
 
 def _cells(alert: dict[str, Any]) -> list[str]:
-    problems = [
-        alert["lag_s"] >= 1 and f"{alert['lag_s']:.0f} s behind",
-        alert["pending"] and f"{alert['pending']:,} pending",
-        alert["failed"] and f"{alert['failed']:,} failed",
-        alert["missed"] and f"retention removed unread records at {alert['missed']}",
-        alert.get("muted_groups") and f"muted groups: {len(alert['muted_groups']):,}",
-        alert["error"],
-        alert.get("warning"),
-    ]
+    """A rule as a row with the _COLUMNS."""
+    problems = []
+    if alert["lag_s"] >= 1:
+        problems.append(f"{alert['lag_s']:.0f} s behind")
+    if alert["pending"]:
+        problems.append(f"{alert['pending']:,} pending")
+    if alert["failed"]:
+        problems.append(f"{alert['failed']:,} failed")
+    if alert["missed"]:
+        problems.append(f"retention removed unread records at {alert['missed']}")
+    if alert.get("muted_groups"):
+        problems.append(f"muted groups: {len(alert['muted_groups']):,}")
+    problems += [text for text in (alert["error"], alert.get("warning")) if text]
     return [
         alert["name"],
         f"muted until {alert['muted_until']}" if alert["muted_until"] else alert["state"],
@@ -394,7 +403,7 @@ def _cells(alert: dict[str, Any]) -> list[str]:
         _condition(alert),
         ",".join(alert["notify"]),
         alert["last_fired"] or "-",
-        "; ".join(filter(None, problems)) or "-",
+        "; ".join(problems) or "-",
     ]
 
 

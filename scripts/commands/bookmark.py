@@ -39,23 +39,31 @@ def print_new(
     Raises:
         FatalError: the file has no position, or cannot be read or written.
     """
-    position = saved = _load(file)
-    left, unwritten = limit or sys.maxsize, list[dict[str, Any]]()
+    position = _load(file)
+    saved_position = position
+    remaining = limit or sys.maxsize
+    unprinted: list[dict[str, Any]] = []
     unmatched = 0
-    for number in itertools.count():
-        wait_s = WAIT_S if follow and position != NOW else 0  # a request that is sent again would have a later "now"
-        query = {**search, "limit": str(min(left, PAGE_MESSAGES)), "wait": str(wait_s)}
+    for page_number in itertools.count():
+        # A request from "now" must not wait: if it were retried, "now" would be later, and messages would be skipped.
+        wait_s = WAIT_S if follow and position != NOW else 0
+        query = {**search, "limit": str(min(remaining, PAGE_MESSAGES)), "wait": str(wait_s)}
         page = client.page_since(position, query)
-        report("" if number else page.get("hint", ""), 0)
+        report(page.get("hint", "") if page_number == 0 else "", 0)
         unmatched += page.get("unmatched", 0)
-        position, left = page["next"], left - len(page["messages"])
-        unwritten += page["messages"]
-        is_last = not left or not (follow or page["more"])
-        if is_last or form != "json":  # a JSON array is written as a whole
-            output.messages(unwritten, form)
-            unwritten.clear()
-            if position != saved:
-                _save(file, saved := position)
+        position = page["next"]
+        remaining -= len(page["messages"])
+        unprinted += page["messages"]
+
+        is_at_end = not follow and not page["more"]
+        is_last = remaining == 0 or is_at_end
+        if is_last or form != "json":  # A JSON array is printed as a whole.
+            # Print first and save second, so that an interruption repeats messages instead of skipping them.
+            output.messages(unprinted, form)
+            unprinted.clear()
+            if position != saved_position:
+                _save(file, position)
+                saved_position = position
         if is_last:
             break
     report("", unmatched)

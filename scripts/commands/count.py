@@ -59,29 +59,38 @@ def count(terminal: Terminal, /, search: Parameters, top: int, tz: str | None, b
     with SearchProgress() as progress:
         document = terminal.client().find_counts(parameters, progress.update)
     counts = Counts.of(document)
-    labels = [given["by"]] if given["by"] else given["group"].split(",") if given["group"] else []
+
+    dimensions = []  # what the messages are grouped by
+    if given["by"]:
+        dimensions = [given["by"]]
+    elif given["group"]:
+        dimensions = given["group"].split(",")
+    numeric_field = given["of"]
     if terminal.form != "table":
         output.listing(document, "counts", terminal.form)
-    elif labels or given["of"] or given["step"] != WHOLE_RANGE:
-        _print_steps(counts.steps, labels, document.get("sort", ""), zone_of(tz))
-        _print_distributions(counts.steps, given["of"], zone_of(tz))
-        around = partial(_around, terminal, parameters, given["step"], zone_of(tz))
-        _report_shifts(counts.steps, given["of"], zone_of(tz), around)
+    elif dimensions or numeric_field or given["step"] != WHOLE_RANGE:
+        zone = zone_of(tz)
+        _print_steps(counts.steps, dimensions, document.get("sort", ""), zone)
+        _print_distributions(counts.steps, numeric_field, zone)
+        count_around = partial(_around, terminal, parameters, given["step"], zone)
+        _report_shifts(counts.steps, numeric_field, zone, count_around)
     else:
         click.echo(counts.messages)
+
+    # The rest are notes on stderr about what the numbers leave out, or why they may mislead.
     notify_about_query(counts.hint, counts.unmatched)
     if any(step.more_values for step in counts.steps):
         chosen = f"values with the highest {document['sort']}" if "sort" in document else "most frequent values"
         notify("note", f"only the {top} {chosen} are listed; --top raises the limit")
-    _report_groups(counts.steps, labels)
+    _report_groups(counts.steps, dimensions)
     if any(step.approximate_percentiles for step in counts.steps):
         notify("note", "the percentiles may be up to 1 % off, because there are too many different numbers")
     inexact = dict.fromkeys(name for step in counts.steps for name in step.approximate_stats)
     notify_about_values(counts.skipped, list(inexact))
     if any(step.approximate for step in counts.steps):
         notify("note", "the counts of the values are approximate; `threefold query` counts exactly")
-    if given["of"] and counts.messages and not any(step.stats for step in counts.steps):
-        notify("note", f"no matching message has a number in the field {given['of']}")
+    if numeric_field and counts.messages and not any(step.stats for step in counts.steps):
+        notify("note", f"no matching message has a number in the field {numeric_field}")
 
 
 @click.command(cls=SearchCommand)
@@ -120,29 +129,55 @@ def notify_about_values(skipped: Mapping[str, int], approximate: Sequence[str]) 
 
 
 def _print_steps(steps: Sequence[Step], dimensions: Sequence[str], sort: str, zone: tzinfo) -> None:
-    """Print a row for each step and group. Its bar shows what they are sorted by, or how the median changes."""
+    """Print a row for each step and group: its labels, its number of messages, its statistics, and a bar."""
     has_times = any(step.time for step in steps)
     statistics = list(dict.fromkeys(name for step in steps for name in step.stats if name != "count"))
-    header = [*(["time"] if has_times else []), *map(cell, dimensions), "messages", *statistics]
-    labels, charted = len(header) - len(statistics) - 1, sort or ("p50" if has_times and "p50" in statistics else "")
-    cells, lengths = [], []
+    labels = [cell(dimension) for dimension in dimensions]
+    if has_times:
+        labels.insert(0, "time")
+    header = [*labels, "messages", *statistics]
+
+    # The bars show what the groups are sorted by, or else how the median changes. With "" they show the messages.
+    charted = sort
+    if not charted and has_times and "p50" in statistics:
+        charted = "p50"
+    cells = []
+    bar_lengths = []
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
-        for values, number, stats in _rows(step, len(dimensions)):
-            cells.append([*time, *values, str(number), *(_figure(stats.get(name)) for name in statistics)])
-            lengths.append(stats.get(charted, 0) if charted else number)
+        for values, messages, stats in _rows(step, len(dimensions)):
+            figures = [_figure(stats.get(name)) for name in statistics]
+            cells.append([*time, *values, str(messages), *figures])
+            bar_lengths.append(stats.get(charted, 0) if charted else messages)
+
     omitted = []
-    if sys.stdout.isatty() and has_times and _is_too_wide(header, cells):
-        cells = [[row[0][:19].replace("T", " ").removesuffix(":00"), *row[1:]] for row in cells]
-    for name in DISPENSABLE if sys.stdout.isatty() else ():
-        if name in statistics and name != sort and _is_too_wide(header, cells):
-            index = header.index(name, labels)
-            omitted.append(name)
-            for row in (header, *cells):
-                del row[index]
-    _print_table(header[:labels], header[labels:], cells, lengths, charted)
+    if sys.stdout.isatty():
+        omitted = _fit_to_terminal(header, cells, first_statistic=len(labels) + 1, has_times=has_times, kept=sort)
+    _print_table(labels, header[len(labels) :], cells, bar_lengths, charted)
     if omitted:
         notify("note", f"a wider terminal, or -o json, also shows {', '.join(omitted)}")
+
+
+def _fit_to_terminal(
+    header: list[str], cells: list[list[str]], *, first_statistic: int, has_times: bool, kept: str
+) -> list[str]:
+    """Narrow a table in place: first shorten its times, then leave out statistics other than `kept`, one by one.
+
+    Returns the names of the statistics that were left out.
+    """
+    if has_times and _is_too_wide(header, cells):
+        for row in cells:
+            # 2026-11-24T08:30:00+01:00 becomes 2026-11-24 08:30.
+            row[0] = row[0][:19].replace("T", " ").removesuffix(":00")
+    omitted = []
+    for name in DISPENSABLE:
+        # Only the columns from `first_statistic` on count, because a field among the labels may have the same name.
+        if name in header[first_statistic:] and name != kept and _is_too_wide(header, cells):
+            column = header.index(name, first_statistic)
+            omitted.append(name)
+            for row in (header, *cells):
+                del row[column]
+    return omitted
 
 
 def _is_too_wide(header: list[str], cells: list[list[str]]) -> bool:
@@ -152,11 +187,13 @@ def _is_too_wide(header: list[str], cells: list[list[str]]) -> bool:
 
 def _print_distributions(steps: Sequence[Step], field: str, zone: tzinfo) -> None:
     """Print a row for each step and bin."""
-    cells, lengths = [], []
+    cells = []
+    lengths = []
     for step in steps:
         time = [step.time.astimezone(zone).isoformat()] if step.time else []
-        cells += [[*time, f"{it.start:.15g}", f"{it.end:.15g}", str(it.messages)] for it in step.distribution]
-        lengths += [it.messages for it in step.distribution]
+        for bucket in step.distribution:
+            cells.append([*time, f"{bucket.start:.15g}", f"{bucket.end:.15g}", str(bucket.messages)])
+            lengths.append(bucket.messages)
     if cells:
         click.echo()
         _print_table(["time"] if steps[0].time else [], [f"{cell(field)} from", "below", "messages"], cells, lengths)
@@ -190,9 +227,12 @@ def _around(terminal: Terminal, parameters: Parameters, step: str, zone: tzinfo,
 
 def _report_groups(steps: Sequence[Step], dimensions: Sequence[str]) -> None:
     """Name the dimensions that no message has, and those whose ids make too many groups."""
-    groups, has_more = [group for step in steps for group in groups_of(step)], any(step.more_values for step in steps)
-    for place, name in enumerate(dimensions if steps else ()):
-        values = {group.values[place] or "" for group in groups} - {""}
+    if not steps:
+        return
+    groups = [group for step in steps for group in groups_of(step)]
+    has_more = any(step.more_values for step in steps)  # than --top allows
+    for index, name in enumerate(dimensions):
+        values = {value for group in groups if (value := group.values[index])}
         if not values and not has_more:
             notify("note", f"no matching message has a value for {name}; `threefold fields` lists the fields")
         elif has_more and is_field(name) and any("/*" in skeleton_of(value) for value in values):
@@ -203,16 +243,17 @@ def _report_shifts(
     steps: Sequence[Step], field: str, zone: tzinfo, around: Callable[[datetime], Sequence[Step]]
 ) -> None:
     """Name the groups whose numbers changed much at some time, which is hard to see in a long table."""
-    found, around = shifts(steps), cache(around)
-    for shift in found[:NAMED_SHIFTS]:
+    changes = shifts(steps)
+    around = cache(around)  # Each call is a request, and several groups often change in the same step.
+    for shift in changes[:NAMED_SHIFTS]:
         group = f" of {', '.join(map(_label, shift.values))}" if shift.values else ""
         times = f"{shift.factor:.0f} times {'higher' if shift.after > shift.before else 'lower'}"
         since = onset(shift, around(shift.time)).astimezone(zone).isoformat()
         until = f" until the step at {shift.until.astimezone(zone).isoformat()}" if shift.until else ""
         figures = f"{shift.statistic} {_figure(shift.after)}, before {_figure(shift.before)}"
         notify("note", f"{field}{group} is {times} since about {since}{until} ({figures})")
-    if len(found) > NAMED_SHIFTS:
-        notify("note", f"{len(found) - NAMED_SHIFTS} smaller changes are not named")
+    if len(changes) > NAMED_SHIFTS:
+        notify("note", f"{len(changes) - NAMED_SHIFTS} smaller changes are not named")
 
 
 def _rows(step: Step, dimensions: int) -> Iterator[tuple[list[str], int, Mapping[str, float]]]:

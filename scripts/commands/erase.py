@@ -56,11 +56,20 @@ def erase(
     at_most: int | None = None,
     **times: str | None,
 ) -> None:
-    """Erase the message with this ID permanently, or those in --ids, or after a preview all that match --query."""
-    if (message_id is not None) + len(queries) + len(id_files) + lists != 1:
+    """Erase messages permanently, by their ids or by a query.
+
+    Give one ID, a file of ids with --ids, or --query, which shows a preview and asks before it erases.
+    """
+    selections: list[object] = [*queries, *id_files]
+    if message_id is not None:
+        selections.append(message_id)
+    if lists:
+        selections.append("--list")
+    if len(selections) != 1:
         raise click.UsageError(
             "give either an ID, or one --ids FILE, or one --query in quotes, such as --query 'user=ada', or --list"
         )
+    # An empty time, such as a variable that is not set, would remove that bound and erase too much.
     if "" in times.values() or (not queries and any(times.values())):
         raise click.UsageError("--from and --to need a time, and apply only to --query")
     if by_id and not lists:

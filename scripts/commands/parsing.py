@@ -48,7 +48,8 @@ class ParsingSender:
     def send(self, chunks: Iterable[bytes], has_paused: Callable[[], bool]) -> Iterator[dict[str, Any]]:
         """Yield the result of each record. The last one waits for a stack trace until the input `has_paused`."""
         file = LogFile(self._inference, self.counts, gathers=False)
-        latest, dated_at = None, time.monotonic()
+        latest = None  # the time in the last dated line
+        dated_at = time.monotonic()  # when that line was read
         try:
             for number, lines in enumerate(text_lines(chunks)):
                 if not number and lines[0].strip() in ("{", "["):
@@ -57,7 +58,8 @@ class ParsingSender:
                     yield from self._store(file.forget_time())
                 yield from self._store(file.add(lines))
                 if file.latest_time != latest:
-                    latest, dated_at = file.latest_time, time.monotonic()
+                    latest = file.latest_time
+                    dated_at = time.monotonic()
                 if has_paused():
                     yield from self._store(file.pause())
         except RequestError as error:
@@ -72,6 +74,10 @@ class ParsingSender:
             yield f"{count} {'line is' if count == 1 else 'lines are'} broken JSON, and stored as text"
 
     def _store(self, inferred: Iterable[Item]) -> Iterator[dict[str, Any]]:
+        """Read the lines of records for times and fields, store the records, and yield a result for each item.
+
+        An item that is no record is an error, and its result has that error as `message`.
+        """
         storable_ns = range(1, time.time_ns() + FUTURE_MS * 1_000_000)
         reader = LineReader(self._inference.timestamps, storable_ns, defaults=self._fields)
         records: list[Item] = []
@@ -88,7 +94,9 @@ class ParsingSender:
         results = self._results([record for record in records if isinstance(record, LogRecord)], storable_ns)
         for index, record in enumerate(records):
             result = next(results) if isinstance(record, LogRecord) else {"message": str(record)}
-            if index in unread and "id" not in result:  # only the server knows that a time is older than retention
+            if index in unread and "id" not in result:
+                # The time in the line may be older than retention, which only the server knows. So the record is sent
+                # again with the shipper's time: with the empty range, the reader accepts no time from the line.
                 shipped = LineReader(self._inference.timestamps, range(0), defaults=self._fields).read(unread[index])
                 (result,) = self._results([shipped], storable_ns)
             yield result
@@ -99,11 +107,18 @@ class ParsingSender:
         return self._client.store(lines, are_records=True, may_repeat=self._may_repeat)
 
     def _line(self, record: LogRecord, storable_ns: range) -> bytes:
-        own = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
+        """A record as a line of JSON for `Client.store`."""
+        reserved = {MSG: record.text, TIME: record.time, KEY: new_key() if self._may_repeat else None}
         given = {name: value for name, value in record.fields.items() if value is not None}
-        if (time_ns := ns_of(record.time)) and time_ns not in storable_ns:  # the server would name the field TIME
-            given, own[TIME] = {record.time_field or "time": record.time, **given}, None
+        time_ns = ns_of(record.time)
+        if time_ns and time_ns not in storable_ns:
+            # The time is kept as a field under its original name. The server would name that field TIME.
+            given = {record.time_field or "time": record.time, **given}
+            reserved[TIME] = None
             self.counts.undated += 1
-        fields = {**self._fields, **record.shared, **(merged(given, record.shared) if record.shared else given)}
-        renamed = {f"extra.{name}": fields[name] for name in own if name in fields}  # as in the logging handler
-        return json_of(fields | renamed | own).encode(errors="backslashreplace") + b"\n"
+        if record.shared:
+            given = merged(given, record.shared)
+        fields = {**self._fields, **record.shared, **given}
+        # A field with a reserved name gets a prefix, as in the logging handler.
+        renamed = {f"extra.{name}": fields[name] for name in reserved if name in fields}
+        return json_of(fields | renamed | reserved).encode(errors="backslashreplace") + b"\n"

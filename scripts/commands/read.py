@@ -62,9 +62,11 @@ def read(
 
     With --position-file, print all that are new since the last run, in the order of their arrival.
     """
-    client, search = terminal.client(), _highlighted(search, terminal.form)
+    client = terminal.client()
+    search = _highlighted(search, terminal.form)
     if file:
         _refuse_beside_position("--after", "--from", "--to", "--order", "-C")
+        # The default limit does not apply here, because each run is meant to catch up with the log.
         most = limit if _is_given("limit") and not everything else None
         if bookmark.print_new(client, expanded(file), search, terminal.form, limit=most, report=notify_about_query):
             notify("note", f"output was cut at the limit of {limit}; run the command again for more")
@@ -100,19 +102,26 @@ def tail(terminal: Terminal, *, search: Parameters, count: int, follow: bool, co
                 terminal.client(FOLLOW_S), expanded(file), search, form, follow=follow, report=notify_about_query
             )
         return
+
     client = terminal.client()
-    position = client.position() if follow else ""  # before the search, which may take long
+    # The position is taken before the search, which may take long, so that nothing that arrives meanwhile is missed.
+    position = client.position() if follow else ""
+    limit = count if follow else max(count, 1)  # Without -f, even `-n 0` sends a request, which checks the query.
     with SearchProgress() as progress:
-        matches = client.find({"order": "desc", **search}, count if follow else max(count, 1), progress.update)
-        newest = list(stored_context(client.find, list(matches)[:count][::-1], context, newest_first=False))
-    has_searched = count or not follow
-    hint = matches.hint if has_searched or not search.get("q") else client.page_since(NOW, search).get("hint", "")
+        matches = client.find({"order": "desc", **search}, limit, progress.update)
+        oldest_first = list(matches)[:count][::-1]
+        newest = list(stored_context(client.find, oldest_first, context, newest_first=False))
+    hint = matches.hint
+    if limit == 0 and search.get("q"):  # No request was sent, so the hint about the query needs one of its own.
+        hint = client.page_since(NOW, search).get("hint", "")
     notify_about_query(hint, matches.unmatched)
+
     arriving: Iterable[dict[str, Any]] = ()
     if follow and context:
         arriving = arriving_context(terminal.client(FOLLOW_S).page_since, position, search, context)
     elif follow:
         arriving = terminal.client(FOLLOW_S).events(search=search, position=position)
+    # A message that arrived during the search may be in both parts.
     shown = {message["id"] for message in newest}
     with contextlib.suppress(KeyboardInterrupt):
         messages = itertools.chain(newest, (message for message in arriving if message["id"] not in shown))

@@ -29,23 +29,28 @@ class QueryCommand(click.Command):
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Parse the command line, in which a word such as `-cron` belongs to the query."""
-        valued = {
+        takes_value = {
             name
             for option in self.params
             if isinstance(option, click.Option) and not option.is_flag
             for name in option.opts
         }
-        options, words, rest = list[str](), list[str](), iter(args)
-        for argument in rest:
+        # Sort the arguments into options and words, and give click the words after a `--`.
+        options: list[str] = []
+        words: list[str] = []
+        remaining = iter(args)
+        for argument in remaining:
             if argument == "--":
-                words += rest
-            elif "-n" in valued and re.fullmatch(r"-\d+f?", argument):  # the habit of `tail -20`
+                words.extend(remaining)
+            elif "-n" in takes_value and re.fullmatch(r"-\d+f?", argument):  # the habit of `tail -20`
                 raise click.UsageError(f"use -n {argument[1:].rstrip('f')}, or the query 'NOT {argument[1:]}'", ctx)
             elif argument.startswith("--") or _SHORT_OPTIONS.fullmatch(argument):
                 options.append(argument)
-                if re.sub("^-f", "-", argument) in valued:
-                    if (value := next(rest, None)) is None:
-                        return super().parse_args(ctx, options)  # which reports the missing value
+                last_option = re.sub("^-f", "-", argument)  # In `-fn 5`, the value belongs to -n.
+                if last_option in takes_value:
+                    value = next(remaining, None)
+                    if value is None:
+                        return super().parse_args(ctx, options)  # click reports the missing value.
                     options.append(value)
             else:
                 words.append(argument)
@@ -105,7 +110,8 @@ def query(fields: Iterable[str] = (), **given: str | None) -> dict[str, str]:
                 typed_ns = times.ns_of_typed(text, time.time_ns(), "local")
             except (ValueError, OverflowError) as error:
                 raise ApiError(f"{flag} is {text!r}: use a time such as 2026-11-24, 14:30 or 1h (ago)") from error
-            given[name] = ids.text_of_ms(max(-(-typed_ns // 10**6), 0))
+            rounded_up_ms = -(-typed_ns // 10**6)
+            given[name] = ids.text_of_ms(max(rounded_up_ms, 0))
     return api.query(fields, **given)
 
 
@@ -149,4 +155,5 @@ def notify_about_query(hint: str, unmatched: int) -> None:
     """Print the hint of a response, and how many messages did not fit a stage."""
     notify("hint", hint)
     if unmatched:
-        notify("note", f"{unmatched:,} message{'s' * (unmatched > 1)} did not fit the pattern of extract or regexp")
+        messages = "message" if unmatched == 1 else "messages"
+        notify("note", f"{unmatched:,} {messages} did not fit the pattern of extract or regexp")

@@ -75,7 +75,8 @@ def send(
         raise click.UsageError("--tz needs --parse")
     if drop and not dry_run:
         raise click.UsageError("--drop needs --dry-run; a topic or `threefold collect --drop` drops records")
-    of_each, report = field_options(fields), _Report(terminal.form)
+    shared_fields = field_options(fields)
+    report = _Report(terminal.form)
     client: Destination
     if dry_run:
         from scripts.commands.dry_run import DryRun  # noqa: PLC0415 (slow to import)
@@ -83,8 +84,9 @@ def send(
         client = DryRun(terminal.topics[0] if terminal.topics else DEFAULT, drop)
         show = partial(client.print, form=terminal.form)
     else:
-        client, show = terminal.client(retry_s), partial(report.print)
-    store_texts = partial(stored, client, fields=of_each, may_repeat=retry_s > 0)
+        client = terminal.client(retry_s)
+        show = partial(report.print)
+    store_texts = partial(stored, client, fields=shared_fields, may_repeat=retry_s > 0)
 
     def store_lines(chunks: Iterable[bytes], _has_paused: object) -> Results:
         for lines in files.arriving_lines(chunks, longest=LINE_BYTES):
@@ -93,7 +95,7 @@ def send(
     if parse:
         from scripts.commands.parsing import ParsingSender  # noqa: PLC0415 (slow to import)
 
-        sender = ParsingSender(client, of_each, tz or "local", may_repeat=retry_s > 0)
+        sender = ParsingSender(client, shared_fields, tz or "local", may_repeat=retry_s > 0)
         try:
             show(_parsed(texts, sender.send, report))
         finally:
@@ -126,14 +128,19 @@ class _Report:
     def of_file(self, file: IO[Any], store: Store) -> Results:
         """Store a file or a pipe, showing the progress."""
         is_large = os.fstat(file.fileno()).st_size >= LARGE_BYTES
-        visible = (
-            sys.stderr.isatty()
-            and not file.isatty()
-            and (not sys.stdout.isatty() or (is_large and self._form == "table"))
-        )
-        self._hides_ids |= visible and sys.stdout.isatty()
+        can_show_bar = sys.stderr.isatty() and not file.isatty()
+        # Ids and a bar cannot share one terminal. The bar wins only for a large file, whose ids nobody would read.
+        has_room_for_bar = not sys.stdout.isatty() or (is_large and self._form == "table")
+        visible = can_show_bar and has_room_for_bar
+        if visible and sys.stdout.isatty():
+            self._hides_ids = True
+
+        def has_paused() -> bool:
+            readable, _, _ = select.select([file], [], [], PAUSE_S)
+            return not readable
+
         with output.copy_progress(file, visible=visible) as progress:
-            for result in store(progress.chunks(file), lambda: not select.select([file], [], [], PAUSE_S)[0]):
+            for result in store(progress.chunks(file), has_paused):
                 yield result
                 if visible:
                     progress.count(self._sent)

@@ -30,7 +30,18 @@ class Shift(NamedTuple):
         return max(self.before / self.after, self.after / self.before)
 
 
+class _LevelChange(NamedTuple):
+    """The fields of a Shift that follow from the points alone."""
+
+    time: datetime
+    until: datetime | None
+    before: float
+    after: float
+
+
 class _Point(NamedTuple):
+    """The `value` of a statistic in the step that begins at `time`, and from how many `numbers` it was computed."""
+
     time: datetime
     value: float
     numbers: float
@@ -45,19 +56,26 @@ def shifts(steps: Sequence[Step]) -> list[Shift]:
     """The changes of the median, or without one of the mean, the largest first."""
     name = "p50" if any("p50" in step.stats for step in steps) else "mean"
     series = _series(steps, name).items()
-    found = [Shift(values, name, *change) for values, points in series for change in _changes(points)]
-    return sorted(found, key=lambda shift: -shift.factor)
+    changes = [Shift(values, name, *change) for values, points in series for change in _changes(points)]
+    return sorted(changes, key=lambda shift: -shift.factor)
 
 
 def onset(shift: Shift, shorter: Sequence[Step]) -> datetime:
     """Locate the start of a shift in `shorter` steps, because a median moves only once most of a step has changed."""
-    middle, sign = math.sqrt(shift.before * shift.after), 1 if shift.after > shift.before else -1
-    time, best, changed = shift.time, 0.0, 0.0
-    for point in reversed(_series(shorter, shift.statistic).get(shift.values, [])):
-        changed += point.numbers * (sign if point.value > middle else -sign)
-        if changed > best:
-            time, best = point.time, changed
-    return time
+    threshold = math.sqrt(shift.before * shift.after)  # Both are the same factor away from it.
+    has_risen = shift.after > shift.before
+    points = _series(shorter, shift.statistic).get(shift.values, [])
+    # Walk back from the end. The shift starts where numbers at the new level outnumber those at the old one the most.
+    start = shift.time
+    lead = 0.0
+    best_lead = 0.0
+    for point in reversed(points):
+        is_high = point.value > threshold
+        lead += point.numbers if is_high == has_risen else -point.numbers
+        if lead > best_lead:
+            start = point.time
+            best_lead = lead
+    return start
 
 
 def _series(steps: Sequence[Step], name: str) -> dict[tuple[str | None, ...], list[_Point]]:
@@ -71,23 +89,22 @@ def _series(steps: Sequence[Step], name: str) -> dict[tuple[str | None, ...], li
     return series
 
 
-def _changes(points: Sequence[_Point]) -> Iterator[tuple[datetime, datetime | None, float, float]]:
-    """The start and end of each run of points that are all far above, or all far below, the points before them."""
-    usual: list[_Point] = []
+def _changes(points: Sequence[_Point]) -> Iterator[_LevelChange]:
+    """Yield each run of points that are all far above, or all far below, the usual points before them."""
+    usual: list[_Point] = []  # the points so far that belong to no change
     start = 0
     while start < len(points):
-        end, before = start, _typical(usual[-COMPARED_STEPS:] or points[:1])
+        before = _typical(usual[-COMPARED_STEPS:] or points[:1])
+        end = start  # The run is points[start:end].
         if sum(point.numbers for point in usual) >= NUMBERS:
-            sign = 1 if points[start].value > before else -1
-            while end < len(points) and (points[end].value / before) ** sign >= FACTOR:
+            # With the exponent -1 the ratio is inverted, so a fall to a third is a factor of 3, too.
+            exponent = 1 if points[start].value > before else -1
+            while end < len(points) and (points[end].value / before) ** exponent >= FACTOR:
                 end += 1
-        if sum(point.numbers for point in points[start:end]) >= NUMBERS:
-            yield (
-                points[start].time,
-                points[end].time if end < len(points) else None,
-                before,
-                _typical(points[start:end]),
-            )
+        run = points[start:end]
+        if sum(point.numbers for point in run) >= NUMBERS:
+            until = points[end].time if end < len(points) else None
+            yield _LevelChange(points[start].time, until, before, after=_typical(run))
             start = end
         else:
             usual.append(points[start])

@@ -47,17 +47,25 @@ class AdminToken:
     def __init__(
         self, given: config.Config, path: Path, folder: Path, operators_file: Path | None, *, require: bool | None
     ) -> None:
-        self._supplied = _supplied(given, path)
+        self._supplied = _supplied(given, path)  # the admin token in the configuration, or ""
         self._own_file = folder / FILE
+        # The option takes precedence over the setting. Without either, a host that has required a token keeps doing so.
         if require is None and config.is_set(path, os.environ, "security", "require_token"):
             require = given.security.require_token
         if require is None:
             # An empty admin_token is usually a variable that a template has not filled in.
             require = _has_required_token(folder) or config.is_set(path, os.environ, "security", "admin_token")
-        self.file = operators_file or (self._own_file if require or self._supplied else None)
 
-        has_file = self.file is not None and (self.file == operators_file or os.path.lexists(self.file))
-        self._stored = load(self.file) if self.file and has_file else None
+        self.file: Path | None = None
+        self._stored: TokenFile | None = None  # the content of that file
+        if operators_file:
+            self.file = operators_file
+            self._stored = load(operators_file)
+        elif require or self._supplied:
+            self.file = self._own_file
+            if os.path.lexists(self._own_file):  # Otherwise `store` creates it.
+                self._stored = load(self._own_file)
+
         if operators_file and self._supplied and not self._has_supplied():
             raise FatalError(
                 f"the admin token is not in {operators_file}, which this host uses and does not edit: "

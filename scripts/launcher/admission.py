@@ -74,12 +74,15 @@ def check_may_join(
     """
     if not first.roster.overlaps(peer.shared.hosts) or _are_apart(first.profile, peer.profile):
         raise FatalError(f"{peer.address} belongs to another cluster than {first.address}: check --peers")
-    known = {*peer.roster.active, *peer.shared.invited}
-    if {*peer.roster.active} <= {*named}:
-        known.add(own)  # that cluster grows
+
+    # A host that names itself in --peers means to found a cluster with the named hosts. If the peer's cluster expects
+    # none of the others, the peer's address is probably a typo.
+    expected = {*peer.roster.active, *peer.shared.invited}
+    if set(peer.roster.active) <= set(named):
+        expected.add(own)  # --peers names that whole cluster, so it grows.
     if peer.shares_family_with(journal_id):
-        known.add(own)  # it was removed, or is a copy
-    if own in named and known.isdisjoint({*named} - {peer.address}):
+        expected.add(own)  # This host was removed from that cluster, or is a copy of one of its hosts.
+    if own in named and expected.isdisjoint(set(named) - {peer.address}):
         raise FatalError(
             f"{peer.address} belongs to a running cluster of {', '.join(peer.roster.active)}, which has none of the "
             f"other hosts in --peers: check the list for a typo. To join that cluster, use --peers {peer.address}"

@@ -5,8 +5,9 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, takewhile
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 from msgspec import structs
@@ -71,6 +72,15 @@ class ProcessStatus:
         return self.state == State.READY
 
 
+class CommandLineKey(NamedTuple):
+    """The parts of a command line that tell one process of a cluster from all others on this machine."""
+
+    program: str
+    host: str
+    port: str
+    config: str
+
+
 class Cluster:
     """The processes of the cluster that config.toml describes; with the serve.toml of a host, those of that host.
 
@@ -107,7 +117,7 @@ class Cluster:
         self.engine = next(engines, engine or self.settings.storage.engine)
         self.specs = (*self._all_specs(), *more)
         self._nodes = [spec for spec in self.specs if spec.name.startswith("logging-")]
-        self._known: dict[tuple[str, ...], psutil.Process] = {}  # by _identity
+        self._known: dict[CommandLineKey, psutil.Process] = {}  # by _identity
         self._started: dict[str, int] = {}  # the id of each process that was started here
         self.transport = SingleTransport(process.keyring_of(self.settings, self.path.parent, keyring.OPERATOR))
 
@@ -165,7 +175,8 @@ class Cluster:
             FatalError: a node runs, whoever started it, or does not exist; then nothing is removed.
         """
         specs = self._logging(numbers) or self._nodes
-        if running := [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]:
+        running = [spec.name for spec in specs if self.process(spec) or not ports.is_free(spec.address)]
+        if running:
             how = f", with SIGTERM to the `threefold serve` of {self.folder}" if self.settings.serve.host else ""
             raise FatalError(f"{', '.join(running)} is running: stop it first{how}")
         names = sorted(journal_name(spec.address) for spec in specs)
@@ -280,12 +291,13 @@ class Cluster:
             FatalError: a process with another configuration answers at an address of the cluster.
         """
         # One after the other, so that the others confirm the last records of each.
-        found = self._find_all()
-        for key in sorted(found, key=lambda key: _STOP_ORDER.index(key[0])):
-            tree = processes.tree(found[key])
+        running = self._find_all()
+        for identity in sorted(running, key=lambda identity: _STOP_ORDER.index(identity.program)):
+            tree = processes.tree(running[identity])  # the process itself, and then its descendants
             processes.end(tree[:1], psutil.Process.terminate)
             processes.end(tree, psutil.Process.kill)
-        if others := [spec for spec in self.specs if not ports.is_free(spec.address) and self._answers(spec)]:
+        others = [spec for spec in self.specs if not ports.is_free(spec.address) and self._answers(spec)]
+        if others:
             names = ", ".join(f"{spec.name} at {spec.address}" for spec in others)
             raise FatalError(f"still running: {names}; stop them where they were started, such as in a service manager")
 
@@ -365,12 +377,16 @@ class Cluster:
             raise FatalError(f"{spec.name} ended: {self.last_line(spec.name)}")
         return status.ready
 
-    def _find_all(self) -> dict[tuple[str, ...], psutil.Process]:
+    def _find_all(self) -> dict[CommandLineKey, psutil.Process]:
         """The processes of this cluster, whoever started them: those of its specs, and others with its config.toml."""
-        specs = {_identity(spec.arguments) for spec in self.specs}
-        found = {_identity(arguments): process for arguments, process in processes.running()}
-        ours = {key: process for key, process in found.items() if key in specs or str(self.path) in key}
-        return {key: process for key, process in ours.items() if key[0] in _STOP_ORDER}
+        specified = {_identity(spec.arguments) for spec in self.specs}
+        ours = {}
+        for arguments, candidate in processes.running():
+            identity = _identity(arguments)
+            is_ours = identity in specified or identity.config == str(self.path)
+            if is_ours and identity.program in _STOP_ORDER:
+                ours[identity] = candidate
+        return ours
 
     def _answers(self, spec: ProcessSpec, timeout_s: float = PING_S, gate: BlockingGate | None = None) -> bool:
         """Whether a process of Threefold answers at the address of a spec; a service manager may have started it."""
@@ -399,12 +415,16 @@ class Cluster:
         return ProcessStatus(spec, process.pid, status.state, status.members)
 
 
-def _identity(arguments: tuple[str, ...]) -> tuple[str, ...]:
-    """Identify a process by its command line: the program, its host, its port and its config.toml."""
-    program = next((at for at, argument in enumerate(arguments) if argument.startswith("-")), len(arguments))
-    options = dict(pairwise(arguments))
-    host, port = options.get("--host", "127.0.0.1"), options.get("--port", "")
-    return " ".join(arguments[:program]), host, port, options.get("--config", "")
+def _identity(arguments: tuple[str, ...]) -> CommandLineKey:
+    """Identify a process by what follows `python -m` in its command line."""
+    program = takewhile(lambda argument: not argument.startswith("-"), arguments)
+    value_after = dict(pairwise(arguments))
+    return CommandLineKey(
+        program=" ".join(program),
+        host=value_after.get("--host", "127.0.0.1"),
+        port=value_after.get("--port", ""),
+        config=value_after.get("--config", ""),
+    )
 
 
 def journal_name(address: str) -> str:

@@ -139,11 +139,13 @@ def _show_in_proc(command: Sequence[str], environ: Mapping[str, str]) -> bool:
     environment = _c_strings(libc, (f"{name}={value}" for name, value in environ.items()))
     after_name = Path("/proc/self/stat").read_bytes().rpartition(b")")[2]
     stat = dict(enumerate(after_name.split(), 3))  # by the numbers in proc_pid_stat(5)
-    code = (int(stat[26]), int(stat[27]))
-    data = (int(stat[45]), int(stat[46]))
-    heap = (int(stat[47]), libc.sbrk(ctypes.c_ssize_t(0)))
-    stack = int(stat[28])
-    no_auxv, same_executable = (0, 0), -1
+    code = (int(stat[26]), int(stat[27]))  # startcode, endcode
+    data = (int(stat[45]), int(stat[46]))  # start_data, end_data
+    heap = (int(stat[47]), libc.sbrk(ctypes.c_ssize_t(0)))  # start_brk, and the current end of the heap
+    stack = int(stat[28])  # startstack
+    no_auxv = (0, 0)  # The address and size of a new auxiliary vector; with 0 it is not changed.
+    same_executable = -1
+    # This is the `struct prctl_mm_map` of <linux/prctl.h>.
     bounds = struct.pack("@12QIi", *code, *data, *heap, stack, *arguments, *environment, *no_auxv, same_executable)
     if libc.prctl(_PR_SET_MM, ctypes.c_ulong(_PR_SET_MM_MAP), bounds, ctypes.c_ulong(len(bounds)), ctypes.c_ulong(0)):
         return False

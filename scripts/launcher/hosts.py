@@ -69,57 +69,65 @@ class HostsClient:
 
         A host without a `stored` roster joins the cluster of any peer that answers. If none does and `peers` names
         the host itself, it founds a cluster of these peers; if the peers were only slow, the rosters merge later.
-        A host that has strayed from the cluster of a peer joins it like a new one, and so gets another cluster id.
+        The roster lists as `invited` the peers that are not in the cluster yet.
 
         Args:
             own: the host:port of this host.
-            peers: those in `--peers`.
-            stored: the roster in its data folder.
+            peers: the hosts in `--peers`.
+            stored: the roster in its data folder; None for a new host.
             journal_id: the cluster id in its journal.
             settings: its `shared_settings`; None: they are not compared.
 
         Raises:
             FatalError: no peer answers a new host, a peer belongs to another cluster, or the settings would harm it.
         """
-        known = {own, *(entry.address for entry in stored.entries)} if stored else {own}
-        others = [peer for peer in peers if peer not in known]
-        can_start = stored is not None or own in peers or not peers
+        remembered = [entry.address for entry in stored.entries] if stored else []
+        new_peers = [peer for peer in peers if peer != own and peer not in remembered]
+        can_start_alone = stored is not None or own in peers or not peers
+
         answers: dict[str, HostsShared] = {}
-        if others:
-            timeout_s = FOUND_S if can_start else JOIN_S
-            log.info("looking for a running host among --peers", peers=others, timeout_s=timeout_s)
-            answers = self._poll(lambda: self._rosters(others, is_strict=True), timeout_s, until=True)
+        if new_peers:
+            timeout_s = FOUND_S if can_start_alone else JOIN_S
+            log.info("looking for a running host among --peers", peers=new_peers, timeout_s=timeout_s)
+            answers = self._poll(lambda: self._rosters(new_peers, is_strict=True), timeout_s, until=True)
         profiles = self.profiles(answers) if stored else self._profiles_with_id(answers)
         running = [RunningPeer(host, shared, profiles.get(host)) for host, shared in answers.items()]
+
         if stored and any(has_strayed_from(stored, journal_id, peer) for peer in running):
-            stored, journal_id = None, NO_ID
-        roster = stored or Roster(own)
-        for peer in running:
-            if stored:
+            # This host lost its disk and founded a cluster of its own by mistake. It forgets that one.
+            stored = None
+            journal_id = NO_ID
+
+        if stored:  # This host restarts in its cluster.
+            roster = stored
+            for peer in running:
                 check_same_cluster(stored, peers, journal_id, peer)
-            else:
-                check_may_join(own, peers, journal_id, peer, running[0])
-            roster = roster.merged(peer.shared.hosts)
-        if stored:
-            if silent := tuple(peer for peer in others if peer not in answers and peer not in roster.active):
+                roster = roster.merged(peer.shared.hosts)
+            silent = tuple(peer for peer in new_peers if peer not in answers and peer not in roster.active)
+            if silent:
                 log.warning(
                     "some hosts in --peers are not in this cluster; each joins when it starts with --peers",
                     peers=silent,
                 )
             return replace(roster, invited=silent)
-        if running:
+
+        if running:  # This host joins their cluster.
+            roster = Roster(own)
+            for peer in running:
+                check_may_join(own, peers, journal_id, peer, running[0])
+                roster = roster.merged(peer.shared.hosts)
             if settings and (reason := why_not_join(settings, [profile.settings for profile in profiles.values()])):
                 raise FatalError(f"cannot join {running[0].address}: {reason}")
-            ranked = sorted(profiles.values(), key=lambda profile: (-profile.certainty, profile.cluster_id))
-            cluster_id = next((profile.cluster_id for profile in ranked if profile.cluster_id), "")
-            invited = tuple(peer for peer in others if peer not in roster.active)
-            return replace(roster.joined(), cluster_id=cluster_id, invited=invited)
-        if not can_start:
+            invited = tuple(peer for peer in new_peers if peer not in roster.active)
+            return replace(roster.joined(), cluster_id=_most_certain_id(profiles.values()), invited=invited)
+
+        if not can_start_alone:
             raise FatalError(
-                f"no answer from {', '.join(others)} within {JOIN_S:.0f} s: check that `threefold serve` runs there "
+                f"no answer from {', '.join(new_peers)} within {JOIN_S:.0f} s: check that `threefold serve` runs there "
                 "with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
             )
-        return roster.merged(HostEntry(host) for host in (own, *peers))
+        # This host founds a cluster of itself and its peers.
+        return Roster(own).merged(HostEntry(host) for host in (own, *peers))
 
     def announce(self, roster: Roster, peers: Sequence[str]) -> None:
         """Have the peers store the entry of this new host, so that the cluster calls it even if they are removed.
@@ -128,18 +136,27 @@ class HostsClient:
             FatalError: none of them answers any more. A peer with a full disk answers, and stores the entry later.
         """
         others = [peer for peer in peers if peer != roster.own and peer in roster.active]
-        profiles = self.profiles(others)  # one that `enter` has not reached may belong to another cluster
+        # A peer that `enter` has not reached may belong to another cluster, and must not get the entry then.
+        profiles = self.profiles(others)
         others = [peer for peer in others if peer not in profiles or profiles[peer].cluster_id == roster.cluster_id]
+        if not others:
+            return
+        if self._rosters(others, roster.entries):
+            return
+        # None has stored the entry. It is enough that one of them still runs.
         has_answered = any(peer in profiles for peer in others)
-        if others and not (self._rosters(others, roster.entries) or has_answered or self._rosters(others)):
+        if not has_answered and not self._rosters(others):
             raise FatalError(f"{', '.join(others)} stopped answering before this host had joined: start it again")
 
     def move(self, stored: Roster, own: str) -> Roster:
         """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
-        old, shared = self.profiles([stored.own]).get(stored.own), self._rosters([stored.own]).get(stored.own)
+        old_profile = self.profiles([stored.own]).get(stored.own)
+        old_roster = self._rosters([stored.own]).get(stored.own)
         entry = next(entry for entry in stored.entries if entry.address == stored.own)
-        # If its entry has changed, another host has moved there.
-        if old and stored.cluster_id in ("", old.cluster_id) and (not shared or entry in shared.hosts):
+        is_same_cluster = old_profile is not None and stored.cluster_id in ("", old_profile.cluster_id)
+        # If the entry of the old address has changed, another host has moved there.
+        is_same_host = not old_roster or entry in old_roster.hosts
+        if is_same_cluster and is_same_host:
             raise FatalError(
                 f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
                 f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
@@ -165,7 +182,10 @@ class HostsClient:
                 reports = self._reports([host, *after.active])
                 return why_needed_by(reports, host, force=force) or why_writes_stop(reports, host, min_in_sync)
 
-            if reason := self._poll(why_not, SETTLE_S, until=False) or self._claim_removal(roster.active, after):
+            reason = self._poll(why_not, SETTLE_S, until=False)
+            if not reason:
+                reason = self._claim_removal(roster.active, after)
+            if reason:
                 raise FatalError(f"{host} was not removed: {reason}")
         if not self._rosters(after.active, after.entries):
             raise FatalError(f"no remaining host has confirmed the removal of {host}: run the command again")
@@ -265,12 +285,18 @@ class HostsClient:
         )
 
 
+def _most_certain_id(profiles: Iterable[Profile]) -> str:
+    """The cluster id of which a host is most certain, the lowest in a tie; "" if none of them has one."""
+    ranked = sorted(profiles, key=lambda profile: (-profile.certainty, profile.cluster_id))
+    return next((profile.cluster_id for profile in ranked if profile.cluster_id), "")
+
+
 def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = False) -> str:
     """Why a host may have messages that none of the others has; empty if one of them is in sync with it.
 
     `reports` are those of the logging nodes that answer, by host. With `force` it is enough that another one serves.
     """
-    own = reports.get(host)
+    host_report = reports.get(host)
     serving = {
         ports_of(other).node: report
         for other, report in reports.items()
@@ -278,9 +304,9 @@ def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = Fal
     }
     if not serving:
         return "no other host is ready with a complete copy, so it may have the only one; start another host first"
-    if force or (own and _is_in_sync(ports_of(host).node, own, serving)):
+    if force or (host_report and _is_in_sync(ports_of(host).node, host_report, serving)):
         return ""
-    if own is None:
+    if host_report is None:
         return (
             "it does not answer, so it may have the only copy of messages that it accepted alone. "
             "Start it and try again, or add --force if it is gone for good; keep its data folder if there is one"
@@ -293,15 +319,19 @@ def why_needed_by(reports: Mapping[str, Report], host: str, *, force: bool = Fal
 
 def why_writes_stop(reports: Mapping[str, Report], host: str, min_in_sync: int) -> str:
     """Why the cluster, which accepts writes with a host, would refuse them without it; empty if it would not."""
-    settings = [report.profile.settings for report in reports.values() if report.profile]
-    least = max([min_in_sync, *(int(values[MIN_IN_SYNC]) for values in settings if MIN_IN_SYNC in values)])
+    required = min_in_sync  # The hosts may be configured differently, and the highest setting counts.
+    for report in reports.values():
+        if report.profile and MIN_IN_SYNC in report.profile.settings:
+            required = max(required, int(report.profile.settings[MIN_IN_SYNC]))
     in_sync = reports[host].in_sync if host in reports else ()
+    if len(in_sync) < required:
+        return ""  # The host does not answer or writes fail already, so its removal changes nothing.
     # A host in the set may have just died, so only those that answer count.
     staying = [other for other in reports if other != host and ports_of(other).node in in_sync]
-    if len(in_sync) < least or len(staying) >= least:
+    if len(staying) >= required:
         return ""
     return (
-        f"[storage] min_in_sync is {least}, and without it fewer hosts would be in sync, so all writes would fail. "
+        f"[storage] min_in_sync is {required}, and without it fewer hosts would be in sync, so all writes would fail. "
         "Start or add another host first"
     )
 

@@ -1,7 +1,6 @@
 """Processes on this machine: they are started in the background, and found again by their command lines."""
 
 import contextlib
-import itertools
 import os
 import subprocess
 import sys
@@ -71,13 +70,15 @@ def running() -> Iterator[tuple[tuple[str, ...], psutil.Process]]:
         with contextlib.suppress(psutil.Error):
             command = process.cmdline()
             arguments = command[command.index("-m") + 1 :] if "-m" in command else []
-            if arguments[:1] and arguments[0] in PROGRAMS and not gone(process):
-                parent = process.parent()
-                if parent is None or parent.cmdline() != command:  # else it is a worker of a facade
-                    parts = (
-                        argument.split("=", 1) if argument.startswith("--") else [argument] for argument in arguments
-                    )
-                    yield tuple(itertools.chain.from_iterable(parts)), process
+            if not arguments or arguments[0] not in PROGRAMS or gone(process):
+                continue
+            parent = process.parent()
+            if parent is not None and parent.cmdline() == command:
+                continue  # It is a worker that a facade has forked.
+            words: list[str] = []
+            for argument in arguments:
+                words += argument.split("=", 1) if argument.startswith("--") else [argument]
+            yield tuple(words), process
 
 
 def why_taken(address: str) -> str:

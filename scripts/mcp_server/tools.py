@@ -76,6 +76,11 @@ class Tools:
         search = self._client.find(selection | _given(after=after), limit)
         messages = [_message(message) for message in search.within(SEARCH_S)]
         left_out = _unsearched(search, limit)
+
+        def cursor_after(count: int) -> str | None:
+            """Where to continue if only the first `count` messages fit into the result."""
+            return messages[count - 1]["id"] if count < len(messages) else search.cursor
+
         return ToolResult(
             name="messages",
             items=messages,
@@ -84,7 +89,7 @@ class Tools:
             has_more=bool(left_out) or search.has_more(),
             advice="More may match: repeat the call with `next` as `after`.",
             left_out=left_out,
-            cursor=lambda count: messages[count - 1]["id"] if count < len(messages) else search.cursor,
+            cursor=cursor_after,
         ).render()
 
     def context(
@@ -250,13 +255,14 @@ class Tools:
             return self._groups_of_rule(name).render()
         rules = self._client.alerts()
         notable = [rule for rule in rules if rule["firing"] or rule["error"] or rule["state"] == "unknown"]
-        notable.sort(key=lambda rule: not rule["firing"])
-        listed = [self._client.alert(rule["name"]) for rule in notable[:RULES]]
+        notable.sort(key=lambda rule: not rule["firing"])  # The firing rules come first.
+        listed = [self._client.alert(rule["name"]) for rule in notable[:RULES]]  # Only this request has the groups.
+        firing_rules = [rule for rule in rules if rule["firing"]]
         has_more_groups = any(rule["firing"] > GROUPS for rule in listed)
         return ToolResult(
             name="alerts",
             items=[_only(rule, *_RULE_PROPERTIES) | {"groups": rule["groups"][:GROUPS]} for rule in listed],
-            details={"rules": len(rules), "firing_rules": sum(bool(rule["firing"]) for rule in rules)},
+            details={"rules": len(rules), "firing_rules": len(firing_rules)},
             link=self._link({}, "alerts"),
             has_more=len(notable) > RULES,
             advice="The link shows all.",

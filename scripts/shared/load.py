@@ -75,7 +75,9 @@ class Writers:
         return max((1_000 * outage_s(times, since_s) for times in by_client.values()), default=0.0)
 
     def _write(self, number: int) -> None:
-        client, counter = self.new_client(), 0
+        """The loop of the writer with this number: store one batch after another until the stop."""
+        client = self.new_client()
+        counter = 0
         while not self._stop.wait(self.pause_s):
             text = f"{self.name}-{number}-{counter}" if self.name else TEXT
             counter += 1

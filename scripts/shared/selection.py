@@ -18,7 +18,8 @@ from common.config import data_folder, expanded
 from common.config.data_folder import CONFIG
 from common.errors import FatalError
 
-STARTS = ("cluster up", "cluster start", "cluster kill")  # commands that only `cluster up` has
+# The commands by what they act on. STARTS apply only to the cluster of `cluster up`, not to a host of `serve`.
+STARTS = ("cluster up", "cluster start", "cluster kill")
 USES_PROCESSES = ("cluster down", "cluster status")
 USES_FILES = ("backup", "restore", "cluster wipe", *USES_PROCESSES)
 USES_NODES = ("export", "import", "cluster verify", "cluster compact", "cluster remove")
@@ -55,7 +56,8 @@ def select(path: Path, data: Path | None, command: str) -> None:
         FatalError: the command would act on the wrong folder, or needs a host that is stopped.
     """
     directory = config.variable_of("storage", "directory")
-    is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)  # new, restored, or that of `cluster up`
+    # A folder without the configuration of `threefold serve` is new, restored, or that of `cluster up`.
+    is_unserved = data and not os.path.lexists(expanded(data) / CONFIG)
     if data and is_unserved and (command == "restore" or (command in USES_FILES and _journals(expanded(data)))):
         if command in USES_PROCESSES and expanded(data).resolve() != _launcher_folder(path):
             raise FatalError(
@@ -63,14 +65,18 @@ def select(path: Path, data: Path | None, command: str) -> None:
             )
         os.environ[directory] = str(expanded(data).resolve())
         return
+
     file = served_config(path, data)
+    # If no host was found, the command would act on the folder of `cluster up`, which may not be what the user means.
     if file == path and command in (*USES_FILES, *USES_NODES) and not config.load(path, os.environ).serve.host:
         file = _without_running_host(path, command)
     if file != path:
         os.environ.pop(directory, None)  # `--data` may have overridden it
         os.environ[config.CONFIG_FILE] = str(file)
+
     if file.name == CONFIG and command != "restore" and not data_folder.is_running(file.parent):
-        if command in (*STARTS, "cluster down", "export", "import"):  # the others can use files, or other hosts
+        # The host is stopped. Commands other than these can still use its files, or the other hosts.
+        if command in (*STARTS, "cluster down", "export", "import"):
             raise FatalError(_stopped(file.parent))
         if command in USES_NODES:
             check_no_other_cluster(file)
@@ -84,7 +90,8 @@ def host_config(path: Path, data: Path | None) -> Path:
     """
     if data:
         return served_config(path, data)
-    if not (running := [*filter(data_folder.is_running, _hosts_started_with(path))]):
+    running = list(filter(data_folder.is_running, _hosts_started_with(path)))
+    if not running:
         return path
     is_edited = path.exists() and path.stat().st_mtime > (running[0] / CONFIG).stat().st_mtime
     if len(running) == 1 and not is_edited:
@@ -102,13 +109,21 @@ def token_file(path: Path, data: Path | None, default: Path) -> Path:
     configured = _token_file(path, os.environ)
     if data:
         return _token_file(served_config(path, data), {}) or configured or default
-    files = {host: tokens for host in _hosts_started_with(path) if (tokens := _token_file(host / CONFIG, {}))}
-    # As at the next start, only `--secrets` overrides the file that the configuration names.
-    in_use = {files[host] for host in files if data_folder.is_running(host) and (not configured or _has_secrets(host))}
+
+    file_by_host = {}
+    for host in _hosts_started_with(path):
+        if file := _token_file(host / CONFIG, {}):
+            file_by_host[host] = file
+    in_use = set()
+    for host, file in file_by_host.items():
+        # As at the next start, only `--secrets` overrides the file that the configuration names.
+        if data_folder.is_running(host) and (not configured or _has_secrets(host)):
+            in_use.add(file)
     if len(in_use) > 1 and not configured and not default.exists():
-        raise FatalError(f"the hosts on this machine have different token files: add {_data_options(files)}")
+        raise FatalError(f"the hosts on this machine have different token files: add {_data_options(file_by_host)}")
+
     chosen = in_use.pop() if len(in_use) == 1 else configured or default
-    for host, file in files.items():
+    for host, file in file_by_host.items():
         if file.resolve() != chosen.resolve():
             advice = f"to act on that file, add {_data_options([host])}"
             click.echo(f"warning: this acts on {chosen}, but the host of {host} uses {file}: {advice}", err=True)
@@ -133,20 +148,29 @@ def why_no_facade(path: Path, data: Path | str | None) -> str:
 
 
 def _without_running_host(path: Path, command: str) -> Path:
-    """The configuration for a command without `--data` while no host runs in the default folder."""
-    settings, folder = config.load(path, os.environ), _launcher_folder(path)
+    """The configuration for a command without `--data` while no host runs in the default folder.
+
+    `path` itself stands for the cluster of `threefold cluster up`.
+
+    Raises:
+        FatalError: the user probably means a host in another folder, or the command has nothing to act on.
+    """
+    settings = config.load(path, os.environ)
+    folder = _launcher_folder(path)
     hosts = _likelier_hosts(path, folder)
     # A host on loopback has the default addresses, so it is the one that answers there; but it has its own files.
-    running = {
+    host_by_registry = {
         config.load(host / CONFIG, {}).registry.addresses[0]: host for host in filter(data_folder.is_running, hosts)
     }
-    answering = [running[address] for address in settings.registry.addresses if address in running]
+    answering = [host_by_registry[address] for address in settings.registry.addresses if address in host_by_registry]
     if command != "cluster remove":
         if answering and command in USES_NODES:
             return answering[0] / CONFIG
+        # If a registry answers that belongs to no host, it is that of `cluster up` or was started by hand.
         if not answering and (command in USES_NODES or _used_s(folder)) and data_folder.has_registry(settings):
             return path
-    if hosts == [folder]:
+
+    if hosts == [folder]:  # `threefold serve` was run in the folder of `cluster up`.
         return folder / CONFIG
     if hosts:
         raise FatalError(_other_host(hosts, command, folder))
