@@ -2,6 +2,8 @@
 
 Nodes seal independently, so a node joins each new object with its own files by id, column by column. Which rows of an
 object are visible follows from what the node has now. It never needs an object that was replaced.
+
+In this file, *local* rows are those of a node's own file, and *object* rows those of the new object.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -27,31 +29,46 @@ from nodes.storage.write import aliases
 
 
 class _Match(NamedTuple):
-    """What a file and an object have in common.
+    """What a local file and an object have in common.
 
     Attributes:
-        file: its entry before the match.
-        own_rows, their_rows: the rows of the file, and of the object, with the messages that the object takes over.
+        file: its catalog entry before the match.
+        local_rows, object_rows: the rows of the file, and of the object, with the messages that the object takes over.
         different: the rows of the object whose ids the file has with another content or key. The file keeps those.
-        swaps: of the messages that are taken over, those that the two hold under different records.
-        last_arrival: the highest arrival number in `own_rows`.
+        swaps: (local, archived) pairs of the messages that are taken over, but that the two hold under different
+            records. The local record becomes an alias.
+        last_arrival: the highest arrival number that one of the shared ids has in the file.
     """
 
     file: Segment
-    own_rows: list[int]
-    their_rows: list[int]
+    local_rows: list[int]
+    object_rows: list[int]
     different: list[int]
     swaps: list[tuple[Stored, Stored]]
     last_arrival: int
+
+    @property
+    def empties_file(self) -> bool:
+        """True if the object takes over all messages that the file still shows."""
+        return len(self.local_rows) == self.file.messages
+
+
+class _AddedObject(NamedTuple):
+    """A new object: its slot, its catalog entry with this node's mask, and the hourly sums of its visible rows."""
+
+    slot: Slot
+    entry: Segment
+    sums: list[Sums]
 
 
 class _Joined(NamedTuple):
     """What a node has of one part of an object.
 
     Attributes:
-        matches: with its files.
-        hidden: the rows of the object that it does not show.
-        has_erased, has_unmatched: whether one of those is erased, and whether the node has a row in no file.
+        matches: what the part has in common with each local file.
+        hidden: the rows of the object that the node must not show.
+        has_erased: one of the hidden rows is erased.
+        has_unmatched: the part has a message that is in no local file, and is neither erased nor merged.
         damage: why an overlapping object could not be searched for the same messages.
     """
 
@@ -68,73 +85,95 @@ class Adoption:
     def __init__(self, group: Sequence[PendingSlot]) -> None:
         self._group = group
         self._dropped = {change.listed.name: change.listed for change in group if change.listed}
-        self._added: list[tuple[Slot, Segment, list[Sums]]] = []
-        self._matches: list[tuple[_Match, list[Sums]]] = []
+        self._added: list[_AddedObject] = []
+        self._matches: list[tuple[_Match, list[Sums]]] = []  # each with the hourly sums that its file loses
         self._files: dict[str, Segment] = {}  # the files with a match, without the rows that objects take over
         self._damage: DamagedError | None = None  # of an overlapping object, which may have some of the same messages
 
     def add(self, log: Log, slot: Slot, segment: Segment) -> bool:
-        """Work out which rows of a new object are visible; False if some of its messages are not sealed here yet."""
+        """Work out which rows of a new object are visible, and which rows of local files it takes over.
+
+        It only notes the result for `apply`. Returns False if some of the object's messages are not sealed here yet.
+        """
         reader = log.file_reader(segment)
-        near = list(catalog.overlapping(log.sql, segment.first_id[:-1], f"{segment.last_id}~"))
-        # Another topic has one of the ids only if two nodes imported it at once. Only an upload looks for that.
-        foreign = [other for other in near if other.topic != segment.topic and not other.is_block and not self._dropped]
-        near = [other for other in near if other.topic == segment.topic]
-        files = {
-            other.name: self._files.get(other.name, other)
-            for other in near
-            if not (other.is_block or other.is_archived)
-        }
-        others = [other for other in near if other.is_archived and other.name not in self._dropped]
-        # One manifest has each id once, so its objects, such as the runs of a set, are not compared with each other.
-        earlier = [other for added, other, _ in self._added if added.number // SLOTS != slot.number // SLOTS]
-        others += [*foreign, *earlier]
-        matches, hidden, has_erased, has_unmatched = list[_Match](), set[int](), False, False
-        for groups in reader.parts:  # one at a time, which bounds the memory
-            if not (part := _join(log, reader, reader.rows_of(groups), files.values(), others)):
+        files, others = self._neighbours(log, slot, segment)
+        matches: list[_Match] = []
+        hidden = set[int]()
+        has_erased = False
+        has_unmatched = False
+        for groups in reader.parts:  # Joining one part at a time bounds the memory.
+            part = _join(log, reader, reader.rows_of(groups), files.values(), others)
+            if not part:
                 return False
             self._damage = self._damage or part.damage
             matches += part.matches
             hidden |= part.hidden
-            has_erased, has_unmatched = has_erased or part.has_erased, has_unmatched or part.has_unmatched
-            files |= {match.file.name: match.file.hiding(match.own_rows) for match in part.matches}
+            has_erased |= part.has_erased
+            has_unmatched |= part.has_unmatched
+            for match in part.matches:
+                files[match.file.name] = match.file.hiding(match.local_rows)
 
+        # The object inherits its local state from the segments whose messages it takes over.
         sources = [*self._dropped.values(), *(match.file for match in matches)]
-        arrivals = [*(match.last_arrival for match in matches), *(old.newest_arrival for old in self._dropped.values())]
-        is_claimed = all(source.has_claims for source in sources) and bool(self._dropped or not has_unmatched)
+        arrivals = [match.last_arrival for match in matches] + [old.newest_arrival for old in self._dropped.values()]
+        is_all_from_sources = bool(self._dropped) or not has_unmatched
+        are_keys_indexed = is_all_from_sources and all(source.has_claims for source in sources)
         entry = segment.hiding(hidden)._replace(
-            urgent=has_erased, newest_arrival=max(arrivals, default=0), has_claims=is_claimed or not segment.keyed
+            urgent=has_erased, newest_arrival=max(arrivals, default=0), has_claims=are_keys_indexed or not segment.keyed
         )
-        sums = total([*slot.hours, *negated(reader.sums(sorted(hidden)))])
-        taken = [
-            (match, [] if len(match.own_rows) == match.file.messages else reader.sums(match.their_rows))
-            for match in matches
-        ]
+        visible_sums = total([*slot.hours, *negated(reader.sums(sorted(hidden)))])
+        # A file that is emptied is dropped with all of its sums, so they need not be computed.
+        matches_with_sums = [(match, [] if match.empties_file else reader.sums(match.object_rows)) for match in matches]
         if len(reader.parts) == 1:
-            reader.hashes("id")  # commits compare retries with the cached ones
-        # No fetch can repeat this method from here on.
-        self._added.append((slot, entry, sums))
-        self._matches += taken
+            reader.hashes("id")  # This caches the hashes, with which commits compare the ids of retries.
+
+        # A read above may miss data in the bucket, and then this method is run again. So its results are added last.
+        self._added.append(_AddedObject(slot, entry, visible_sums))
+        self._matches += matches_with_sums
         self._files |= {match.file.name: files[match.file.name] for match in matches}
         return True
 
-    def apply(self, log: LogWriter) -> None:
-        """Switch, in a transaction; raises ChangedError if the sealer has changed one of the files meanwhile.
+    def _neighbours(self, log: Log, slot: Slot, segment: Segment) -> tuple[dict[str, Segment], list[Segment]]:
+        """Find the segments that may have the same ids as a new object.
 
-        Beside a damaged object, it raises DamagedError unless the new objects show exactly what the old ones do.
+        Returns: the local files of its topic by name, from which it takes messages over, and the other segments, which
+            keep theirs.
+        """
+        # The bounds are exclusive: a shortened id is just below the id, and one with "~" is just above.
+        near = list(catalog.overlapping(log.sql, segment.first_id[:-1], f"{segment.last_id}~"))
+        sealed = [other for other in near if not other.is_block]
+        in_topic = [other for other in sealed if other.topic == segment.topic]
+        files = {file.name: self._files.get(file.name, file) for file in in_topic if not file.is_archived}
+        others = [other for other in in_topic if other.is_archived and other.name not in self._dropped]
+        # Another topic has one of the ids only if two nodes imported it at once. Only an upload looks for that.
+        is_upload = not self._dropped
+        if is_upload:
+            others += [other for other in sealed if other.topic != segment.topic]
+        # One manifest has each id once, so its objects, such as the runs of a set, are not compared with each other.
+        manifest_number = slot.number // SLOTS
+        others += [added.entry for added in self._added if added.slot.number // SLOTS != manifest_number]
+        return files, others
+
+    def apply(self, log: LogWriter) -> None:
+        """Make the switch that `add` has prepared. The caller provides the transaction.
+
+        Raises:
+            ChangedError: the sealer has changed one of the local files meanwhile.
+            DamagedError: a damaged object could not be searched for duplicates, and the new objects do not show
+                exactly what the replaced ones do.
         """
         if self._damage:
-            shown = total(hour for _, _, sums in self._added for hour in sums)
-            if shown != total(catalog.total_hours(log.sql, self._dropped)):
+            new_sums = total(hour for added in self._added for hour in added.sums)
+            if new_sums != total(catalog.total_hours(log.sql, self._dropped)):
                 raise self._damage
         for match, sums in self._matches:
             log.require_unchanged([match.file])
-            if len(match.own_rows) == match.file.messages:
+            if match.empties_file:
                 log.drop(match.file.name)
             else:
-                log.hide(match.file.name, match.own_rows, sums)
-            for own, theirs in match.swaps:
-                aliases.swap(log, own, theirs)
+                log.hide(match.file.name, match.local_rows, sums)
+            for local, archived in match.swaps:
+                aliases.swap(log, local, archived)
             raise_meta_number(log.sql, ARCHIVED_ARRIVAL, match.last_arrival)
         for name in self._dropped:
             log.drop(name)
@@ -148,59 +187,86 @@ class Adoption:
 def _join(
     log: Log, reader: FileReader, rows: range, files: Iterable[Segment], others: Iterable[Segment]
 ) -> _Joined | None:
-    """Join rows of a new object with files and other objects; None if some of their messages are not sealed here."""
-    theirs = reader.identities(rows)
-    bounds = theirs["id"][0].as_py(), theirs["id"][-1].as_py()
-    unresolved = set(log.pending.unresolved_between(*bounds))  # the compactor decides about those later
+    """Compare consecutive rows of a new object with the local `files`, and with `others` that keep their messages.
+
+    Returns None if the node still has some of these messages in SQLite. They must be sealed first.
+    """
+    identities = reader.identities(rows)
+    id_range = IdRange(identities["id"][0].as_py(), identities["id"][-1].as_py())
+    unresolved = set(log.pending.unresolved_between(*id_range))
 
     def rows_of(message_ids: Collection[str]) -> set[int]:
+        """The object's rows with these ids. Unresolved ids are left to the compactor, which decides about them."""
         wanted = pa.array([message_id for message_id in message_ids if message_id not in unresolved], pa.string())
-        return set(theirs["row"].filter(pc.is_in(theirs["id"], wanted)).to_pylist())
+        return set(identities["row"].filter(pc.is_in(identities["id"], wanted)).to_pylist())
 
-    if rows_of(unsealed.ids_between(log, *bounds)):
+    if rows_of(unsealed.ids_between(log, *id_range)):
         return None
-    files = (file for file in files if file.messages and IdRange(*bounds).overlaps(file.first_id, file.last_id))
-    matches = [match for file in files if (match := _match(log.file_reader(file), reader, theirs))]
-    matched = {row for match in matches for row in (*match.their_rows, *match.different)}
-    erased = rows_of(tombstones.between(log, *bounds)) - matched
-    hidden = erased | (rows_of(aliases.merged_between(log, *bounds)) - matched)
-    hidden.update(row for match in matches for row in match.different)
+    matches: list[_Match] = []
+    matched = set[int]()
+    hidden = set[int]()
+    for file in files:
+        if not (file.messages and id_range.overlaps(file.first_id, file.last_id)):
+            continue
+        if match := _match(log.file_reader(file), reader, identities):
+            matches.append(match)
+            matched.update(match.object_rows, match.different)
+            hidden.update(match.different)
+
+    # A message that is in no local file may have been erased here, or merged into its twin.
+    erased = rows_of(tombstones.between(log, *id_range)) - matched
+    merged = rows_of(aliases.merged_between(log, *id_range)) - matched
+    hidden |= erased | merged
+
+    # Or another object already shows it: the archive has a message twice if it changed after its upload.
     unmatched = sorted(set(rows) - matched - hidden)
-    others = [other for other in others if other.messages and IdRange(*bounds).overlaps(other.first_id, other.last_id)]
+    others = [other for other in others if other.messages and id_range.overlaps(other.first_id, other.last_id)]
     damage = None
-    if unmatched and others:  # the archive has a message twice if it changed after its upload
-        unmatched_ids = theirs["id"].take(pc.subtract(pa.array(unmatched), rows.start)).to_pylist()
+    if unmatched and others:
+        unmatched_ids = identities["id"].take(pc.subtract(pa.array(unmatched), rows.start)).to_pylist()
         overlapping = (other for other in others if within(other, unmatched_ids))
         try:
-            hidden |= rows_of([pair[0] for pair in log.find(overlapping, "id", unmatched_ids, log.stored_reader)])
+            duplicates = log.find(overlapping, "id", unmatched_ids, log.stored_reader)
+            hidden |= rows_of([message_id for message_id, _ in duplicates])
         except DamagedError as error:
             damage = error
-    return _Joined(matches, hidden, bool(erased), bool(unmatched), damage)
+    return _Joined(matches, hidden, has_erased=bool(erased), has_unmatched=bool(unmatched), damage=damage)
 
 
-def _match(file: FileReader, archived: FileReader, theirs: pa.RecordBatch) -> _Match | None:
-    """Join a file with the `identities` of consecutive rows of an object; None if they share no id."""
-    if not (rows := file.rows_between(theirs["id"][0].as_py()[:-1], f"{theirs['id'][-1].as_py()}~")):
+def _match(file: FileReader, new_object: FileReader, identities: pa.RecordBatch) -> _Match | None:
+    """Join a local file by id with the `identities` of consecutive rows of an object; None if they share no id."""
+    first_id = identities["id"][0].as_py()
+    last_id = identities["id"][-1].as_py()
+    rows = file.rows_between(first_id[:-1], f"{last_id}~")  # These exclusive bounds include both ids.
+    if not rows:
         return None
-    own = file.identities(rows)
-    their_rows = pc.index_in(own["id"], theirs["id"])
-    if not len(own := own.filter(their_rows.is_valid())):
+    local = file.identities(rows)
+    positions = pc.index_in(local["id"], identities["id"])
+    local = local.filter(positions.is_valid())
+    if not len(local):
         return None
-    theirs = theirs.take(their_rows.drop_null())
-    is_same = pc.equal(own["key"].fill_null(""), theirs["key"].fill_null(""))
+    archived = identities.take(positions.drop_null())  # Now `local` and `archived` have the same ids, row by row.
+
+    # Nearly always both have the very same record, which these columns prove without decoding a text.
+    is_same = pc.equal(local["key"].fill_null(""), archived["key"].fill_null(""))
     for name in ("origin", "sequence"):
-        is_same = pc.and_(is_same, pc.equal(own[name], theirs[name]))
-    own_rows, taken_rows = (side["row"].filter(is_same).to_pylist() for side in (own, theirs))
-    different, swaps = [], []
+        is_same = pc.and_(is_same, pc.equal(local[name], archived[name]))
+    local_rows = local["row"].filter(is_same).to_pylist()
+    object_rows = archived["row"].filter(is_same).to_pylist()
+
+    # The remaining pairs are decoded. They are one message if only their sequence numbers and terms differ.
+    different = []
+    swaps = []
     if is_same.false_count:
-        own_odd, their_odd = (side["row"].filter(pc.invert(is_same)).to_pylist() for side in (own, theirs))
-        for own_row, their_row, ours, other in zip(
-            own_odd, their_odd, file.stored(own_odd), archived.stored(their_odd), strict=True
-        ):
-            if ours.record._replace(sequence=0, term=0) == other.record._replace(sequence=0, term=0):
-                own_rows.append(own_row)
-                taken_rows.append(their_row)
-                swaps.append((ours, other))
+        differs = pc.invert(is_same)
+        local_rest = local["row"].filter(differs).to_pylist()
+        object_rest = archived["row"].filter(differs).to_pylist()
+        pairs = zip(local_rest, object_rest, file.stored(local_rest), new_object.stored(object_rest), strict=True)
+        for local_row, object_row, in_file, in_object in pairs:
+            if in_file.record._replace(sequence=0, term=0) == in_object.record._replace(sequence=0, term=0):
+                local_rows.append(local_row)
+                object_rows.append(object_row)
+                swaps.append((in_file, in_object))
             else:
-                different.append(their_row)
-    return _Match(file.segment, own_rows, taken_rows, different, swaps, pc.max(own["arrival"]).as_py())
+                different.append(object_row)
+    return _Match(file.segment, local_rows, object_rows, different, swaps, pc.max(local["arrival"]).as_py())

@@ -1,4 +1,8 @@
-"""Keeps a node in step with the archive: reads manifests, adopts their objects, and uploads if this node leads."""
+"""Keeps a node in step with the archive: reads manifests, adopts their objects, and uploads if this node leads.
+
+A manifest lists the changes to the bucket's objects, each in a numbered *slot*. To *adopt* an object is to show its
+messages from it instead of from the node's own files. To *trim* is to delete local copies of objects.
+"""
 
 import asyncio
 import contextlib
@@ -34,20 +38,18 @@ from nodes.storage.values import DiskUsage, covers
 
 logger = structlog.get_logger()
 
-POLL_S = 3.0  # pause between two rounds without work; each costs two requests
-ERASURE_S = 0.25  # least pause between two looks for new erasures; they also end that pause
-COPY_S = 0.2  # seconds for each copy on the disk between two listings of them, while nothing changes
-CHECKPOINT_S = 600.0  # pause after a checkpoint could not be made
-RECHECK_S = 15.0  # pause after a damaged object was downloaded again, and was still damaged
-GRACE_S = 30.0  # for which a replaced object stays in the bucket: many rounds, so that nodes have its successor
-SETTLE_S = 3.0  # minimum age of records that move into the archive, so that the feeder of the map has read them
-BEHIND_S = (
-    30.0  # for which the archive and this node may lack records or erasures of each other, before that is a problem
-)
-LATE_S = 300.0  # by which an upload may be overdue, before that is a problem
-WAVE_BYTES = 48_000_000  # limit on the objects that an adoption downloads at a time
-SMALL_BYTES = 100_000  # a smaller `local_bytes` does not make uploads more frequent
-SAMPLES = 2_400  # version vectors that are remembered, one each round: two hours
+POLL_S = 3.0  # Rounds without work are this far apart, because each costs two requests.
+ERASURE_S = 0.25  # New erasures are noticed at most this often. They end the pause between two rounds.
+COPY_S = 0.2  # While nothing changes, two listings of the copies on the disk are this far apart for each copy.
+CHECKPOINT_S = 600.0  # The next attempt waits this long after a checkpoint could not be made.
+RECHECK_S = 15.0  # The next download waits this long after an object was found to be still damaged.
+GRACE_S = 30.0  # A replaced object stays in the bucket for many rounds, so that all nodes have its successor.
+SETTLE_S = 3.0  # Records move into the archive only at this age, so that the feeder of the map has read them.
+BEHIND_S = 30.0  # It is a problem if the archive and this node lack records or erasures of each other for longer.
+LATE_S = 300.0  # It is a problem if an upload is overdue by more than this.
+WAVE_BYTES = 48_000_000  # An adoption downloads objects in waves of at most this size.
+SMALL_BYTES = 100_000  # A smaller `local_bytes` than this does not make uploads more frequent.
+SAMPLES = 2_400  # This many version vectors are remembered. At one for each round, they cover two hours.
 
 
 class ArchiveLimits(NamedTuple):
@@ -110,24 +112,30 @@ class Archiver:
         clock: Callable[[], float] = time.monotonic,
         now_ms: Callable[[], int] = ids.now_ms,
     ) -> None:
-        self._engine, self._bucket, self._limits, self._role = journal.engine, bucket, limits, role
-        self._clock, self._now_ms = clock, now_ms
+        self._engine = journal.engine
+        self._bucket = bucket
+        self._limits = limits
+        self._role = role
+        self._clock = clock
+        self._now_ms = now_ms
         journal.engine.local_bytes = limits.local_bytes
         self._uploader = Uploader(journal.engine, bucket, limits.grace_s, clock, role.has_all_peers)
         self._round = asyncio.Lock()
         self._samples: deque[_Sample] = deque(maxlen=SAMPLES)
         self._turns = itertools.count()
-        self._is_probed = self._is_uploader = False
-        self._erased = 0  # the number of erased ids that a round or `_publish_erasures` has seen to
-        self._behind_since_s: float | None = (
-            None  # since when a replaced object waits for removals that this node lacks
-        )
+        self._is_probed = False
+        self._is_uploader = False
+        self._erased = 0  # the number of erased ids that a round or `_publish_erasures` has handled
+        # Since this time, a replaced object has been waiting for removals that this node lacks.
+        self._behind_since_s: float | None = None
         self._covered_s = clock()  # when the journal last had all records of the archive
         self._current_ms = now_ms()  # when the archive last had all messages of the journal
         self._unpublished_since_s: float | None = None
         self._unexplained: dict[int, int] = {}  # records that this node lacked when it followed their removals
-        self._trimmed: tuple[object, float] = None, 0.0  # the objects at the last trim, and until when that holds
-        self._error, self._recheck_at_s = "", -math.inf
+        self._objects_at_trim: catalog.Totals | None = None  # the size of all objects at the last trim
+        self._next_trim_s = 0.0  # when a trim is due although nothing has changed
+        self._error = ""
+        self._recheck_at_s = -math.inf
         self._flushed_at: int | None = None  # the number of the last manifest in the first round of the last flush
 
     async def run(self) -> None:
@@ -136,9 +144,11 @@ class Archiver:
             tasks.create_task(self._publish_erasures())
             tasks.create_task(self._make_checkpoints())
             while True:
-                erased, is_busy = len(self._engine.erased), False
-                with contextlib.suppress(StoreError):
+                erased = len(self._engine.erased)
+                is_busy = False
+                with contextlib.suppress(StoreError):  # `step` has logged it, and keeps it for the report.
                     is_busy = await self.step()
+                # An idle archiver pauses for POLL_S. A new erasure ends the pause, because it must be published soon.
                 ends_s = self._clock() + (0 if is_busy else POLL_S)
                 while self._clock() < ends_s and erased == len(self._engine.erased):
                     seen = self._engine.changes.count
@@ -153,7 +163,8 @@ class Archiver:
             seen = self._engine.changes.count
             await asyncio.sleep(POLL_S)
             try:
-                last = await self.checkpoint(last) if self._is_uploader else last
+                if self._is_uploader:
+                    last = await self.checkpoint(last)
             except StoreError as error:
                 logger.warning("the manifests could not be summed up in a checkpoint", reason=str(error))
                 await asyncio.sleep(CHECKPOINT_S)
@@ -188,7 +199,8 @@ class Archiver:
         sample = await self._sample()
         with contextlib.suppress(StoreError):  # the rounds report a failed bucket
             await self._engine.compactor.settle()  # unresolved messages cannot be uploaded
-        self._flushed_at, self._recheck_at_s = None, -math.inf
+        self._flushed_at = None
+        self._recheck_at_s = -math.inf
         while await self.step(flushed=sample.vector):
             pass
         if damage := self._damage():  # all else is done, but the caller must not take that for everything
@@ -249,38 +261,47 @@ class Archiver:
         return ""
 
     async def _work(self, flushed: Mapping[int, int] | None) -> bool:
+        """Do one round: read the new manifests, adopt their objects, trim, and run one job if this node uploads.
+
+        In a flush, `flushed` is the version vector at its start. Returns True if more work may be due at once.
+        """
+        is_flush = flushed is not None
         sample = await self._sample()
         try:
             async with self._uploader.lock:
                 self._is_uploader = False
-                self._uploader.head = head = await self._read_manifests(sample.vector)
+                head = await self._read_manifests(sample.vector)
+                self._uploader.head = head
         finally:
             await self._note_progress(sample)
         self._bucket.failure = ""
-        if flushed is not None and self._flushed_at is None:
+        if is_flush and self._flushed_at is None:
             self._flushed_at = head.number
         if not self._is_probed:
             await self._engine.request(self._bucket.probe)
             self._is_probed = True
+
         if not await self._role.leads(sample.vector):
             self._uploader.step_down()
         else:
+            # Only a node with all archived records may upload. That also keeps out another cluster of the same name.
             self._is_uploader = covers(sample.vector, head.vector) and self._engine.sealing
         self._erased = len(self._engine.erased)
         has_published = self._is_uploader and await self._uploader.publish()
+
         settled = self._settled() if flushed is None else flushed
         await self._recheck_lost()
         # A flush adopts whatever has arrived, but uploads only up to its start, so that it ends under load.
-        is_in_step, failure = await self._follow(head, settled if flushed is None else None)
+        is_in_step, failure = await self._follow(head, None if is_flush else settled)
         try:
-            await self._trim(is_flush=flushed is not None)
-        except StoreError as error:  # uploads go on if only the trim failed
+            await self._trim(is_flush=is_flush)
+        except StoreError as error:  # Uploads go on if only the trim has failed.
             failure = failure or error
-        if self._is_uploader and is_in_step and await self._do_next_job(settled, is_flush=flushed is not None):
+        if self._is_uploader and is_in_step and await self._do_next_job(settled, is_flush=is_flush):
             return True
         if failure:
             raise failure
-        return has_published and flushed is None
+        return has_published and not is_flush
 
     async def _recheck_lost(self) -> None:
         """Forget the damage of objects that are no longer listed, or that were put back. They are tried in turn."""
@@ -300,13 +321,18 @@ class Archiver:
 
     async def _trim(self, *, is_flush: bool) -> None:
         """Trim the copies if they exceed the limit, or if objects have changed; otherwise only from time to time."""
-        engine, limit_bytes, tiers = self._engine, self._limits.local_bytes, (Tier.FILE, Tier.OBJECT)
-        files, objects = await engine.in_background(lambda log: [catalog.totals(log.sql, tier) for tier in tiers])
+        engine = self._engine
+        limit_bytes = self._limits.local_bytes
+        files, objects = await engine.in_background(
+            lambda log: (catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT))
+        )
         is_full = engine.segments.history_bytes > max(limit_bytes - files.size_bytes, 0)
-        if is_flush or is_full or objects != self._trimmed[0] or self._clock() >= self._trimmed[1]:
+        if is_flush or is_full or objects != self._objects_at_trim or self._clock() >= self._next_trim_s:
             await copies.trim(engine, self._bucket, limit_bytes)
-            count = objects.segments * engine.segments.history_bytes // max(objects.size_bytes, 1)
-            self._trimmed = objects, self._clock() + count * COPY_S
+            # A trim lists all copies, so the more there are, the longer the next one waits.
+            estimated_copies = objects.segments * engine.segments.history_bytes // max(objects.size_bytes, 1)
+            self._objects_at_trim = objects
+            self._next_trim_s = self._clock() + estimated_copies * COPY_S
 
     async def _do_next_job(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
         """Run the uploader's jobs in turn, so that none holds up the others; True as soon as one has done something."""
@@ -329,7 +355,10 @@ class Archiver:
         return False
 
     async def _upload(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
-        """Upload if the files of a topic would fill an object, or all half of the disk, or if messages are overdue."""
+        """Upload if a topic's files would fill an object, if all files take half of `local_bytes`, or if it is time.
+
+        Returns True if it has uploaded something.
+        """
         engine, limits = self._engine, self._limits
         upload = partial(self._uploader.upload, settled, self._time_of)
         if is_flush or abs(self._now_ms() - self._uploader.head.uploaded_ms) >= 1_000 * limits.interval_s:
@@ -341,16 +370,21 @@ class Archiver:
         is_urgent = 2 * files.visible_bytes > max(limits.local_bytes, SMALL_BYTES)
         if not (is_urgent or unarchived.is_full):
             return False
-        await engine.sealer.seal_all(unarchived.lagging)  # an upload ends at their first unsealed message
+        await engine.sealer.seal_all(unarchived.lagging)  # An upload would end at their first unsealed message.
+        # Messages in the spool also stay on the disk. So if quiet topics fill the disk, they get objects, too.
         quiet = () if is_urgent and unarchived.is_mostly_quiet else unarchived.quiet
         return await upload(only_full=not is_urgent, quiet=quiet)
 
     # Time
 
     async def _sample(self) -> _Sample:
-        taken_s, taken_ms, was_in_sync = self._clock(), self._now_ms(), self._role.is_in_sync()
+        """Note the journal's present version vector with its time, and return it."""
+        taken_s = self._clock()
+        taken_ms = self._now_ms()
+        was_in_sync = self._role.is_in_sync()
         vector = await self._engine.in_background(lambda log: log.vector)
-        sample = _Sample(taken_s, taken_ms if was_in_sync and self._role.is_in_sync() else 0, vector)
+        is_complete = was_in_sync and self._role.is_in_sync()
+        sample = _Sample(taken_s, taken_ms if is_complete else 0, vector)
         if self._samples and vector == self._samples[-1].vector:  # keep its age, and note that it still holds
             last = self._samples.pop()
             sample = last._replace(complete_ms=max(sample.complete_ms, last.complete_ms))
@@ -383,23 +417,32 @@ class Archiver:
     # From the manifests to the catalog
 
     async def _read_manifests(self, vector: Mapping[int, int]) -> Head:
-        """Store the new manifests, after checking that the bucket still has the last known one."""
+        """Store the new manifests in the journal, and return the head of the last one.
+
+        Raises:
+            StoreError: the bucket is not the archive that has this node's history, or cannot be read.
+        """
 
         async def read(number: int) -> ArchiveManifest | None:
             return await self._engine.request(partial(manifest.read, self._bucket, self._engine.cluster_name, number))
 
         head = await self._engine.in_background(lambda log: slots.head(log.sql))
-        if head.number and not ((known := await read(head.number)) and known.head == head):
-            if not await self._engine.in_transaction(lambda log: slots.forget(log.sql)):
-                self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
-                raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
-            head = Head()
+        if head.number:
+            # Reading the last known manifest again reveals a replaced or unmounted archive before anything is deleted.
+            known = await read(head.number)
+            if not known or known.head != head:
+                can_start_anew = await self._engine.in_transaction(lambda log: slots.forget(log.sql))
+                if not can_start_anew:  # Messages of this node have already moved into the old archive.
+                    self._bucket.failure = f"{self._bucket.url} is not the archive that has this node's history"
+                    raise StoreError(f"{self._bucket.failure}: its manifest {head.number} is missing or differs")
+                head = Head()
         while new := await read(head.number + 1):
-            if not head.number:
+            if not head.number:  # A node without manifests skips ahead to the latest checkpoint, if there is one.
                 latest = partial(checkpoints.latest, self._bucket, self._engine.cluster_name)
                 new = await self._engine.request(latest) or new
             manifest.check_owner(self._bucket, new, self._engine.cluster_id.text, vector)
-            self._uploader.replaced(await self._engine.in_transaction(partial(slots.note, manifest=new)))
+            replaced_names = await self._engine.in_transaction(partial(slots.note, manifest=new))
+            self._uploader.replaced(replaced_names)
             head = new.head
         return head
 
@@ -410,26 +453,32 @@ class Archiver:
 
         Returns: whether they agree except for the slots that damage holds up, and the first error.
         """
-        engine, is_in_step = self._engine, True
+        engine = self._engine
+        is_in_step = True
         failure: StoreError | None = None
         self._uploader.held_up = []
         changes, vector = await engine.in_background(lambda log: (slots.pending(log), log.vector))
         if covers(vector, head.removals) or not any(change.listed for change in changes):
-            self._behind_since_s = None
+            self._behind_since_s = None  # No replaced object is waiting for removals; see `_may_drop`.
         for group in slots.in_groups(changes):
-            replaces = [change.listed.name for change in group if change.listed]
-            present = vector if replaces or settled is None else settled
-            has_all = all(present.get(span.origin, 0) >= span.upto for change in group for span in change.slot.spans)
+            replaced_names = [change.listed.name for change in group if change.listed]
+            # Only an upload takes messages out of the node's own files, so only it waits until they have settled.
+            available = vector if replaced_names or settled is None else settled
+            spans = (span for change in group for span in change.slot.spans)
+            has_all_records = all(available.get(span.origin, 0) >= span.upto for span in spans)
             try:
-                is_due = (
-                    has_all and engine.sealing and (not replaces or await self._may_drop(replaces[0], head, vector))
-                )
-                is_in_step &= is_due and await self._adopt(group)
-            except DamagedError as error:
+                is_due = has_all_records and engine.sealing
+                if is_due and replaced_names:
+                    is_due = await self._may_drop(replaced_names[0], head, vector)
+                is_adopted = is_due and await self._adopt(group)
+                if not is_adopted:
+                    is_in_step = False
+            except DamagedError as error:  # The uploader goes on, and leaves the messages of these slots alone.
                 self._uploader.held_up += group
                 failure = failure or error
             except StoreError as error:
-                is_in_step, failure = False, failure or error
+                is_in_step = False
+                failure = failure or error
         if changes:
             await engine.compactor.sweep()
         return is_in_step, failure
@@ -451,23 +500,30 @@ class Archiver:
         return True
 
     async def _adopt(self, group: list[PendingSlot]) -> bool:
-        """Switch to the objects of a group; False if messages that they have keep changing here."""
+        """Switch to the new objects of a group, and drop those that they replace, in one transaction.
+
+        Returns False if two attempts have failed, because the objects' messages were unsealed or were changing here.
+        """
         engine = self._engine
-        # Of two objects with one message, the later upload is shown.
         added = [(change.slot, change.slot.segment) for change in group if change.slot.segment]
+        # Of two objects with one message, the one that is added first shows it. That must be the later upload.
         added.sort(key=lambda pair: pair[1].last_arrival, reverse=True)
-        old = [change.listed for change in group if change.listed]
-        keeps_copies = not old or not all(map(engine.segments.is_remote, old))
+        replaced = [change.listed for change in group if change.listed]
+        # The successors of objects without a copy on the disk get none either.
+        keeps_copies = not replaced or not all(map(engine.segments.is_remote, replaced))
         downloaded = {segment.name for _, segment in added if engine.segments.is_remote(segment)}
         waves = list(batched(added, lambda pair: pair[1].size_bytes, max_bytes=WAVE_BYTES, max_items=FAN_IN))
-        fetched = await copies.read(engine, self._bucket, [segment for wave in waves[:1] for _, segment in wave])
+        # The first wave, usually the only one, is downloaded before the compactor's lock is taken.
+        first_wave = waves[0] if waves else []
+        first_content = await copies.read(engine, self._bucket, [segment for _, segment in first_wave])
 
         async def switch() -> bool:
             adoption = Adoption(group)
-            for number, wave in enumerate(waves):
-                content = (
-                    await copies.read(engine, self._bucket, [segment for _, segment in wave]) if number else fetched
-                )
+            for wave in waves:
+                if wave is first_wave:
+                    content = first_content
+                else:
+                    content = await copies.read(engine, self._bucket, [segment for _, segment in wave])
                 if keeps_copies:
                     await copies.keep(engine, content)
                 for slot, segment in wave:
@@ -476,17 +532,19 @@ class Archiver:
             await engine.in_transaction(adoption.apply)
             return True
 
-        for _ in range(2):
+        for _attempt in range(2):
             with contextlib.suppress(ChangedError):
                 async with engine.compactor.lock:
                     if await switch():
                         break
+            # An object can take over only messages that are sealed.
             await engine.sealer.seal_all({segment.topic for _, segment in added})
         else:
             return False
-        engine.segments.clear_damage([segment.name for segment in old])  # a node that was away has missed them
-        with contextlib.suppress(StoreError):  # the compactor and the round repeat these, and report failures
-            await engine.compactor.expire()  # while the disk has the copies
+        # A node that was away may have found the replaced objects missing, and noted that as damage.
+        engine.segments.clear_damage([segment.name for segment in replaced])
+        with contextlib.suppress(StoreError):  # The compactor and the round repeat these steps, and report failures.
+            await engine.compactor.expire()  # Cut-offs are applied now, while the disk has the copies.
             if keeps_copies and added:
                 await engine.compactor.sweep()
                 await copies.trim(engine, self._bucket, self._limits.local_bytes, downloaded)

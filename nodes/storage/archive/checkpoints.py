@@ -16,9 +16,9 @@ from nodes.storage.archive.bucket import Bucket
 from nodes.storage.archive.manifest import CHECKPOINTS, ArchiveManifest, Slot
 from nodes.storage.write.retention import Extent
 
-LEAST_MANIFESTS = 200  # between two checkpoints
-OBJECTS_A_MANIFEST = 50  # a long archive waits for more manifests, so that each pays for at most this many slots
-KEPT = 2  # a restore may still be reading the one before the last
+LEAST_MANIFESTS = 200  # Two checkpoints are at least this many manifests apart.
+OBJECTS_A_MANIFEST = 50  # A long archive waits for more manifests, so that each pays for at most this many slots.
+KEPT = 2  # Two checkpoints are kept, because a restore may still be reading the one before the last.
 
 
 def interval(objects: int) -> int:
@@ -51,17 +51,22 @@ def store(bucket: Bucket, checkpoint: ArchiveManifest) -> None:
 
 def combined(manifests: Iterable[ArchiveManifest]) -> ArchiveManifest:
     """Merge consecutive manifests into one. The first must be number 1 or a checkpoint."""
-    slots, removals, twins, family, format_ = dict[int, Slot](), list[Record](), dict[str, str](), "", 0
+    slots: dict[int, Slot] = {}
+    removals: list[Record] = []
+    twins: dict[str, str] = {}
+    family = ""
+    highest_format = 0
     for last in manifests:
         slots.update((slot.number, slot) for slot in last.slots)
         removals += last.removals
         twins |= last.twins
-        family, format_ = last.family or family, max(format_, last.format)
+        family = last.family or family
+        highest_format = max(highest_format, last.format)
     return msgspec.structs.replace(
-        last,
-        format=format_,
+        last,  # The result has the head of the last manifest.
+        format=highest_format,
         family=family,
-        slots=[slot for slot in slots.values() if slot.segment],
+        slots=[slot for slot in slots.values() if slot.segment],  # A slot without a segment has been emptied.
         removals=list(_without_outdated(dict.fromkeys(removals))),
         twins=twins,
     )

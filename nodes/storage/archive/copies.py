@@ -24,9 +24,9 @@ from nodes.storage.values import ABOVE_ALL
 
 logger = structlog.get_logger()
 
-AT_ONCE = 8  # limit on the objects that are downloaded or checked at a time
-VERIFIED_BYTES = 48_000_000  # limit on the objects that a trim downloads at a time
-HELD_MANIFESTS = 1_000  # are added up before more are read
+AT_ONCE = 8  # At most this many objects are downloaded or checked at a time.
+VERIFIED_BYTES = 48_000_000  # A trim downloads at most this many bytes at a time.
+HELD_MANIFESTS = 1_000  # This many manifests are combined into one before more are read, which bounds the memory.
 
 T = TypeVar("T")
 
@@ -54,21 +54,22 @@ async def read(engine: StorageEngine, bucket: Bucket, objects: Sequence[Segment]
     """The verified content of some objects, from their copies or from the bucket; raises StoreError."""
 
     def content(name: str) -> bytes:
-        with contextlib.suppress(OSError):
-            if catalog.is_intact(name, data := engine.segments.folder.read(name)):
+        with contextlib.suppress(OSError):  # The disk need not have a copy.
+            data = engine.segments.folder.read(name)
+            if catalog.is_intact(name, data):
                 return data
             engine.segments.report(name, "its checksum is wrong")
-        if sentence := engine.segments.lost.get(name):
-            raise DamagedError(sentence)
+        known_damage = engine.segments.lost.get(name)
+        if known_damage:
+            raise DamagedError(known_damage)
         return download(engine, bucket, name)
 
     fetched: Fetched = {}
     for start in range(0, len(objects), AT_ONCE):
-        some = objects[start : start + AT_ONCE]
-        for segment, data in zip(
-            some, await all_of(engine, (partial(content, segment.name) for segment in some)), strict=True
-        ):
-            fetched[segment.name, (0, segment.size_bytes)] = data
+        batch = objects[start : start + AT_ONCE]
+        contents = await all_of(engine, (partial(content, segment.name) for segment in batch))
+        for segment, data in zip(batch, contents, strict=True):
+            fetched[segment.name, (0, segment.size_bytes)] = data  # The byte range is the whole object.
     return fetched
 
 
@@ -106,45 +107,55 @@ async def trim(engine: StorageEngine, bucket: Bucket, limit_bytes: int, verified
     segments = engine.segments
 
     def survey(log: Log) -> tuple[list[Segment], Segment | None, Counter[str]]:
-        entries = {name: catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")}
-        for name in (name for name, entry in entries.items() if not entry):
-            segments.folder.remove(name)
-        objects = catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT])
-        newest = next(objects, None) if catalog.totals(log.sql, Tier.OBJECT).messages else None
-        listed = sorted(filter(None, entries.values()), key=lambda segment: segment.last_id)
-        topics = catalog.topic_totals(log.sql).items()
-        used = Counter({topic: tiers[Tier.FILE].size_bytes for topic, tiers in topics if Tier.FILE in tiers})
-        for segment in listed:
-            used[segment.topic] += segment.size_bytes
-        return listed, newest, used
+        """Delete the unlisted copies, and look at the rest.
 
-    copies, newest, used = await engine.in_background(survey)
+        Returns: the objects with a copy, the oldest first; the newest of all objects; each topic's bytes on the disk.
+        """
+        entries = {name: catalog.find(log.sql, name) for name in segments.folder.names(f"{HISTORY}/")}
+        for name, entry in entries.items():
+            if not entry:
+                segments.folder.remove(name)
+        newest = None
+        if catalog.totals(log.sql, Tier.OBJECT).messages:
+            newest = next(catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=[Tier.OBJECT]), None)
+        listed = sorted((entry for entry in entries.values() if entry), key=lambda segment: segment.last_id)
+        totals = catalog.topic_totals(log.sql).items()
+        used_bytes = Counter({topic: tiers[Tier.FILE].size_bytes for topic, tiers in totals if Tier.FILE in tiers})
+        for segment in listed:
+            used_bytes[segment.topic] += segment.size_bytes
+        return listed, newest, used_bytes
+
+    copies, newest, used_bytes = await engine.in_background(survey)
     segments.history_bytes = sum(segment.size_bytes for segment in copies)
-    surplus, share = [], _fair_share(used.values(), limit_bytes)
+    share_bytes = _fair_share(used_bytes.values(), limit_bytes)
+    surplus = []
     for segment in copies:
-        if used[segment.topic] > share and used.total() > limit_bytes:
+        if used_bytes[segment.topic] > share_bytes and used_bytes.total() > limit_bytes:
             surplus.append(segment)
-            used[segment.topic] -= segment.size_bytes
+            used_bytes[segment.topic] -= segment.size_bytes
     await _delete(engine, bucket, surplus, verified)
     # A new node has no copies. With the newest one it can show some messages without the bucket.
-    if newest and newest not in copies and used.total() + newest.size_bytes <= limit_bytes:
+    if newest and newest not in copies and used_bytes.total() + newest.size_bytes <= limit_bytes:
         await keep(engine, await read(engine, bucket, [newest]))
         segments.history_bytes += newest.size_bytes
 
 
 async def _delete(engine: StorageEngine, bucket: Bucket, surplus: Sequence[Segment], verified: Collection[str]) -> None:
-    """Delete copies, and first repair their objects if necessary; raises DamagedError at the end if that fails."""
-    segments, failure = engine.segments, None
+    """Delete copies whose objects are intact in the bucket. A damaged object is first uploaded again from its copy.
+
+    If an object and its copy are both damaged, it goes on with the others, and raises DamagedError at the end.
+    """
+    segments = engine.segments
+    failure = None
 
     def is_stored(segment: Segment) -> bool:
         if segment.name in verified:
             return bucket.size(segment.name) == segment.size_bytes
         return catalog.is_intact(segment.name, bucket.get(segment.name, timeout_s=LONG_S) or b"")
 
-    for some in batched(surplus, lambda segment: segment.size_bytes, max_bytes=VERIFIED_BYTES, max_items=AT_ONCE):
-        for segment, is_safe in zip(
-            some, await all_of(engine, (partial(is_stored, segment) for segment in some)), strict=True
-        ):
+    for batch in batched(surplus, lambda segment: segment.size_bytes, max_bytes=VERIFIED_BYTES, max_items=AT_ONCE):
+        are_stored = await all_of(engine, (partial(is_stored, segment) for segment in batch))
+        for segment, is_safe in zip(batch, are_stored, strict=True):
             try:
                 if is_safe or await _put_back(engine, bucket, segment):
                     await engine.in_thread(partial(segments.folder.remove, segment.name))

@@ -142,11 +142,15 @@ def read(bucket: Bucket, cluster: str, number: int, folder: str = MANIFESTS) -> 
     if (data := bucket.get(name_of(number, folder))) is None:
         return None
     try:
-        text, *lines = gzip.decompress(data).split(b"\n", -1 if folder == CHECKPOINTS else 0)
-        if (found := msgspec.json.decode(text, type=_Version).format) not in (FORMAT, MERGE_FORMAT, TOPICS_FORMAT):
-            raise StoreError(f"{bucket.url} has format {found}, which needs a later version of Threefold")
+        content = gzip.decompress(data)
+        # A checkpoint has its slots in further lines; see LINE_SLOTS.
+        text, *slot_lines = content.split(b"\n") if folder == CHECKPOINTS else [content]
+        # The format is decoded first, because the rest of a later format may not fit ArchiveManifest.
+        version = msgspec.json.decode(text, type=_Version).format
+        if version not in (FORMAT, MERGE_FORMAT, TOPICS_FORMAT):
+            raise StoreError(f"{bucket.url} has format {version}, which needs a later version of Threefold")
         manifest = msgspec.json.decode(text, type=ArchiveManifest)
-        for line in lines:
+        for line in slot_lines:
             manifest.slots.extend(msgspec.json.decode(line, type=list[Slot]))
     except (OSError, EOFError, zlib.error, msgspec.DecodeError) as error:
         raise StoreError(f"{bucket.url}/{name_of(number, folder)} is damaged: {error}") from error

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from common.batches import batched
 from common.cluster.ids import ClusterId
@@ -31,7 +32,15 @@ from nodes.storage.segments.catalog import HISTORY, Segment, Tier
 from nodes.storage.segments.sums import Sums
 from nodes.storage.values import Range, Unresolved, key_time_ms
 
-AT_ONCE = 8  # objects that are compared with their neighbours at a time
+AT_ONCE = 8  # This many objects are compared with their neighbours at a time.
+
+
+class _RepeatedRows(NamedTuple):
+    """The rows of an object whose messages the archive has again in a later copy, and their hourly sums."""
+
+    object_name: str
+    rows: list[int]
+    sums: list[Sums]
 
 
 async def restore_journal(bucket: Bucket, cluster: str, path: Path) -> tuple[backup.Manifest, Head]:
@@ -49,20 +58,23 @@ async def restore_journal(bucket: Bucket, cluster: str, path: Path) -> tuple[bac
 
 async def fill(journal: SqliteJournal, bucket: Bucket) -> Head:
     """Give an empty journal the content of an archive, and return the archive's head; raises StoreError."""
-    if not (numbers := manifest.numbers(bucket)):
+    numbers = manifest.numbers(bucket)
+    if not numbers:
         raise StoreError(f"{bucket.url} has no manifest: expected the `url` in [archive] of the cluster")
     archive = await copies.read_sum(journal.engine, bucket, numbers[-1])
     head = archive.head
     spooled = await journal.request(partial(spool.read, bucket, head.spool)) if head.spool else {}
     ahead = spooled.pop(spool.AHEAD, [])
+    # This commit stores the spooled messages as rows, and gives the journal the archive's version vector.
     ranges = [Range(origin, 0, upto, tuple(spooled.get(origin, ()))) for origin, upto in head.vector.items()]
     await journal.commit(ranges, None)
     await journal.engine.in_transaction(partial(_list_all, archive=archive, present=set(bucket.names(HISTORY))))
-    await journal.maintenance.forget_keys(time.time())  # else every key that was ever used would count
+    await journal.maintenance.forget_keys(time.time())  # Otherwise every key that was ever used would count.
     await _hide_repeated(journal.engine, [record for records in spooled.values() for record in records])
     await _merge_twins(journal.engine, archive.twins)
     # These messages and some of the removals are beyond the vector, so they become records of a new origin.
-    origin, sequence = await journal.new_incarnation(), 0
+    origin = await journal.new_incarnation()
+    sequence = 0
     for part in batched([*ahead, *archive.removals], content_bytes, max_bytes=PAGE_BYTES, max_items=PAGE_MESSAGES):
         records = tuple(record._replace(sequence=number) for number, record in enumerate(part, sequence + 1))
         await journal.commit([Range(origin, sequence, sequence + len(records), records)], None)
@@ -86,24 +98,30 @@ def _list_all(log: LogWriter, archive: ArchiveManifest, present: set[str]) -> No
 async def _hide_repeated(engine: StorageEngine, spooled: Sequence[Record]) -> None:
     """Show only the later copy of a message that was uploaded or spooled again because it had changed."""
 
-    def hide(log: LogWriter, repeated: Sequence[tuple[str, list[int], list[Sums]]]) -> None:
+    def hide(log: LogWriter, repeated: Sequence[_RepeatedRows]) -> None:
         for name, rows, sums in repeated:
             log.hide(name, rows, sums)
 
+    # First, objects yield to later objects. Only those that overlap can share a message.
     objects = await engine.in_background(lambda log: _overlapping(catalog.in_tier(log.sql, Tier.OBJECT)))
     for start in range(0, len(objects), AT_ONCE):
         checks = (
             engine.in_background(partial(_repeated, segment=segment)) for segment in objects[start : start + AT_ONCE]
         )
-        if repeated := [entry for entry in await asyncio.gather(*checks) if entry[1]]:
+        repeated = [result for result in await asyncio.gather(*checks) if result.rows]
+        if repeated:
             await engine.in_transaction(partial(hide, repeated=repeated))
+
+    # Then objects yield to the spool, whose messages are rows by now.
     for topic in sorted({record.topic for record in spooled}):
         message_ids = [record.id for record in spooled if record.topic == topic]
         try:
-            if repeated := await engine.in_background(partial(_with_ids, topic=topic, message_ids=message_ids)):
+            repeated = await engine.in_background(partial(_with_ids, topic=topic, message_ids=message_ids))
+            if repeated:
                 await engine.in_transaction(partial(hide, repeated=repeated))
-        except DamagedError:
-            await engine.in_transaction(partial(LogWriter.defer, entries=list(map(Unresolved, message_ids))))
+        except DamagedError:  # Reads hide the sealed copies of unresolved ids, and the compactor tries again later.
+            unresolved = [Unresolved(message_id) for message_id in message_ids]
+            await engine.in_transaction(partial(LogWriter.defer, entries=unresolved))
 
 
 def _overlapping(objects: Iterable[Segment]) -> list[Segment]:
@@ -125,35 +143,44 @@ def _overlapping(objects: Iterable[Segment]) -> list[Segment]:
     return [file for chain in chains if len(chain) > 1 for files in chain for file in files]
 
 
-def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[tuple[str, list[int], list[Sums]]]:
-    """For each object of a topic that has some of these messages: its name, their rows, and their sums."""
+def _with_ids(log: Log, topic: str, message_ids: Sequence[str]) -> list[_RepeatedRows]:
+    """Find the rows with these ids in the objects of a topic."""
     objects = log.within([topic]).containing(message_ids, [Tier.OBJECT])
     places = (place for _, place in log.find(objects, "id", message_ids, log.stored_reader))
-    by_object = itertools.groupby(places, lambda place: place.reader)
-    rows_of = ((reader, sorted(place.row for place in places)) for reader, places in by_object)
-    return [(reader.segment.name, rows, reader.sums(rows)) for reader, rows in rows_of]
+    repeated = []
+    for reader, its_places in itertools.groupby(places, lambda place: place.reader):
+        rows = sorted(place.row for place in its_places)
+        repeated.append(_RepeatedRows(reader.segment.name, rows, reader.sums(rows)))
+    return repeated
 
 
-def _repeated(log: Log, segment: Segment) -> tuple[str, list[int], list[Sums]]:
-    """The name of an object, its rows whose messages a later object has too, and their sums."""
+def _repeated(log: Log, segment: Segment) -> _RepeatedRows:
+    """Find the rows of an object whose ids a later object of its topic has, too."""
+    # Ranges of ids are exclusive: a shortened id is just below the id, and one with "~" is just above.
     near = log.within([segment.topic]).overlapping(segment.first_id[:-1], f"{segment.last_id}~")
     near = (other for other in near if other.is_archived)
-    if segment.run_set:  # a merge writes each id once, so the runs of a set share none
+    if segment.run_set:  # A merge writes each id once, so the runs of a set share none.
         near = (other for other in near if other.run_set != segment.run_set)
-    if not (
-        later := [other for other in near if (other.last_arrival, other.name) > (segment.last_arrival, segment.name)]
-    ):
-        return segment.name, [], []
+    # Arrival numbers grow with each upload. The name breaks a tie, so that exactly one of two copies is hidden.
+    later = [other for other in near if (other.last_arrival, other.name) > (segment.last_arrival, segment.name)]
+    if not later:
+        return _RepeatedRows(segment.name, [], [])
+
     reader = log.file_reader(segment)
-    after, before = min(other.first_id for other in later)[:-1], f"{max(other.last_id for other in later)}~"
-    reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))
+    after = min(other.first_id for other in later)[:-1]
+    before = max(other.last_id for other in later) + "~"
+    reader.require(["id"], reader.groups_of(reader.rows_between(after, before)))  # This fetches all ids in one go.
     rows = list[int]()
-    for groups in reader.parts:  # one at a time, which bounds the memory
-        first, last = reader.footer.first_ids[groups[0]], reader.footer.last_ids[groups[-1]]
-        if others := [other for other in later if other.first_id <= last and first <= other.last_id]:
-            row_of = dict(reader.by_id(max(after, previous(first)), min(before, f"{last}~"), newest_first=False))
-            rows += sorted({row_of[message_id] for message_id, _ in log.find(others, "id", row_of, log.stored_reader)})
-    return segment.name, rows, reader.sums(rows)
+    for groups in reader.parts:  # Comparing one part at a time bounds the memory.
+        first_id = reader.footer.first_ids[groups[0]]
+        last_id = reader.footer.last_ids[groups[-1]]
+        others = [other for other in later if other.first_id <= last_id and first_id <= other.last_id]
+        if not others:
+            continue
+        row_by_id = dict(reader.by_id(max(after, previous(first_id)), min(before, f"{last_id}~"), newest_first=False))
+        duplicates = log.find(others, "id", row_by_id, log.stored_reader)
+        rows += sorted({row_by_id[message_id] for message_id, _ in duplicates})
+    return _RepeatedRows(segment.name, rows, reader.sums(rows))
 
 
 async def _merge_twins(engine: StorageEngine, twin_ids: Iterable[str]) -> None:

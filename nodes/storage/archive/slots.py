@@ -67,23 +67,29 @@ def pending(log: Log) -> list[PendingSlot]:
 
 
 def in_groups(changes: Iterable[PendingSlot]) -> list[list[PendingSlot]]:
-    """Pending slots in groups that must each be followed in one transaction.
+    """Divide pending slots into groups, each of which must be adopted in one transaction; the merges come first.
 
-    An upload stands alone. A merge moves messages only between objects of one topic that overlap in time.
+    An upload stands alone. A merge moves messages only between objects of one topic that overlap in time, so all other
+    slots are grouped by their overlaps.
     """
 
     def start(change: PendingSlot) -> tuple[str, str]:
         return min(((segment.topic, segment.first_id) for segment in change.segments), default=("", ""))
 
-    uploads, merges, reach = list[list[PendingSlot]](), list[list[PendingSlot]](), ("", "")
+    uploads: list[list[PendingSlot]] = []
+    merges: list[list[PendingSlot]] = []
+    group_end = ("", "")  # the topic and the highest id of the last group of `merges`
     for change in sorted(changes, key=start):
-        if not change.listed and (change.slot.kept or not change.slot.segment):
+        is_upload = bool(change.slot.kept)
+        is_emptied = not change.slot.segment
+        if not change.listed and (is_upload or is_emptied):  # It exchanges no messages with another object.
             uploads.append([change])
             continue
-        if start(change) > reach:
+        if start(change) > group_end:
             merges.append([])
         merges[-1].append(change)
-        reach = max(reach, *((segment.topic, segment.last_id) for segment in change.segments))
+        for segment in change.segments:
+            group_end = max(group_end, (segment.topic, segment.last_id))
     return [*merges, *sorted(uploads, key=lambda group: group[0].slot.number)]
 
 

@@ -31,7 +31,7 @@ from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, Cutoff, SegmentLimits
 from nodes.storage.write import aliases, retention
 
-QUIET_SHARE = 1 / 4  # of a full segment; limit on all quiet topics together, because each upload writes them again
+QUIET_SHARE = 1 / 4  # All quiet topics together fill at most this share of a segment, as each upload rewrites them.
 AHEAD = -1  # the pseudo-origin of the messages beyond the vector
 
 Spooled = dict[int, list[Record]]  # the records of each origin, in their order
@@ -85,10 +85,11 @@ def collect(
     present: Spooled,
     damaged: Collection[str] = (),
 ) -> Spooled:
-    """The messages up to a vector that are unsealed, or in a file of a topic for which `is_spooled` is true.
+    """Collect the records of a new spool: the messages up to a vector that no object has or gets.
 
-    A message of the `present` spool also stays if this journal holds it under a record beyond the vector, or may
-    hold it in one of the files that `damaged` names.
+    Those are all unsealed messages, and those in the files of each topic for which `is_spooled` is true. A message of
+    the `present` spool also stays if this journal holds it under a record beyond the vector, or may hold it in one of
+    the files that `damaged` names.
     """
     present = up_to_vector(present)
     files = (
@@ -97,15 +98,19 @@ def collect(
     messages = [stored for stored in log.rows() if stored.record.sequence <= vector.get(stored.origin, 0)]
     for segment in itertools.chain(catalog.in_tier(log.sql, Tier.BLOCK), files):
         spans = catalog.spans(log.sql, segment.name)
-        for origin in {span.origin for span in spans if span.after < vector.get(span.origin, 0)}:
+        origins_within_vector = {span.origin for span in spans if span.after < vector.get(span.origin, 0)}
+        for origin in origins_within_vector:
             reader = log.reader(segment, with_duplicates=True)
-            if reader.segment.messages and (rows := reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))):
+            if not reader.segment.messages:
+                continue
+            rows = reader.covered(Cutoff(origin, vector[origin], ABOVE_ALL))  # This only selects the rows.
+            if rows:
                 messages += reader.stored(rows)
-    records = {(stored.origin, stored.record.sequence): stored.record for stored in messages} | _held_later(
-        log, vector, present
-    )
+
+    records = {(stored.origin, stored.record.sequence): stored.record for stored in messages}
+    records |= _held_later(log, vector, present)
     for file in catalog.find_all(log.sql, damaged):
-        records = _within(log, file, present) | records
+        records = _within(log, file, present) | records  # What the journal can read takes precedence.
     spooled = Spooled()
     for (origin, _), record in sorted(records.items()):
         spooled.setdefault(origin, []).append(record)
@@ -118,28 +123,32 @@ def up_to_vector(spooled: Spooled) -> Spooled:
 
 
 def collect_ahead(log: Log, vector: Mapping[int, int], present: Spooled, damaged: Collection[str]) -> list[Record]:
-    """The messages of compacted topics beyond a vector, by id.
+    """Collect the AHEAD records of a new spool: the messages of compacted internal topics beyond a vector, by id.
 
     A message of the `present` spool that this journal lacks stays, unless a cut-off explains that. It may come from the
     other side of a split, or be in one of the files that `damaged` names.
     """
-    records, earlier = list[Record](), present.get(AHEAD, [])
-    for topic in {*filter(is_internal, log.stored_topics), *(record.topic for record in earlier)}:
-        missing = {record.id: record for record in earlier if record.topic == topic}
-        cut_until = retention.highest_bound(log.sql, topic)
-        if not (cut_until or missing):
+    records: list[Record] = []
+    earlier = present.get(AHEAD, [])
+    topics = {*filter(is_internal, log.stored_topics), *(record.topic for record in earlier)}
+    for topic in topics:
+        missing = {record.id: record for record in earlier if record.topic == topic}  # until the journal shows them
+        expired_until = retention.highest_bound(log.sql, topic)
+        if not expired_until and not missing:  # The topic has never been compacted.
             continue
         messages = list(log.within([topic]).rows())
         for segment in catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=(Tier.BLOCK, Tier.FILE), topic=topic):
             if segment.name in damaged:
-                cut_until = ""
-            elif (reader := log.reader(segment)).segment.messages:
+                expired_until = ""  # Any missing message may be in this file, so all of them stay.
+                continue
+            reader = log.reader(segment)
+            if reader.segment.messages:
                 messages += reader.stored(reader.visible_between("", ABOVE_ALL))
         for record, origin, _ in messages:
             missing.pop(record.id, None)
             if record.sequence > vector.get(origin, 0):
-                records.append(record._replace(sequence=0))
-        records += [record for record in missing.values() if record.id > cut_until]
+                records.append(record._replace(sequence=0))  # A restore numbers them anew.
+        records += [record for record in missing.values() if record.id > expired_until]
     return sorted(records)
 
 
@@ -155,7 +164,11 @@ def _within(log: Log, file: Segment, spooled: Spooled) -> dict[tuple[int, int], 
 
 
 def _held_later(log: Log, vector: Mapping[int, int], spooled: Spooled) -> dict[tuple[int, int], Record]:
-    """By origin and sequence, the records that are aliases of messages beyond a vector."""
+    """Return the spooled records that are aliases here, of messages whose own records are beyond a vector.
+
+    Journals differ in which record of a repeated message is the alias. Without these records, the archive would lack
+    the message until its vector reaches the other one. The result's keys are pairs of origin and sequence number.
+    """
     places = {(origin, record.sequence): record for origin, records in spooled.items() for record in records}
     shown_as = {place: message_id for place in places if (message_id := aliases.message_of(log, *place))}
     local = copy.copy(log)

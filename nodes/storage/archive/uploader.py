@@ -2,6 +2,9 @@
 
 A job's manifest is created only if no other process has created one since the job began. A sweeper creates one between
 seeing an unlisted object and deleting it. So a paused uploader can never list an object that was swept.
+
+A manifest lists each object in a numbered *slot*; a slot without a segment removes its object. The *spool* is the one
+file with the newest messages of quiet topics. Its AHEAD records are messages of internal topics beyond the vector.
 """
 
 import asyncio
@@ -10,7 +13,7 @@ import math
 import secrets
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import structlog
 from msgspec import UNSET, UnsetType
@@ -46,11 +49,20 @@ from nodes.storage.values import IdRange
 
 logger = structlog.get_logger()
 
-LIST_S = 3_600.0  # interval for listing the bucket, which finds the orphans of failed uploads
-PAGE_S = 15.0  # pause after each full page of that listing
-REPAIR_S = 30.0  # for which uploads wait for the repair of a damaged file, before they leave it out
-REMOVED = 1_000  # limit on the expired objects that one manifest removes
-AT_ONCE = 4  # limit on the objects that are put or deleted at a time, so that reads and erasures get their turn
+LIST_S = 3_600.0  # The bucket is listed at this interval, to find the orphans of failed uploads.
+PAGE_S = 15.0  # That listing pauses this long after each full page.
+REPAIR_S = 30.0  # Uploads wait this long for the repair of a damaged file, and then leave it out.
+REMOVED = 1_000  # One manifest removes at most this many expired objects.
+AT_ONCE = 4  # At most this many objects are put or deleted at a time, so that reads and erasures get their turn.
+
+
+class _ManifestContent(NamedTuple):
+    """What a new manifest takes from one snapshot of the journal. `spooled` is None if the spool stays as it is."""
+
+    vector: dict[int, int]
+    removals: list[Record]
+    twins: dict[str, str]
+    spooled: spool.Spooled | None
 
 
 class Uploader:
@@ -77,16 +89,22 @@ class Uploader:
         has_all_peers: Callable[[], bool],
     ) -> None:
         self._has_all_peers = has_all_peers
-        self._engine, self._bucket, self._grace_s, self._clock = engine, bucket, grace_s, clock
+        self._engine = engine
+        self._bucket = bucket
+        self._grace_s = grace_s
+        self._clock = clock
         self._rest = Pace(engine.last_arrival, engine.sleep).rest
         self._urgent_rest = Pace(engine.last_arrival, engine.sleep, factor=URGENT_REST).rest
         self._rewrite_pace = RewritePace(lambda: len(engine.erased))
         self._garbage: dict[str, float] = {}  # since when each object is known to be in no manifest
-        self._list_at_s, self._purged_s = -math.inf, clock()
+        self._list_at_s = -math.inf
+        self._purged_s = clock()
         self._listing: Iterator[list[str]] | None = None
-        self._examined: dict[str, tuple[int, int]] = {}  # segments in which `rewrite` has found nothing to remove
-        self._examined_spool: object = None  # its name, and the removals that it is known to lack
-        self._cached_spool: tuple[str, spool.Spooled] = "", {}  # the name and records of the last one read or written
+        # The objects in which `rewrite` found nothing to remove, each with its visible rows and the erased ids then.
+        self._examined: dict[str, tuple[int, int]] = {}
+        self._examined_spool: object = None  # the state in which `_rewrite_spool` last found nothing to remove
+        self._cached_spool_name = ""  # of the last spool that was read or written
+        self._cached_spool: spool.Spooled = {}
         self._completed_without: set[str] | None = None  # the damaged files at `_complete_spool`; None if it is due
         self._planner = MergePlanner(engine, Tier.OBJECT, self._may_merge)
         self._unindexed = UnindexedSegments(engine, Tier.OBJECT)
@@ -95,7 +113,8 @@ class Uploader:
         self._sent_twins: dict[str, str] = {}
         self._damaged_since_s: dict[str, float] = {}  # by the name of a local file
         self.held_up: list[slots.PendingSlot] = []
-        self.head, self.lock = Head(), asyncio.Lock()
+        self.head = Head()
+        self.lock = asyncio.Lock()
 
     def replaced(self, names: Iterable[str]) -> None:
         """Note that a manifest has replaced some objects."""
@@ -103,8 +122,12 @@ class Uploader:
 
     def step_down(self) -> None:
         """Note that another node uploads. Whichever node takes over lists the bucket to find the garbage."""
-        self._garbage, self._listing, self._list_at_s = {}, None, -math.inf
-        self._cached_spool, self._completed_without = ("", {}), None
+        self._garbage = {}
+        self._listing = None
+        self._list_at_s = -math.inf
+        self._cached_spool_name = ""
+        self._cached_spool = {}
+        self._completed_without = None
 
     async def upload(
         self,
@@ -123,7 +146,8 @@ class Uploader:
             quiet: the topics whose messages go into the spool.
         """
         engine, limits, head = self._engine, self._engine.sizes, self.head
-        left_out, spooled = self._unrepaired(), await self._read_spool()
+        left_out = self._unrepaired()
+        spooled = await self._read_spool()
         with engine.segments.pinned():  # the readers outlive their snapshot
             choose = partial(
                 uploads.oldest,
@@ -137,15 +161,16 @@ class Uploader:
                 spools_unresolved=bool(left_out or engine.segments.lost),
                 unadopted=[change.slot for change in self.held_up],
             )
-            if not (upload := await engine.in_background(choose)):
+            upload = await engine.in_background(choose)
+            if not upload:
                 return False
             added = await self._put(uploads.encode_upload(upload, head.number + 1, limits, self._rest))
+        # Without the damaged files, the archive is not complete up to any later time than before.
+        until_ms = head.until_ms if left_out else max(times(upload.vector), head.until_ms)
+        # An upload that only spools the quiet topics keeps the old time, so that they become overdue and get objects.
+        uploaded_ms = head.uploaded_ms if quiet else times(settled)
         await self._commit(
-            added,
-            vector=upload.vector,
-            until_ms=head.until_ms if left_out else max(times(upload.vector), head.until_ms),
-            uploaded_ms=head.uploaded_ms if quiet else times(settled),  # so quiet topics become overdue
-            spooled=upload.spooled,
+            added, vector=upload.vector, until_ms=until_ms, uploaded_ms=uploaded_ms, spooled=upload.spooled
         )
         return True
 
@@ -167,16 +192,19 @@ class Uploader:
         It waits for the end of a bulk erasure. A flush does not, but leaves out the objects that were added after
         `flushed_at`, the number of the manifest at its start. So it ends while erasures go on.
         """
-        is_purge, erased = self._clock() - self._purged_s >= EXPIRED_S, len(self._engine.erased)
-
-        if await self._rewrite_spool(erased) or await self._complete_spool():
+        # A few expired rows are not worth a rewrite. But once in EXPIRED_S, a purge takes all objects with hidden rows.
+        is_purge = self._clock() - self._purged_s >= EXPIRED_S
+        erased_count = len(self._engine.erased)
+        if await self._rewrite_spool(erased_count) or await self._complete_spool():
             return True
 
         def find(log: Log) -> tuple[list[Segment], list[Slot]]:
-            due = catalog.wasteful(log.sql, [Tier.OBJECT], 0 if is_purge else WASTE)
-            due = [segment for segment in due if not self._must_stay(segment)]
+            """Return the objects that are due for a rewrite, and an empty slot for each that has expired whole."""
+            wasteful = catalog.wasteful(log.sql, [Tier.OBJECT], 0 if is_purge else WASTE)
+            due = [segment for segment in wasteful if not self._must_stay(segment)]
             expired = [segment for segment in due[:REMOVED] if uploads.has_expired(log, segment)]
             if flushed_at is not None:
+                # Dividing the number of a slot by SLOTS gives that of the manifest which added it.
                 due = [
                     segment for segment in due if slots.number_of(log.sql, segment.name) // manifest.SLOTS <= flushed_at
                 ]
@@ -188,17 +216,10 @@ class Uploader:
         if emptied:
             await self._commit(emptied)
             return True
-        self._examined = {
-            segment.name: self._examined[segment.name] for segment in due if segment.name in self._examined
-        }
-        for segment in filter(self._is_replaceable, due):
-            if segment.urgent and flushed_at is None and self._rewrite_pace.must_wait(self._clock()):
-                continue
-            if self._examined.get(segment.name) != (segment.messages, erased):
-                if await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes)):
-                    return True
-                self._examined[segment.name] = segment.messages, erased
-        self._purged_s = self._clock() if is_purge else self._purged_s
+        if await self._rewrite_first(due, erased_count, is_flush=flushed_at is not None):
+            return True
+        if is_purge:
+            self._purged_s = self._clock()
         return False
 
     async def merge(self, *, eager: bool) -> bool:
@@ -216,7 +237,10 @@ class Uploader:
         return False
 
     async def sweep(self) -> bool:
-        """Delete the objects that no manifest lists or can still list; True if that needed a new manifest."""
+        """Delete the objects that have been in no manifest for `grace_s`, and look for more such orphans.
+
+        Returns True if it has found orphans, and so has tried to create a manifest.
+        """
         engine = self._engine
         if self.head.number and self._clock() >= self._list_at_s:
             await self._list_next_page()
@@ -224,6 +248,7 @@ class Uploader:
             names = set(self._unlisted)
             orphans = await engine.in_background(lambda log: slots.unlisted(log.sql, names))
             orphans -= self._garbage.keys()
+            # An empty manifest makes the job of a paused uploader fail, which could otherwise still list an orphan.
             if not orphans or await self._commit([]):
                 self.replaced(sorted(orphans - {self.head.spool}))  # `publish` may have listed it in this round
                 self._unlisted -= names
@@ -236,9 +261,9 @@ class Uploader:
             if self._clock() - since_s >= self._grace_s and name not in in_use
         ]
         for start in range(0, len(due), AT_ONCE):
-            some = due[start : start + AT_ONCE]
-            await copies.all_of(engine, [partial(self._bucket.delete, name) for name in some])
-            for name in some:
+            names_at_once = due[start : start + AT_ONCE]
+            await copies.all_of(engine, [partial(self._bucket.delete, name) for name in names_at_once])
+            for name in names_at_once:
                 del self._garbage[name]
         return False
 
@@ -270,17 +295,41 @@ class Uploader:
         self._damaged_since_s = {name: self._damaged_since_s.get(name, now_s) for name in self._engine.segments.damaged}
         return {name for name, since_s in self._damaged_since_s.items() if now_s - since_s >= REPAIR_S}
 
-    async def _rewrite_spool(self, erased: int) -> bool:
-        """Take the erased messages out of the spool, and the expired ones each EXPIRED_S; False if it has none."""
-        head, state = self.head, (self.head.spool, erased, self._clock() // EXPIRED_S)
+    async def _rewrite_first(self, due: Sequence[Segment], erased_count: int, *, is_flush: bool) -> bool:
+        """Rewrite the first of the `due` objects that has erased or expired messages; False if none has."""
+        # A hidden row that is neither erased nor expired must stay, so an object may be due and yet have nothing to
+        # remove. It is not read again until its mask or the erasures have changed.
+        due_names = {segment.name for segment in due}
+        self._examined = {name: state for name, state in self._examined.items() if name in due_names}
+        for segment in filter(self._is_replaceable, due):
+            if segment.urgent and not is_flush and self._rewrite_pace.must_wait(self._clock()):
+                continue
+            state = (segment.messages, erased_count)
+            if self._examined.get(segment.name) == state:
+                continue
+            if await self._replace(merge_policy.rewrite_of(segment, self._engine.sizes)):
+                return True
+            self._examined[segment.name] = state
+        return False
+
+    async def _rewrite_spool(self, erased_count: int) -> bool:
+        """Replace the spool if it has erased or expired messages, or is lost; returns whether it has tried to.
+
+        The spool is examined when it or the number of erased ids has changed, and otherwise once in EXPIRED_S.
+        """
+        head = self.head
+        state = (head.spool, erased_count, self._clock() // EXPIRED_S)
         if not head.spool or state == self._examined_spool:
             return False
-        damaged, present = self._engine.segments.damaged, await self._read_spool()
+        damaged = self._engine.segments.damaged
+        present = await self._read_spool()
 
         def examine(log: Log) -> tuple[spool.Spooled, bool]:
+            """Return the records that the spool should have up to the vector, and whether it can stay as it is."""
             spooled = spool.collect(log, head.vector, lambda _topic: True, present, damaged)
             ahead = set(spool.collect_ahead(log, head.vector, present, damaged))
-            return spooled, spooled == spool.up_to_vector(present) and ahead.issuperset(present.get(spool.AHEAD, ()))
+            is_current = spooled == spool.up_to_vector(present) and ahead.issuperset(present.get(spool.AHEAD, ()))
+            return spooled, is_current
 
         spooled, is_current = await self._engine.in_background(examine)
         if present and is_current:
@@ -294,7 +343,8 @@ class Uploader:
 
         The cut-off of a compaction is archived without its copies by 0.3.0, and while they are in a damaged file.
         """
-        head, damaged = self.head, set(self._engine.segments.damaged)
+        head = self.head
+        damaged = set(self._engine.segments.damaged)
         if not head.number or damaged == self._completed_without:
             return False
         present = await self._read_spool()
@@ -306,11 +356,13 @@ class Uploader:
 
     async def _read_spool(self) -> spool.Spooled:
         """The records of the present spool; none if it is missing or damaged."""
-        if not (name := self.head.spool):
+        name = self.head.spool
+        if not name:
             return {}
-        if name != self._cached_spool[0]:
-            self._cached_spool = name, await self._engine.request(partial(spool.read_if_intact, self._bucket, name))
-        return self._cached_spool[1]
+        if name != self._cached_spool_name:
+            self._cached_spool = await self._engine.request(partial(spool.read_if_intact, self._bucket, name))
+            self._cached_spool_name = name
+        return self._cached_spool
 
     async def _put_spool(self, spooled: spool.Spooled) -> str | UnsetType:
         """Store a spool and read it back, unless it is empty or the present one; returns `Head.spool`."""
@@ -319,41 +371,54 @@ class Uploader:
         if spooled == await self._read_spool():
             return self.head.spool
         data = await self._engine.in_thread(partial(spool.encode, spooled))
-        self._unlisted.add(name := spool.new_name(self.head.number + 1, data))
+        name = spool.new_name(self.head.number + 1, data)
+        self._unlisted.add(name)
         await self._engine.request(partial(self._bucket.create, name, data))
         await self._engine.request(partial(spool.download, self._bucket, name))
-        self._cached_spool = name, spooled
+        self._cached_spool_name = name
+        self._cached_spool = spooled
         return name
 
     async def _list_next_page(self) -> None:
+        """Add the names on the next full page of the bucket's listing to `_unlisted`, and schedule the next page."""
         pages = (page for folder in (SPOOL, HISTORY) for page in self._bucket.pages(folder) if page)
-        listing, self._listing = self._listing or pages, None  # after an error it begins again
+        listing = self._listing or pages
+        self._listing = None  # After an error, the listing begins again.
         while names := await self._engine.request(partial(next, listing, list[str]())):
             self._unlisted.update(filter(manifest.is_object_name, names))
             if len(names) >= PAGE_NAMES:
-                self._listing, self._list_at_s = listing, self._clock() + PAGE_S
+                self._listing = listing
+                self._list_at_s = self._clock() + PAGE_S
                 return
         self._list_at_s = self._clock() + LIST_S
 
     async def _replace(self, merge: Merge, *, only_wasteful: bool = True) -> bool:
-        """Replace objects by new ones without their removed messages; False if that is pointless for a single one."""
-        engine, old = self._engine, merge.inputs
+        """Replace the input objects of a merge by new ones without their erased and expired messages.
+
+        Returns False only if `only_wasteful` is set, and the single input has nothing to remove.
+        """
+        engine = self._engine
+        inputs = merge.inputs
         await engine.require_checked_catalog()
         try:
-            fetched = await copies.read(engine, self._bucket, old)
+            fetched = await copies.read(engine, self._bucket, inputs)
         except DamagedError:
-            return True  # the damage is noted, so the next round takes other objects
+            return True  # The damage is noted, so the next round takes other objects.
         readers = await engine.in_background(
-            lambda log: [uploads.without_removed(log, segment) for segment in old], fetched
+            lambda log: [uploads.without_removed(log, segment) for segment in inputs], fetched
         )
-        if only_wasteful and len(old) == 1 and not readers[0].segment.mask:
+        if only_wasteful and len(inputs) == 1 and not readers[0].segment.mask:  # An empty mask hides no row.
             return False
+
         readers = [reader for reader in readers if reader.segment.messages]
-        number = self.head.number + 1
-        rest = self._urgent_rest if any(segment.urgent for segment in old) else self._rest
-        added = await self._put(uploads.encode_merge(merge, readers, number, engine.sizes, rest))
-        numbers = await engine.in_background(lambda log: [slots.number_of(log.sql, segment.name) for segment in old])
-        await self._commit([*added, *(Slot(number, None) for number in numbers)], is_merge=bool(added))
+        manifest_number = self.head.number + 1
+        has_erased = any(segment.urgent for segment in inputs)
+        rest = self._urgent_rest if has_erased else self._rest
+        added = await self._put(uploads.encode_merge(merge, readers, manifest_number, engine.sizes, rest))
+        emptied = await engine.in_background(
+            lambda log: [Slot(slots.number_of(log.sql, segment.name), None) for segment in inputs]
+        )
+        await self._commit([*added, *emptied], is_merge=bool(added))
         return True
 
     async def _put(self, objects: Iterator[NewObject | None]) -> list[Slot]:
@@ -366,15 +431,17 @@ class Uploader:
 
         added = list[Slot]()
         while steps := await self._engine.in_thread(lambda: list(itertools.islice(objects, AT_ONCE))):
-            some = list(filter(None, steps))
-            self._unlisted.update(new.slot.name for new in some)
-            added += await copies.all_of(self._engine, [partial(put, new) for new in some])
+            encoded = [new for new in steps if new]  # A step of a large merge yields None instead of an object.
+            self._unlisted.update(new.slot.name for new in encoded)  # They are orphans if the job fails.
+            added += await copies.all_of(self._engine, [partial(put, new) for new in encoded])
         return added
 
     async def _commit(
         self, changed: Sequence[Slot], *, is_merge: bool = False, spooled: spool.Spooled | None = None, **progress: Any
     ) -> bool:
         """Create the manifest after `head`; False if another node was faster.
+
+        Every manifest also gets the erasures, cut-offs and twins that the archive still lacks.
 
         Args:
             changed: its slots.
@@ -383,39 +450,47 @@ class Uploader:
             progress: the attributes of the head that change.
         """
         async with self.lock:
-            head, present = replace(self.head, **progress), await self._read_spool()
-            if (damaged := set(self._engine.segments.damaged)) != self._completed_without:
-                self._completed_without = None
+            head = replace(self.head, **progress)
+            present = await self._read_spool()
+            damaged = set(self._engine.segments.damaged)
+            if damaged != self._completed_without:
+                self._completed_without = None  # `_complete_spool` is due again.
 
-            def read(log: Log) -> tuple[dict[int, int], list[Record], dict[str, str], spool.Spooled | None]:
-                """One snapshot, so that the cut-off of a compaction never comes without its copies."""
-                removals, records = uploads.removals(log, head.removals, log.vector), spooled
-                is_lost = head.spool and not present  # restores must keep failing until `rewrite` has replaced it
+            def read(log: Log) -> _ManifestContent:
+                """Use one snapshot, so that the cut-off of a compaction never comes without its copies."""
+                removals = uploads.removals(log, head.removals, log.vector)
+                records = spooled
+                is_lost = head.spool and not present  # Restores must keep failing until `rewrite` has replaced it.
+                # A removal in an internal topic may end a compaction, whose copies then need a new spool.
                 if records is None and not is_lost and any(is_internal(removal.topic) for removal in removals):
                     records = spool.up_to_vector(present)
                 if records is not None:
                     ahead = spool.collect_ahead(log, head.vector, present, damaged)
-                    records = records | {spool.AHEAD: ahead} if ahead else records
-                return log.vector, removals, uploads.twins(log.sql), records
+                    if ahead:
+                        records = records | {spool.AHEAD: ahead}
+                return _ManifestContent(log.vector, removals, uploads.twins(log.sql), records)
 
-            vector, removals, twins, new_spool = await self._engine.in_background(read)
-            spool_name = head.spool if new_spool is None else await self._put_spool(new_spool)
+            content = await self._engine.in_background(read)
+            spool_name = head.spool if content.spooled is None else await self._put_spool(content.spooled)
+            new_head = replace(
+                head, number=head.number + 1, token=secrets.token_hex(8), removals=content.vector, spool=spool_name
+            )
             new = ArchiveManifest(
                 format=MERGE_FORMAT if is_merge else FORMAT,
                 cluster=self._engine.cluster_name,
                 family=self._engine.cluster_id.family,
-                head=replace(
-                    head, number=head.number + 1, token=secrets.token_hex(8), removals=vector, spool=spool_name
-                ),
+                head=new_head,
                 slots=list(changed),
-                removals=removals,
-                twins=dict(twins.items() - self._sent_twins.items()),
+                removals=content.removals,
+                twins=dict(content.twins.items() - self._sent_twins.items()),
             )
-            new = replace(new, format=TOPICS_FORMAT) if new.has_topics else new
+            if new.has_topics:
+                new = replace(new, format=TOPICS_FORMAT)
             if not await self._engine.request(partial(manifest.commit, self._bucket, new)):
                 return False
-            self.head, self._sent_twins = new.head, twins
+            self.head = new_head
+            self._sent_twins = content.twins
         self._unlisted.difference_update([new.head.spool, *(slot.name for slot in changed)])
-        if logs.shows_writes():  # if this line is shipped, it is archived, too
+        if logs.shows_writes():  # If this line is shipped to Threefold, it causes the next upload.
             logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
         return True

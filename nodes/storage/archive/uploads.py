@@ -30,14 +30,20 @@ from nodes.storage.write import erasures, retention
 
 # Arrival numbers are local to a node. Archived ones are negative, so they precede those of every node.
 FIRST_ARRIVAL = -(2**62)
-UPLOAD_ARRIVALS = 2**20  # for each upload; above the limit on `[storage] segment_records`
+UPLOAD_ARRIVALS = 2**20  # Each upload has this many arrival numbers, more than `[storage] segment_records` can be.
 
 _CUTOFFS = f"""SELECT 0, {CUTOFF_COLUMNS} FROM incarnations CROSS JOIN cutoffs ON origin = number
     WHERE incarnation = ? AND sequence > ? AND sequence <= ?"""  # noqa: S608 (a constant)
 
 
 class UploadPlan(NamedTuple):
-    """The local messages up to a version vector: readers that show those for objects, and the content of the spool."""
+    """What one upload stores.
+
+    Attributes:
+        readers: show the local messages that go into objects.
+        vector: the archive's version vector after the upload.
+        spooled: the records of the new spool.
+    """
 
     readers: list[FileReader]
     vector: dict[int, int]
@@ -57,9 +63,10 @@ def oldest(
     unadopted: Sequence[Slot] = (),
     spools_unresolved: bool = False,
 ) -> UploadPlan | None:
-    """The oldest messages beyond the archive's vector; at most about FAN_IN segments. None if no object is due.
+    """Plan the next upload: the oldest messages beyond the archive's vector, about FAN_IN segments at most.
 
-    It includes older records that this node has outside the objects: spooled ones, and those of changed messages.
+    The plan also has older records that this node holds outside the objects: spooled ones, and those of messages that
+    changed after their upload. Returns None if no object is due.
 
     Args:
         log: the uploader's journal, which has adopted all objects but the `unadopted` ones.
@@ -68,7 +75,7 @@ def oldest(
         limits: the size of a segment.
         quiet: the topics that go into the spool. The plan ends before the first unsealed message of the others.
         spooled: records of the present spool; see `spool.collect`.
-        only_full: wait for more if there are no more yet, and the objects would not fill half a segment.
+        only_full: return None if everything that can be uploaded would not fill half a segment.
         left_out: the names of damaged files. Once repaired, they are older records outside the objects.
         unadopted: objects whose messages are still in local files, and must not be uploaded again.
         spools_unresolved: rows that cannot be sealed yet go into the spool, unless they exceed a segment.
@@ -79,70 +86,92 @@ def oldest(
         if file.messages and file.topic not in quiet and file.name not in left_out
     ]
     spools_unresolved = spools_unresolved and unsealed.unresolved_rows_fit_segment(log, limits)
-    busy = log.narrowed(lambda topic: topic not in quiet)
-    first_unsealed = unsealed.first_sequences(busy, head.vector, only_resolved=spools_unresolved)
+
+    # The new vector must not pass a record that is unconfirmed, or that neither an object nor the spool would get.
+    busy_topics = log.narrowed(lambda topic: topic not in quiet)
+    first_unsealed = unsealed.first_sequences(busy_topics, head.vector, only_resolved=spools_unresolved)
     ceiling = {origin: min(upto, first_unsealed.get(origin, upto + 1) - 1) for origin, upto in settled.items()}
+    highest_vector = merged(head.vector, ceiling)
+
     totals = catalog.totals(log.sql, Tier.FILE)
-    most_rows = FAN_IN * min(
-        limits.segment_rows, limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
-    )
+    rows_by_size = limits.segment_bytes * totals.messages // max(totals.content_bytes, 1)
+    max_rows = max(FAN_IN * min(limits.segment_rows, rows_by_size), 1)
+    # Nothing is removed here. A Cutoff only describes the records that an unadopted object already has.
     archived = [
         Cutoff(span.origin, span.upto, slot.segment.last_id, slot.segment.topic)
         for slot in unadopted
         if slot.segment
         for span in slot.spans
     ]
-    vector, end = head.vector, merged(head.vector, ceiling)
-    while not (readers := _up_to(log, files, archived, vector := _advanced(vector, ceiling, files, max(most_rows, 1)))):
-        if vector == end:  # before that, the records were removed
+
+    # Advance the vector until it covers a message. A step covers none if all of its records were erased or expired.
+    vector = head.vector
+    while True:
+        vector = _advanced(vector, ceiling, files, max_rows)
+        readers = _up_to(log, files, archived, vector)
+        if readers:
+            break
+        if vector == highest_vector:
             return None
+
     sources = [reader.segment for reader in readers]
-    rows, size = (
-        sum(source.messages for source in sources),
-        sum(source.share(source.content_bytes) for source in sources),
-    )
-    if only_full and vector == end and 2 * rows < limits.segment_rows and 2 * size < limits.segment_bytes:
+    rows = sum(source.messages for source in sources)
+    content_bytes = sum(source.share(source.content_bytes) for source in sources)
+    is_small = 2 * rows < limits.segment_rows and 2 * content_bytes < limits.segment_bytes
+    if only_full and vector == highest_vector and is_small:
         return None
-    has_spool = quiet or head.spool or spools_unresolved
-    spooled = spool.collect(log, vector, quiet.__contains__, spooled, left_out) if has_spool else {}
-    return UploadPlan(readers, vector, spooled)
+    new_spool: spool.Spooled = {}
+    if quiet or head.spool or spools_unresolved:
+        new_spool = spool.collect(log, vector, lambda topic: topic in quiet, spooled, left_out)
+    return UploadPlan(readers, vector, new_spool)
 
 
 def _up_to(
     log: Log, files: Iterable[tuple[Segment, list[Span]]], archived: Sequence[Cutoff], vector: Mapping[int, int]
 ) -> list[FileReader]:
-    """Readers for the messages of `files` that `vector` covers and `archived` does not."""
+    """Return readers that show only the messages of `files` which `vector` covers and `archived` does not."""
     readers = []
     for file, spans in files:
-        if any(span.after < vector.get(span.origin, 0) for span in spans) and not log.pending.has_expired(file):
-            reader = cast("FileReader", log.reader(file, with_duplicates=True))
-            if any(span.upto > vector.get(span.origin, 0) for span in spans):
-                visible = bytearray(file.length)
-                for origin in {span.origin for span in spans}:
-                    for row in reader.covered(Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)):
-                        visible[row] = 1
-                reader = reader.showing(file.showing(visible))
-            if rows := [row for cutoff in archived if cutoff.topic == file.topic for row in reader.covered(cutoff)]:
-                reader = reader.showing(reader.segment.hiding(rows))
-            readers += [reader] if reader.segment.messages else []
+        begins_within_vector = any(span.after < vector.get(span.origin, 0) for span in spans)
+        if not begins_within_vector or log.pending.has_expired(file):
+            continue
+        reader = cast("FileReader", log.reader(file, with_duplicates=True))
+        ends_beyond_vector = any(span.upto > vector.get(span.origin, 0) for span in spans)
+        if ends_beyond_vector:
+            visible = bytearray(file.length)
+            for origin in {span.origin for span in spans}:
+                for row in reader.covered(Cutoff(origin, vector.get(origin, 0), ABOVE_ALL)):
+                    visible[row] = 1
+            reader = reader.showing(file.showing(visible))
+        archived_rows = [row for cutoff in archived if cutoff.topic == file.topic for row in reader.covered(cutoff)]
+        if archived_rows:
+            reader = reader.showing(reader.segment.hiding(archived_rows))
+        if reader.segment.messages:
+            readers.append(reader)
     return readers
 
 
 def _advanced(
     start: Mapping[int, int], ceiling: Mapping[int, int], files: Iterable[tuple[Segment, list[Span]]], rows: int
 ) -> dict[int, int]:
-    """A vector between `start` and `ceiling` that covers up to `rows` more records of some files, the oldest first."""
+    """Advance the vector `start` over up to `rows` records of the files, the oldest first, but not beyond `ceiling`.
+
+    If the files have fewer such records, it advances all the way to `ceiling`.
+    """
     by_origin = defaultdict[int, list[tuple[int, Span]]](list)
     for file, spans in files:
         for span in spans:
             by_origin[span.origin].append((file.first_arrival, span))
     vector = dict(start)
-    ordered = (sorted(spans, key=lambda pair: pair[1]) for spans in by_origin.values())
-    for _, (origin, after, upto) in heapq.merge(*ordered):
-        first, last = max(after, vector.get(origin, 0)), min(upto, ceiling.get(origin, 0))
-        if first < last:
-            vector[origin] = min(last, first + rows)
-            if (rows := rows - (last - first)) <= 0:
+    # A vector has no gaps, so each origin's spans go by sequence number. The origins are interleaved by arrival.
+    in_sequence = (sorted(pairs, key=lambda pair: pair[1]) for pairs in by_origin.values())
+    for _, span in heapq.merge(*in_sequence):
+        after = max(span.after, vector.get(span.origin, 0))
+        upto = min(span.upto, ceiling.get(span.origin, 0))
+        if after < upto:
+            vector[span.origin] = min(upto, after + rows)
+            rows -= upto - after
+            if rows <= 0:
                 return vector
     return merged(start, ceiling)
 
@@ -150,9 +179,14 @@ def _advanced(
 def encode_upload(
     upload: UploadPlan, number: int, limits: SegmentLimits, rest: Callable[[], None]
 ) -> Iterator[NewObject]:
-    """The objects of an upload for the manifest with this number, with topics and stragglers apart."""
+    """Encode the objects of an upload for the manifest with this number.
+
+    Each topic gets objects of its own, and so do stragglers: messages whose times are far from those of the others.
+    """
+    # The uploader's arrival numbers are scaled into the UPLOAD_ARRIVALS numbers of this manifest, in the same order.
     lowest = max(min(reader.segment.first_arrival for reader in upload.readers), 0)
-    divisor = 1 + max(max(reader.segment.last_arrival for reader in upload.readers) - lowest, 0) // UPLOAD_ARRIVALS
+    highest = max(reader.segment.last_arrival for reader in upload.readers)
+    divisor = 1 + max(highest - lowest, 0) // UPLOAD_ARRIVALS
 
     def renumbered(rows: pa.RecordBatch) -> pa.RecordBatch:
         offsets = pc.divide(pc.subtract(pc.max_element_wise(rows["arrival"], lowest), lowest), divisor)
@@ -163,20 +197,23 @@ def encode_upload(
         for _, readers in itertools.groupby(sorted(upload.readers, key=_topic), _topic):
             for batches in rewriting.parts_of(list(readers), limits, rest):
                 rows = renumbered(pa.concat_batches(batches))
-                batches.clear()
+                batches.clear()  # `rows` is a copy, so this frees their memory.
                 yield from ([rows[start:stop]] for start, stop in itertools.pairwise(ordering.straggler_cuts(rows)))
 
     for index, new in enumerate(rewriting.encode_parts(parts(), limits, rest)):
         slot, data = _object(new, number, index)
-        yield NewObject(replace(slot, kept=zlib.compress(b"\1" * cast("Segment", slot.segment).length)), data)
+        all_rows = b"\1" * cast("Segment", slot.segment).length  # `kept` marks the slot as that of an upload.
+        yield NewObject(replace(slot, kept=zlib.compress(all_rows)), data)
 
 
 def encode_merge(
     merge: Merge, readers: Sequence[FileReader], number: int, limits: SegmentLimits, rest: Callable[[], None]
 ) -> Iterator[NewObject | None]:
     """Encode the merged objects for manifest `number`. Yields None after each step of a large merge."""
+    if not readers:
+        return
     indices = itertools.count()
-    for new in rewriting.encode_merge(merge, readers, limits, rest) if readers else ():
+    for new in rewriting.encode_merge(merge, readers, limits, rest):
         yield _object(new, number, next(indices)) if new else None
 
 

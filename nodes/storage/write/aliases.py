@@ -1,8 +1,9 @@
 """Maps records to messages.
 
-Several records may carry one message. One of them is stored in the message's row, and the others are aliases. A *twin*
-is an alias with an id of its own: replicas that were apart stored one idempotency key and content twice. Records keep
-their identity, so which messages a journal shows depends only on the records that it has, not on their order.
+Several records may carry one message. One of them, the *holder*, is stored in the message's row, and the others are
+*aliases*. A *twin* is an alias with an id of its own: replicas that were apart stored one idempotency key and content
+twice. Records keep their identity, so which messages a journal shows depends only on the records that it has, not on
+their order.
 """
 
 import heapq
@@ -55,9 +56,12 @@ def add_to_twin(log: LogWriter, number: int, record: Record) -> bool:
     Imports and repairs carry no keys.
     """
     query = "SELECT aliases.id, arrived_ms FROM twins JOIN aliases USING (origin, sequence) WHERE twins.id = ?"
-    if twin := log.sql.execute(query, (record.id,)).fetchone():
-        _add_twin(log, number, record._replace(term=0, arrived_ms=twin[1]), twin[0])
-    return bool(twin)
+    twin = log.sql.execute(query, (record.id,)).fetchone()
+    if not twin:
+        return False
+    shown_id, arrived_ms = twin
+    _add_twin(log, number, record._replace(term=0, arrived_ms=arrived_ms), shown_id)
+    return True
 
 
 def swap(log: LogWriter, old_holder: Stored, new_holder: Stored) -> None:
@@ -71,7 +75,8 @@ def swap(log: LogWriter, old_holder: Stored, new_holder: Stored) -> None:
 def ids_of(log: Log, message_id: str) -> list[str]:
     """All ids of the message that has this id or a twin with it, the one that is shown first."""
     (shown,) = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or (message_id,)
-    return list(dict.fromkeys([shown, *(row[3] for row in log.sql.execute(_ALIASES, (shown,)) if row[3])]))
+    twin_ids = [twin_id for _, _, _, twin_id, _ in log.sql.execute(_ALIASES, (shown,)) if twin_id]
+    return list(dict.fromkeys([shown, *twin_ids]))
 
 
 def merged_between(log: Log, first: str, last: str) -> list[str]:
@@ -83,58 +88,77 @@ def merged_between(log: Log, first: str, last: str) -> list[str]:
 
 def records_of(log: Log, message_id: str) -> list[Numbered]:
     """All records of the message that has this id or a twin with it, its holder first; [] if the log lacks it."""
-    found = log.get([message_id]) or log.get(log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or ())
-    if not found:
+    messages = log.get([message_id])
+    if not messages:  # The id may be that of a twin, whose message is stored under another id.
+        shown_ids = log.sql.execute(_SHOWN_AS, (message_id,)).fetchone() or ()
+        messages = log.get(shown_ids)
+    if not messages:
         return []
-    ((first, origin, _),) = found.values()
-    records = [(log.number(origin), first)]
-    for number, sequence, term, twin_id, arrived_ms in log.sql.execute(_ALIASES, (first.id,)):
-        alias = first._replace(sequence=sequence, term=term)
-        records.append((number, alias._replace(id=twin_id, arrived_ms=arrived_ms) if twin_id else alias))
+    (holder,) = messages.values()
+    records = [(log.number(holder.origin), holder.record)]
+    for number, sequence, term, twin_id, arrived_ms in log.sql.execute(_ALIASES, (holder.record.id,)):
+        alias = holder.record._replace(sequence=sequence, term=term)
+        if twin_id:
+            alias = alias._replace(id=twin_id, arrived_ms=arrived_ms)
+        records.append((number, alias))
     return records
 
 
 def of_origin(
     log: Log, origin: int, after: int, upto: int, *, read_ahead: int = READ_AHEAD, needed: IdRange = ALL_IDS
 ) -> Iterator[tuple[Record, Stored]]:
-    """The records of an origin in (after, upto] that carry messages, in their order, each with its message.
+    """Iterate over the records of an origin in (after, upto] that carry messages, by sequence number.
 
+    Each item is a pair of the record and its stored message. For a holder, that message contains the same record.
     Messages outside of the `needed` ids may be left out.
     """
 
-    def aliases(part: list[Any]) -> Iterator[tuple[Record, Stored]]:
-        while part:
-            holders = log.get({row[1] for row in part if needed.overlaps(row[1], row[1])})
-            for sequence, message_id, term, twin_id, arrived_ms in part:
+    def alias_rows_after(sequence: int) -> list[Any]:
+        return log.sql.execute(_ALIASES_OF_ORIGIN, (log.number(origin), sequence, upto)).fetchall()
+
+    def alias_records(page: list[Any]) -> Iterator[tuple[Record, Stored]]:
+        """Rebuild the records of this page of aliases and of all later ones. Only their holders have the content."""
+        while page:
+            needed_ids = {message_id for _, message_id, _, _, _ in page if needed.overlaps(message_id, message_id)}
+            holders = log.get(needed_ids)
+            for sequence, message_id, term, twin_id, arrived_ms in page:
                 if holder := holders.get(message_id):
                     alias = holder.record._replace(sequence=sequence, term=term)
-                    yield alias._replace(id=twin_id, arrived_ms=arrived_ms) if twin_id else alias, holder
-            part = next_part(part[-1][0])
-
-    def next_part(start: int) -> list[Any]:
-        return log.sql.execute(_ALIASES_OF_ORIGIN, (log.number(origin), start, upto)).fetchall()
+                    if twin_id:
+                        alias = alias._replace(id=twin_id, arrived_ms=arrived_ms)
+                    yield alias, holder
+            page = alias_rows_after(sequence)  # That is the last number on this page.
 
     messages = log.of_origin(origin, after, upto, read_ahead=read_ahead, needed=needed)
-    own = ((stored.record, stored) for stored in messages)
-    first = next_part(after)
-    return iter(heapq.merge(own, aliases(first), key=lambda pair: pair[0].sequence)) if first else own
+    holder_records = ((stored.record, stored) for stored in messages)
+    first_page = alias_rows_after(after)
+    if not first_page:  # Most ranges have no aliases, and so need no merge.
+        return holder_records
+    return iter(heapq.merge(holder_records, alias_records(first_page), key=lambda pair: pair[0].sequence))
 
 
 def replace(log: LogWriter, change: Change, message_ids: Sequence[str], records: Sequence[Numbered]) -> None:
-    """Replace some messages by one with these records. It has the id with the highest term, then the lowest id."""
-    winner = min((-record.term, record.id) for _, record in records)[1]
-    holder = next(numbered for numbered in records if numbered[1].id == winner)
-    remove(log, change, [message_id for message_id in message_ids if message_id != winner])
-    if winner in message_ids:
-        _drop_aliases(log, [winner])
+    """Replace the stored messages with `message_ids` by a single message that consists of `records`.
+
+    It is shown under the id of the record with the highest term; among equal terms, the lowest id wins. The first
+    record with that id is its holder. The other records become aliases, or twins if their ids differ.
+    """
+    _, shown_id = min((-record.term, record.id) for _, record in records)
+    holder = records[[record.id for _, record in records].index(shown_id)]
+    remove(log, change, [message_id for message_id in message_ids if message_id != shown_id])
+    if shown_id in message_ids:  # Its row exists, and stays.
+        _drop_aliases(log, [shown_id])
         log.set_holder(*holder)
     else:
         insert(log, change, [holder])
-    for number, record in (numbered for numbered in records if numbered is not holder):
-        if record.id == winner:
-            add(log, [(number, record)])
+    for numbered in records:
+        if numbered is holder:
+            continue
+        number, record = numbered
+        if record.id == shown_id:
+            add(log, [numbered])
         else:
-            _add_twin(log, number, record, winner)
+            _add_twin(log, number, record, shown_id)
             change.last_twin = max(change.last_twin, record.id)
 
 
@@ -143,7 +167,8 @@ def remove_covered(log: LogWriter, cutoff: Cutoff, message_ids: Collection[str])
     query = f"""SELECT origin, sequence FROM aliases AS a LEFT JOIN twins USING (origin, sequence)
         WHERE a.id {IN_LIST} AND +origin = ? AND +sequence <= ? AND coalesce(twins.id, a.id) <= ?
         AND {ALIAS_TOPIC} = ?"""  # noqa: S608
-    covered = log.sql.execute(query, (as_list(message_ids), log.number(cutoff.origin), *cutoff[1:])).fetchall()
+    values = (as_list(message_ids), log.number(cutoff.origin), cutoff.upto, cutoff.bound, cutoff.topic)
+    covered = log.sql.execute(query, values).fetchall()
     for table in ("aliases", "twins"):
         log.sql.executemany(f"DELETE FROM {table} WHERE origin = ? AND sequence = ?", covered)  # noqa: S608
 
@@ -192,7 +217,8 @@ def with_id(log: Log, message_id: str) -> list[tuple[int, int]]:
 def message_of(log: Log, origin: int, sequence: int) -> str:
     """The id of the message of which a record is an alias; "" if it is none."""
     query = "SELECT id FROM aliases WHERE origin = ? AND sequence = ?"
-    return str((log.sql.execute(query, (log.number(origin), sequence)).fetchone() or ("",))[0])
+    row = log.sql.execute(query, (log.number(origin), sequence)).fetchone()
+    return str(row[0]) if row else ""
 
 
 def _add_twin(log: LogWriter, number: int, record: Record, shown_as: str) -> None:

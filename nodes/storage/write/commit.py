@@ -23,9 +23,9 @@ from nodes.storage.values import (
 from nodes.storage.write import aliases, erasures, keys, retention
 from nodes.storage.write.screening import NO_SUSPECTS, Suspects
 
-SHORT_RECORDS = 64  # limit on the records of a commit in the event loop's thread
-SHORT_CHARACTERS = 65_536  # limit on their texts and fields
-TOPIC_SHARE = 1 / 4  # of `block_rows`, from which a topic gets a block in a range of several topics
+SHORT_RECORDS = 64  # A commit in the event loop's thread has at most this many records.
+SHORT_CHARACTERS = 65_536  # Their texts and fields have at most this many characters.
+TOPIC_SHARE = 1 / 4  # In a range of several topics, a topic gets a block from this share of `block_rows` on.
 
 _NAME_NODE = """INSERT INTO incarnations (address, incarnation, guard) VALUES (?, ?, ?)
     ON CONFLICT (incarnation) DO UPDATE SET address = excluded.address"""
@@ -66,47 +66,65 @@ class _Commit:
     def __init__(
         self, log: LogWriter, cache: WriterCache, now_s: float, limits: SegmentLimits | None, suspects: Suspects
     ) -> None:
-        self._log, self._cache, self._now_s, self._limits, self._suspects = log, cache, now_s, limits, suspects
-        self._new: list[Numbered] = []
+        self._log = log
+        self._cache = cache
+        self._now_s = now_s
+        self._limits = limits
+        self._suspects = suspects
+        self._new: list[Numbered] = []  # the collected messages, each with the number of its origin
         self.change = cache.new_change()
 
     def add(self, received: Range) -> None:
-        """Take the records of a range that the journal lacks."""
+        """Take the records of a range that the journal lacks.
+
+        Blocks, erasures and cut-offs are stored at once. Other messages are collected for `store_rows`.
+        """
         log, cache, change = self._log, self._cache, self.change
-        known = change.versions.get(received.origin) or cache.versions.get(received.origin)
-        number, upto = known or add_incarnation(log.sql, received.origin)
-        change.versions[received.origin] = Version(number, max(upto, received.upto))
-        unseen = records_after(received.records, upto)
-        if upto < cache.expired.get(received.origin, 0):
+        version = change.versions.get(received.origin) or cache.versions.get(received.origin)
+        number, stored_upto = version or add_incarnation(log.sql, received.origin)
+        change.versions[received.origin] = Version(number, max(stored_upto, received.upto))
+        unseen = records_after(received.records, stored_upto)
+        if stored_upto < cache.expired.get(received.origin, 0):  # A cut-off has arrived before records that it covers.
             unseen = retention.surviving(log.sql, received.origin, unseen)
         if self._store_blocks(received.origin, number, unseen):
             return
-        if any(record.topic for record in unseen):  # also for a removal or an alias, which has no row
+        if any(record.topic for record in unseen):  # This includes removals and aliases, which get no row.
             log.require_topics()
-        if erasing := [record for record in unseen if record.term == ERASURE]:
-            erasures.store(log, change, number, erasing)
+        new_erasures = [record for record in unseen if record.term == ERASURE]
+        if new_erasures:
+            erasures.store(log, change, number, new_erasures)
         for record in unseen:
+            if record.term == ERASURE:
+                continue
             if record.term == CUTOFF:
                 retention.store(log, change, number, record)
-            elif record.term != ERASURE and (record.id not in cache.superseded or self._can_merge(record)):
+            # An earlier release has merged a superseded id into another message, so it must not appear on its own.
+            elif record.id not in cache.superseded or self._can_merge(record):
                 self._collect(number, record)
 
     def store_rows(self) -> None:
-        """Insert the messages that were collected."""
-        log, new, self._new = self._log, self._new, []
+        """Insert the collected messages, except the erased ones. Those that a segment may have become unresolved."""
+        log = self._log
+        new = self._new
+        self._new = []
         if new and (self.change.erased or self._cache.erased):
             new = _not_erased(log, self._cache, self.change, new)
         if not new:
             return
         keys.store(log, self.change, new, self._now_s, imply=self._limits is not None)
-        if self._suspects and (suspects := [record for _, record in new if self._suspects.include(record)]):
-            checked = log.places([record.id for record in suspects])  # when their blocks were stored
-            log.defer([_unresolved(record) for record in suspects if record.id not in checked])
+        if not self._suspects:
+            return
+        suspects = [record for _, record in new if self._suspects.include(record)]
+        if suspects:
+            # A message that is in a block was screened when that block was stored.
+            in_blocks = log.places([record.id for record in suspects])
+            log.defer([_unresolved(record) for record in suspects if record.id not in in_blocks])
             self.change.is_deferred = True
 
     def _collect(self, number: int, record: Record) -> None:
+        """Keep a message for `store_rows`, unless it has no key and repeats the id of a twin."""
         if not record.key:
-            if record.term or record.arrived_ms:  # a check would take them for damage
+            if record.term or record.arrived_ms:  # Without a key, an integrity check would take these for damage.
                 record = record._replace(term=0, arrived_ms=0)
             last_twin = max(self._cache.last_twin, self.change.last_twin)
             if record.id <= last_twin and aliases.add_to_twin(self._log, number, record):
@@ -115,16 +133,18 @@ class _Commit:
 
     def _can_merge(self, record: Record) -> bool:
         """True if the key of a record links it with a stored or erased message."""
-        if not (key := record.key):
+        key = record.key
+        if not key:
             return False
         return bool(
             key in self._suspects.keys or self._log.unsealed_with_keys([key]) or erasures.traced(self._log, [key])
         )
 
     def _store_blocks(self, origin: int, number: int, records: Sequence[Record]) -> bool:
-        """Store enough records if all are new messages with unused keys, or none; else return False.
+        """Try to store the records of one range in blocks. Returns False if it has taken none of them.
 
-        Consecutive records of one topic become a block, or rows if they are few.
+        That needs enough records, all of which are new messages with unused keys. Each stretch of consecutive records
+        of one topic becomes a block. The records of a short stretch are collected for rows instead.
         """
         if not (self._limits and self._limits.block_rows <= len(records) <= self._limits.segment_rows):
             return False
@@ -134,7 +154,7 @@ class _Commit:
         shortest = self._limits.block_rows * TOPIC_SHARE
         if max(map(len, batches)) < shortest:
             return False
-        self.store_rows()  # an origin's records must arrive in their order, and the checks must see these messages
+        self.store_rows()  # An origin's records must be stored in their order, and `_are_new` must see these messages.
         if not self._are_new(records):
             return False
         for is_short, neighbours in itertools.groupby(batches, lambda batch: len(batch) < shortest):
@@ -146,23 +166,29 @@ class _Commit:
         return True
 
     def _are_new(self, records: Sequence[Record]) -> bool:
-        """True if the ids and the keys of some records are distinct and unused."""
-        log, keyed = self._log, with_keys(records)
+        """True if the ids and the keys of these records are distinct, and nothing in the journal refers to them."""
+        log = self._log
+        keyed = with_keys(records)
         if type(records) is PackedRecords:
-            new_ids, new_keys = log.unknown(records.packed.columns.ids), list(records.packed.keys)
+            new_ids = log.unknown(records.packed.columns.ids)
+            new_keys = list(records.packed.keys)
         else:
-            new_ids, new_keys = log.unknown([record.id for record in records]), [str(record.key) for record in keyed]
-        if len(new_ids) < len(records) or self._cache.erased.has_any(new_ids):
+            new_ids = log.unknown([record.id for record in records])
+            new_keys = [str(record.key) for record in keyed]
+        if len(new_ids) < len(records):  # An id is stored already, or occurs twice.
             return False
-        if new_ids & self.change.erased or new_ids & self._suspects.ids:
+        is_any_erased = self._cache.erased.has_any(new_ids) or new_ids & self.change.erased
+        if is_any_erased or new_ids & self._suspects.ids:
             return False
-        if log.sql.execute("SELECT 1 FROM unresolved").fetchone() and pending.unresolved_among(log.sql, new_ids):
+        has_unresolved = log.sql.execute("SELECT 1 FROM unresolved").fetchone()
+        if has_unresolved and pending.unresolved_among(log.sql, new_ids):
             return False
-        return not new_keys or (
-            self._suspects.keys.isdisjoint(new_keys)
-            and keys.are_unused(log, new_keys, key_time_bounds(keyed)[0], self._now_s)
-            and not erasures.traced(log, new_keys)
-        )
+        if not new_keys:
+            return True
+        if not self._suspects.keys.isdisjoint(new_keys):
+            return False
+        earliest_ms, _ = key_time_bounds(keyed)
+        return keys.are_unused(log, new_keys, earliest_ms, self._now_s) and not erasures.traced(log, new_keys)
 
 
 def _by_topic(records: Sequence[Record]) -> list[Sequence[Record]]:
@@ -191,9 +217,14 @@ def _store_in_sync(log: LogWriter, in_sync: InSyncSet | None) -> None:
 
 
 def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Numbered]) -> list[Numbered]:
-    """The records that carry no erased message. Each one that does may reveal another id or the key of that message."""
+    """Return the records that carry no erased message.
+
+    One that does may reveal another id or the key of that message, which then erases further records. So the check is
+    repeated until it drops nothing.
+    """
     while True:
-        traced, kept = erasures.traced(log, (record.key for _, record in new if record.key)), []
+        traced = erasures.traced(log, (record.key for _, record in new if record.key))
+        kept = []
         for number, record in new:
             is_erased = record.id in cache.erased or record.id in change.erased
             is_suspect = is_erased or record.key in traced
@@ -205,7 +236,11 @@ def _not_erased(log: LogWriter, cache: WriterCache, change: Change, new: list[Nu
 
 
 def is_short(ranges: Sequence[Range], last_sealed_id: str = "") -> bool:
-    """True for a few small, plain records. Keys and removals may delete many rows; old ids are screened."""
+    """True if the ranges have only a few small, plain records, so that the event loop's thread can commit them.
+
+    A key or a removal is not plain, because it may delete many rows. Nor is an id up to `last_sealed_id`, which must be
+    screened.
+    """
     records = characters = 0
     for received in ranges:
         records += len(received.records)

@@ -57,19 +57,26 @@ class Trace(NamedTuple):
 
 
 def plan(log: Log, message_ids: Sequence[str], topics: Collection[str] | None) -> list[Record]:
-    """Unnumbered erasures for all ids of these stored or erased messages. Messages outside `topics` are skipped."""
+    """Make an erasure record, still without a sequence number, for every id of these messages.
+
+    A message that is erased already gets its erasure again. Unknown messages and those outside `topics` are skipped.
+    """
     log = log.within(topics)
     erased = tombstones.find(log, message_ids)
     planned = {message_id: _repeated(erased[message_id]) for message_id in sorted(erased)}
     wanted = set(message_ids) - erased.keys()
     merged = aliases.with_several_records(log, wanted)
+    # An erasure carries the trace of the message's key. In a segment without keys, no message needs to be decoded.
     for message_id, (reader, _) in log.places(sorted(wanted - merged)).items():
-        if not (reader.segment.is_block or reader.segment.keyed):  # it has no key, so it need not be decoded
+        if not (reader.segment.is_block or reader.segment.keyed):
             planned[message_id] = _erasure(message_id, None, reader.segment.topic)
-    records = [stored.record for stored in log.get(sorted(wanted - merged - planned.keys())).values()]
-    records += [record for message_id in sorted(merged) for _, record in aliases.records_of(log, message_id)]
+    undecided = sorted(wanted - merged - planned.keys())
+    records = [stored.record for stored in log.get(undecided).values()]
+    for message_id in sorted(merged):  # The records of its twins have further ids.
+        records += [record for _, record in aliases.records_of(log, message_id)]
     for record in records:
-        planned[record.id] = _erasure(record.id, Trace.of(record) if record.key else None, record.topic)
+        trace = Trace.of(record) if record.key else None
+        planned[record.id] = _erasure(record.id, trace, record.topic)
     return [erasure for erasure in planned.values() if includes(topics, erasure.topic)]
 
 
@@ -81,14 +88,16 @@ def page(log: Log, after: str) -> list[Record]:
 
 def of_origin(log: Log, origin: int, after: int, upto: int) -> Iterator[Record]:
     """The erasures of an origin in (after, upto], by sequence number."""
-    numbered, count = tombstones.of_origin(log, origin, after, upto), 1
-    while some := list(itertools.islice(numbered, count)):
-        erased = tombstones.find(log, [message_id for _, message_id in some])
-        yield from (_repeated(erased[message_id])._replace(sequence=sequence) for sequence, message_id in some)
-        count = min(2 * count, PAGE_MESSAGES)  # a range of messages looks only at the first one
+    numbered = tombstones.of_origin(log, origin, after, upto)
+    batch_size = 1  # It begins small, because a caller that loads a range of messages needs only the first erasure.
+    while batch := list(itertools.islice(numbered, batch_size)):
+        erased = tombstones.find(log, [message_id for _, message_id in batch])
+        yield from (_repeated(erased[message_id])._replace(sequence=sequence) for sequence, message_id in batch)
+        batch_size = min(2 * batch_size, PAGE_MESSAGES)
 
 
 def _repeated(tombstone: Tombstone) -> Record:
+    """Rebuild the erasure record of an id that is already erased."""
     message_id, topic, key, made_ms, fingerprint = tombstone
     return _erasure(message_id, Trace(key, made_ms, fingerprint) if key else None, topic)
 
@@ -102,34 +111,44 @@ def _erasure(message_id: str, trace: Trace | None, topic: str) -> Record:
 
 
 def store(log: LogWriter, change: Change, number: int, erasures: Sequence[Record]) -> None:
-    """Store some erasures of one origin, remove their messages from rows and blocks, and hide them in segments."""
+    """Store erasures of the origin `number`, remove their messages from rows and blocks, and hide them in segments."""
     message_ids = [erasure.id for erasure in erasures]
     _insert(log, change, [(number, erasure) for erasure in erasures])
     _note_topics(log, [(erasure.id, erasure.topic) for erasure in erasures])
     raise_format(log.sql, ERASURE_FORMAT)
     change.erased.update(message_ids)
     change.announced.update(message_ids)
+
     # A key or an alias may link a message with others. Those without are removed together, which is much faster.
-    merged, unsealed = aliases.with_several_records(log, message_ids), log.get(message_ids)
+    merged = aliases.with_several_records(log, message_ids)
+    unsealed = log.get(message_ids)  # A LogWriter looks only in rows and blocks.
     linked = merged | {erasure.id for erasure in erasures if erasure.key}
-    linked.update(message_id for message_id, (record, *_) in unsealed.items() if record.key)
-    if single := [message_id for message_id in message_ids if message_id not in linked]:
-        aliases.remove(log, change, single)
-        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in single])
+    linked.update(message_id for message_id, stored in unsealed.items() if stored.record.key)
+    unlinked = [message_id for message_id in message_ids if message_id not in linked]
+    if unlinked:
+        aliases.remove(log, change, unlinked)
+        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in unlinked])
+
     if len(linked) > 1:
-        log.unpack(linked)  # one by one, each would decode its block
-    by_key = list[tuple[str, Record]]()
-    for erasure in (erasure for erasure in erasures if erasure.id in linked):
-        stored = aliases.records_of(log, erasure.id) if erasure.id in unsealed or erasure.id in merged else []
-        if keyed := next((record for _, record in [*stored, (0, erasure)] if record.key), None):
-            by_key.append((erasure.id, keyed))
+        log.unpack(linked)  # Removed one by one, each message would decode its block again.
+    with_known_key: list[tuple[str, Record]] = []
+    for erasure in erasures:
+        if erasure.id not in linked:
+            continue
+        local_records = []
+        if erasure.id in unsealed or erasure.id in merged:
+            local_records = [record for _, record in aliases.records_of(log, erasure.id)]
+        keyed = next((record for record in [*local_records, erasure] if record.key), None)
+        if keyed:
+            with_known_key.append((erasure.id, keyed))
             continue
         # If a sealed message has twins, it also has a key. Its aliases stay until the compactor has read that key.
-        own_ids = aliases.ids_of(log, erasure.id)
-        if stored or len(own_ids) == 1:
+        all_ids = aliases.ids_of(log, erasure.id)
+        has_twins = len(all_ids) > 1
+        if local_records or not has_twins:
             aliases.remove(log, change, [erasure.id])
-        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in own_ids])
-    erase_by_key(log, change, by_key)
+        _hide_sealed(log, change, [Unresolved(message_id, is_erased=True) for message_id in all_ids])
+    erase_by_key(log, change, with_known_key)
 
 
 def traced(log: Log, wanted: Iterable[str]) -> set[str]:
@@ -144,7 +163,11 @@ def has_trace(log: Log, record: Record) -> bool:
 
 
 def absorbs(log: LogWriter, change: Change, number: int, record: Record, *, is_erased: bool) -> bool:
-    """True if a record of an origin carries an erased message; then its id and its key count as erased, too."""
+    """Return whether a record of the origin `number` carries an erased message.
+
+    If so, and the record has a key, its id and all other messages with its trace are erased, too. `is_erased` says
+    whether the caller already knows its id as erased.
+    """
     if record.key and (is_erased or has_trace(log, record)):
         erase_by_key(log, change, [(record.id, record)])
         if not is_erased:
@@ -154,35 +177,45 @@ def absorbs(log: LogWriter, change: Change, number: int, record: Record, *, is_e
 
 
 def erase_by_key(log: LogWriter, change: Change, wanted: Sequence[tuple[str, Record]]) -> None:
-    """Remove some messages, given as id and keyed record, and all that match their traces. The keys stay taken."""
+    """Erase messages with idempotency keys, and every unsealed message that matches one of their traces.
+
+    `wanted` has pairs of an id and a record with its key, which is the message itself or its erasure. The keys stay
+    taken. Sealed copies are only noted as unresolved, and the compactor hides them later.
+    """
     if not wanted:
         return
-    holders = defaultdict[str | None, list[Record]](list)
+    holders_by_key = defaultdict[str | None, list[Record]](list)
     for holder, *_ in log.unsealed_with_keys({str(keyed.key) for _, keyed in wanted}):
-        holders[holder.key].append(holder)
-    uses: list[tuple[str, int, list[str]]] = []
-    noted: dict[str, tuple[Trace, str]] = {}
+        holders_by_key[holder.key].append(holder)
+
+    # Collect all ids that go with each message: those of the matching messages, and those of their twins.
+    erased_keys: list[keys.ErasedKey] = []
+    trace_and_topic: dict[str, tuple[Trace, str]] = {}  # by erased id
     for message_id, keyed in wanted:
         trace = Trace.of(keyed)
-        shown = [message_id, *(holder.id for holder in holders[trace.key] if trace.matches(holder))]
-        erased = [
-            message_id,
-            *(own_id for shown_id in dict.fromkeys(shown) for own_id in aliases.ids_of(log, shown_id)),
-        ]
-        if unnamed := {*erased} - {message_id} - change.announced:
-            records = [numbered for holder in dict.fromkeys(shown) for numbered in aliases.records_of(log, holder)]
-            _insert(log, change, [(number, record) for number, record in records if record.id in unnamed])
-        uses.append((trace.key, trace.made_ms, list(dict.fromkeys(erased))))
-        for erased_id in erased:
-            noted.setdefault(erased_id, (trace, keyed.topic))
-    erased = list(noted)
-    known = {tombstone.id for tombstone in tombstones.find(log, erased).values() if tombstone.key}
-    new = [(erased_id, trace, topic) for erased_id, (trace, topic) in noted.items() if erased_id not in known]
+        matching_ids = [holder.id for holder in holders_by_key[trace.key] if trace.matches(holder)]
+        shown_ids = dict.fromkeys([message_id, *matching_ids])
+        all_ids = [message_id]
+        for shown_id in shown_ids:
+            all_ids += aliases.ids_of(log, shown_id)
+        # No erasure record names these ids. So their own records become erasures, which tells them to other replicas.
+        unannounced = set(all_ids) - {message_id} - change.announced
+        if unannounced:
+            records = [numbered for shown_id in shown_ids for numbered in aliases.records_of(log, shown_id)]
+            _insert(log, change, [(number, record) for number, record in records if record.id in unannounced])
+        erased_keys.append(keys.ErasedKey(trace.key, trace.made_ms, list(dict.fromkeys(all_ids))))
+        for erased_id in all_ids:
+            trace_and_topic.setdefault(erased_id, (trace, keyed.topic))
+
+    # Store a trace for each id that has none yet, and remove the messages.
+    erased_ids = list(trace_and_topic)
+    traced_ids = {tombstone.id for tombstone in tombstones.find(log, erased_ids).values() if tombstone.key}
+    new = [(erased_id, *trace_and_topic[erased_id]) for erased_id in erased_ids if erased_id not in traced_ids]
     insert_many(log.sql, "INSERT INTO erased_keys", [(erased_id, *trace) for erased_id, trace, _ in new])
-    keys.blank(log, uses)
-    aliases.remove(log, change, erased)
+    keys.blank(log, erased_keys)
+    aliases.remove(log, change, erased_ids)
     _note_topics(log, [(erased_id, topic) for erased_id, _, topic in new])
-    change.erased.update(erased)
+    change.erased.update(erased_ids)
     hidden = [Unresolved(erased_id, trace.key, trace.made_ms, is_erased=True) for erased_id, trace, _ in new]
     _hide_sealed(log, change, hidden)
 
@@ -194,10 +227,16 @@ def _insert(log: LogWriter, change: Change, records: Sequence[Numbered]) -> None
 
 
 def _note_topics(log: LogWriter, topics_by_id: Iterable[tuple[str, str]]) -> None:
-    insert_many(log.sql, "INSERT OR IGNORE INTO erased_topics", [pair for pair in topics_by_id if pair[1]])
+    rows = [(message_id, topic) for message_id, topic in topics_by_id if topic]  # The topic `default` is not noted.
+    insert_many(log.sql, "INSERT OR IGNORE INTO erased_topics", rows)
 
 
 def _hide_sealed(log: LogWriter, change: Change, entries: list[Unresolved]) -> None:
-    if log.last_id and (entries := [entry for entry in entries if entry.key or entry.id <= log.last_id]):
+    """Note erased ids as unresolved if a segment may have them. From then on, reads hide their sealed copies."""
+    if not log.last_id:  # There are no segments.
+        return
+    # An id above all segments is not sealed, but a twin with the same key may be.
+    entries = [entry for entry in entries if entry.key or entry.id <= log.last_id]
+    if entries:
         log.defer(entries)
         change.is_deferred = True

@@ -3,11 +3,15 @@
 A key that only one message has needs no row in the table `keys`: a message in a row or a block *implies* its claim,
 which moves to nodes.storage.segments.claims when the message leaves SQLite. A row of `keys` would take more time than
 the message. It is written when a key is used again, and in a journal that does not seal.
+
+A *written* claim has a row in `keys`. A *blank* claim is that of an erased message: it has no digest of the content.
+A *contested* key is one that more than one message may have.
 """
 
 import sqlite3
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
+from typing import NamedTuple
 
 from common.ids import HIGHEST_MS, first_id
 from common.protocol.replication import Record
@@ -33,7 +37,7 @@ from nodes.storage.values import (
 )
 from nodes.storage.write import aliases
 
-FORGOTTEN = 1_000  # limit on the keys that one transaction removes, so that commits get in between
+FORGOTTEN = 1_000  # One transaction removes at most this many keys, so that commits get in between.
 
 _HORIZON = "key_horizon_ms"  # in `meta`
 _FORGET = "DELETE FROM keys WHERE key IN (SELECT key FROM keys WHERE made_s < ? LIMIT ?)"
@@ -42,30 +46,47 @@ _ESTIMATED_BYTES = """SELECT (SELECT count(*) FROM keys) * coalesce(avg(50 + len
     FROM (SELECT * FROM keys LIMIT 1000)"""
 
 
+class ErasedKey(NamedTuple):
+    """An idempotency key, the time of its arrival, and the ids that are erased with it."""
+
+    key: str
+    made_ms: int
+    message_ids: Sequence[str]
+
+
 def find(log: Log, keys: Collection[str]) -> dict[str, Claim]:
-    """The last claim of each known key; it may have expired.
+    """Return the claim that owns each of the keys; unknown keys are left out. A written claim may have expired.
 
     It reads no segment, except those whose claims are still being indexed after an upgrade or a restore.
     """
-    known, since_ms = _written(log, keys), horizon_ms(log.sql)
-    if not (others := [key for key in keys if key not in known]):
+    known = _written(log, keys)
+    since_ms = horizon_ms(log.sql)
+    unwritten = [key for key in keys if key not in known]
+    if not unwritten:
         return known
-    holders = log.unsealed_with_keys(others)
-    if not isinstance(log, LogWriter):
-        unindexed = with_keys_between(catalog.keyed(log.sql, since_ms, ABOVE_ALL, only_without_claims=True), others)
-        holders[:0] = decoded(place for _, place in log.find(unindexed, "key", others, log.stored_reader))
+    holders = log.unsealed_with_keys(unwritten)
+    if not isinstance(log, LogWriter):  # A commit must not open segments.
+        without_claims = catalog.keyed(log.sql, since_ms, ABOVE_ALL, only_without_claims=True)
+        places = log.find(with_keys_between(without_claims, unwritten), "key", unwritten, log.stored_reader)
+        holders = [*decoded(place for _, place in places), *holders]
     implied = [(str(record.key), Claim.implied_by(record)) for record, *_ in holders]
-    for key, candidate in [*log.segments.claims.find(log.sql, others), *implied]:
+    paged = log.segments.claims.find(log.sql, unwritten)
+    for key, candidate in [*paged, *implied]:
         if candidate.made_ms >= since_ms:
             known[key] = decide(known.get(key), candidate)
     return known
 
 
 def unindexed(log: Log, keys: Collection[str], first_ms: int, last_ms: int) -> list[Segment]:
-    """The segments that may have keys which arrived near some time, although the pages of claims lack them."""
-    since_ms, until_ms = first_ms - SAME_USE_MS, min(last_ms + SAME_USE_MS + 1, HIGHEST_MS)
+    """Return the segments that may have these keys, although the pages of claims do not list them.
+
+    The keys arrived from `first_ms` to `last_ms`. Only uses within a key's lifetime around that time matter.
+    """
+    since_ms = first_ms - SAME_USE_MS
+    until_ms = min(last_ms + SAME_USE_MS + 1, HIGHEST_MS)
     segments = catalog.keyed(log.sql, since_ms, first_id(until_ms), only_without_claims=True)
-    if since_ms < (complete_ms := claims.complete_since_ms(log.sql)):
+    complete_ms = claims.complete_since_ms(log.sql)
+    if since_ms < complete_ms:  # Claims from before that time may have been deleted, so any older segment counts.
         forgotten = catalog.keyed(log.sql, since_ms, first_id(min(until_ms, complete_ms)), only_without_claims=False)
         segments += [segment for segment in forgotten if segment not in segments]
     return with_keys_between(segments, keys)
@@ -75,26 +96,34 @@ def claim(log: LogWriter, records: Sequence[Record]) -> None:
     """Write the claims of keyed records. A known claim that takes precedence is written instead."""
     known = find(log, {str(record.key) for record in records})
     for record in records:
-        key, new = str(record.key), _claim_of(record)
-        if (old := known.get(key)) and old.matches(record):  # `decide` compares digests, and this may be a fingerprint
+        key = str(record.key)
+        new = _claim_of(record)
+        old = known.get(key)
+        if old and old.matches(record):  # `decide` compares digests, and the old claim may have only a fingerprint.
             old = old._replace(digest=new.digest)
         known[key] = decide(old, new)
     _write(log, known.items())
 
 
-def blank(log: LogWriter, erased: Sequence[tuple[str, int, Sequence[str]]]) -> None:
-    """Keep the keys of erased messages taken, but without the hashes from which a short text could be guessed.
+def blank(log: LogWriter, erased: Sequence[ErasedKey]) -> None:
+    """Keep the keys of erased messages taken, but without the hashes from which a short text could be guessed."""
+    old_claims = find(log, {use.key for use in erased})
+    since_ms = horizon_ms(log.sql)
+    new_claims = dict(old_claims)
+    for key, made_ms, message_ids in erased:
+        owner = decide(new_claims.get(key), Claim(message_ids[0], digest="", term=0, made_ms=made_ms))
+        if owner.message_id in message_ids:  # Otherwise another message owns the key, and keeps its digest.
+            owner = owner._replace(digest="")
+        new_claims[key] = owner
 
-    Each of `erased` is a key, the time of its arrival, and the ids that are erased with it.
-    """
-    before, since_ms = find(log, {key for key, *_ in erased}), horizon_ms(log.sql)
-    known = dict(before)
-    for key, made_ms, erased_ids in erased:
-        owner = decide(known.get(key), Claim(erased_ids[0], "", 0, made_ms))
-        known[key] = owner._replace(digest="") if owner.message_id in erased_ids else owner
-    changed = ((key, claim) for key, claim in known.items() if claim != before.get(key))
-    _write(log, ((key, claim) for key, claim in changed if key in before or claim.made_ms >= since_ms))
-    log.segments.claims.erase(log.sql, known, {message_id for *_, erased_ids in erased for message_id in erased_ids})
+    changed = []
+    for key, claim in new_claims.items():
+        is_needed = key in old_claims or claim.made_ms >= since_ms  # An unknown key that has expired needs no claim.
+        if is_needed and claim != old_claims.get(key):
+            changed.append((key, claim))
+    _write(log, changed)
+    erased_ids = {message_id for use in erased for message_id in use.message_ids}
+    log.segments.claims.erase(log.sql, new_claims, erased_ids)
 
 
 def pack_blank(log: LogWriter, keys: Collection[str]) -> None:
@@ -106,31 +135,43 @@ def pack_blank(log: LogWriter, keys: Collection[str]) -> None:
     contested = {stored.record.key for stored in log.unsealed_with_keys(blanks)}
     contested.update(key for key, claim in paged if claim != blanks[key])
     moved = blanks.keys() - contested
-    if new := sorted(moved - {key for key, _ in paged}):
-        log.add_claims(claims.pages_of_columns(new, *zip(*(blanks[key] for key in new), strict=True)))
+    unpaged = sorted(moved - {key for key, _ in paged})
+    if unpaged:
+        columns = zip(*(blanks[key] for key in unpaged), strict=True)  # one tuple for each attribute of Claim
+        log.add_claims(claims.pages_of_columns(unpaged, *columns))
     log.sql.execute(f"DELETE FROM keys WHERE key {IN_LIST}", (as_list(moved),))  # noqa: S608 (a constant)
 
 
 def keep(log: LogWriter, message_ids: Collection[str]) -> None:
     """Store the claims that messages in rows and blocks imply, before they are removed."""
-    since_ms, records = horizon_ms(log.sql), (stored.record for stored in log.get(message_ids).values())
-    live = {record.key: record for record in records if record.key and key_time_ms(record) >= since_ms}
-    log.add_claims(claims.pages_of(live[key] for key in sorted(live.keys() - _written(log, live).keys())))
+    since_ms = horizon_ms(log.sql)
+    records = (stored.record for stored in log.get(message_ids).values())
+    unexpired = {record.key: record for record in records if record.key and key_time_ms(record) >= since_ms}
+    unwritten = sorted(unexpired.keys() - _written(log, unexpired).keys())
+    log.add_claims(claims.pages_of(unexpired[key] for key in unwritten))
 
 
 def store(log: LogWriter, change: Change, new: Sequence[Numbered], now_s: float, *, imply: bool) -> None:
     """Insert records, claim their keys, merge their duplicates in rows and blocks, and forget expired keys.
 
-    A key is forgotten only if it has expired by `now_s` and by the times of the records, because either may be wrong.
+    With `imply`, a key that is used for the first time gets no written claim, because its message implies one.
     """
-    if not (keyed := [record for _, record in new if record.key]):
+    keyed = [record for _, record in new if record.key]
+    if not keyed:
         aliases.insert(log, change, new)
         return
-    forget(log.sql, min(now_s, key_time_bounds(keyed)[0] / 1_000))
+    # A key is forgotten only if it has expired both by `now_s` and by the records' times, because either may be wrong.
+    earliest_ms, _ = key_time_bounds(keyed)
+    forget(log.sql, min(now_s, earliest_ms / 1_000))
+
+    # Find the keys that are already in use before the insert, after which the new rows would have all of them.
     counts = Counter(str(record.key) for record in keyed)
     contested: set[str | None] = {stored.record.key for stored in log.unsealed_with_keys(counts)}
-    contested.update(_written(log, counts), (key for key, count in counts.items() if count > 1))
-    contested.update(record.key for record in aliases.insert(log, change, new))
+    contested.update(_written(log, counts))
+    contested.update(key for key, count in counts.items() if count > 1)
+    new_aliases = aliases.insert(log, change, new)
+    contested.update(record.key for record in new_aliases)
+
     if imply:
         raise_format(log.sql, SEGMENT_FORMAT)
     else:
@@ -152,21 +193,33 @@ def merge(log: LogWriter, change: Change, records: Sequence[Record]) -> None:
     holders = [stored.record for stored in log.unsealed_with_keys({str(record.key) for record in records})]
     counts = Counter(holder.key for holder in holders)
     log.unpack([holder.id for holder in holders if counts[holder.key] > 1])
-    for record in (record for record in records if counts[record.key] > 1):
-        groups = uses(log, str(record.key), key_time_ms(record))
-        if len(same := [group for group in groups if digest(group[0][1]) == digest(record)]) > 1:
-            aliases.replace(log, change, [group[0][1].id for group in same], [pair for group in same for pair in group])
+    for record in records:
+        if counts[record.key] <= 1:
+            continue
+        duplicate_ids: list[str] = []
+        their_records: list[Numbered] = []
+        for message_records in uses(log, str(record.key), key_time_ms(record)):
+            _, holder = message_records[0]
+            if digest(holder) == digest(record):
+                duplicate_ids.append(holder.id)
+                their_records += message_records
+        if len(duplicate_ids) > 1:  # The record's own message is one of them.
+            aliases.replace(log, change, duplicate_ids, their_records)
 
 
 def uses(log: LogWriter, key: str, made_ms: int) -> list[list[Numbered]]:
-    """The records of each message in a row or a block that arrived with a key within its lifetime around `made_ms`."""
+    """Find the unsealed messages that arrived with a key within its lifetime around `made_ms`.
+
+    Returns: a list of records for each message, with its holder first.
+    """
     holders = (stored.record for stored in log.unsealed_with_keys([key]))
     return [aliases.records_of(log, holder.id) for holder in holders if is_same_use(made_ms, key_time_ms(holder))]
 
 
 def forget(connection: sqlite3.Connection, now_s: float) -> int:
     """Expire implied claims, and remove some stored ones that have expired; returns 0 if none was left."""
-    if (since_ms := 1_000 * int(now_s - KEY_S)) != horizon_ms(connection):
+    since_ms = 1_000 * int(now_s - KEY_S)
+    if since_ms != horizon_ms(connection):
         set_meta(connection, {_HORIZON: str(since_ms)})
     return connection.execute(_FORGET, (now_s - KEY_S, FORGOTTEN)).rowcount + claims.forget(connection, since_ms)
 
@@ -197,8 +250,11 @@ def _claim_of(record: Record) -> Claim:
 
 
 def _written(log: Log, keys: Collection[str]) -> dict[str, Claim]:
-    found = select_among(log.sql, "SELECT key, id, digest, term, made_s FROM keys WHERE key", keys)
-    return {row[0]: Claim(row[1], row[2], row[3], round(1_000 * row[4])) for row in found}
+    rows = select_among(log.sql, "SELECT key, id, digest, term, made_s FROM keys WHERE key", keys)
+    return {
+        key: Claim(message_id, content_digest, term, round(1_000 * made_s))
+        for key, message_id, content_digest, term, made_s in rows
+    }
 
 
 def _write(log: Log, claims: Iterable[tuple[str, Claim]]) -> None:

@@ -1,6 +1,7 @@
 """Resolves the ids and keys that commits have deferred: it looks up their sealed copies, and applies the result.
 
 A sealed message that must change becomes a row again. The rules for rows then erase it, or merge it with its twin.
+The package's docstring defines holder, alias, twin and trace.
 """
 
 from collections import defaultdict
@@ -31,8 +32,8 @@ class Findings(NamedTuple):
     """The result of a look-up.
 
     Attributes:
-        entries: those that all segments have answered for.
-        copies: the sealed messages with their ids and keys, and the readable copies of all other erased entries.
+        entries: the unresolved entries for which every segment in question could be read.
+        copies: the sealed messages with the ids and keys of `entries`, and the readable copies of other erased entries.
         failure: why a segment could not be read; "" if all could.
     """
 
@@ -43,94 +44,124 @@ class Findings(NamedTuple):
 
 def look_up(log: Log, entries: Sequence[Unresolved]) -> Findings:
     """Find the sealed copies of unresolved entries. A segment that cannot be read holds up only those in its range."""
+    made_ms_by_key = {entry.key: entry.made_ms for entry in entries if entry.key}
+    # The index of claims gives the ids of the sealed messages with these keys. They are looked up by id, too.
     ids_by_key = defaultdict[str | None, set[str]](set)
-    keyed = {entry.key: entry.made_ms for entry in entries if entry.key}
-    for key, claim in log.segments.claims.find(log.sql, keyed):
+    for key, claim in log.segments.claims.find(log.sql, made_ms_by_key):
         ids_by_key[key].add(claim.message_id)
-    wanted = {"id": sorted({entry.id for entry in entries}.union(*ids_by_key.values())), "key": sorted(keyed)}
-    copies: dict[tuple[str, int], SealedCopy] = {}
-    blocked: dict[str, set[str]] = {"id": set(), "key": set()}
+    wanted_ids = sorted({entry.id for entry in entries}.union(*ids_by_key.values()))
+    wanted_keys = sorted(made_ms_by_key)
+
+    copies: dict[tuple[str, int], SealedCopy] = {}  # by segment name and row, because both searches may find a copy
+    blocked_ids = set[str]()  # An unreadable segment may have these ids and keys.
+    blocked_keys = set[str]()
     failure = ""
 
-    def search(column: str, segments: Iterable[Segment]) -> None:
-        probe = Probe(wanted[column])
+    def search(column: str, values: Sequence[str], segments: Iterable[Segment]) -> None:
+        """Add the messages with these values of the column "id" or "key" to `copies`."""
+        probe = Probe(values)
 
         def search_in(segment: Segment) -> None:
             nonlocal failure
             try:
                 reader = log.unexpired_reader(segment)
-                rows = sorted(row for _, row in reader.find(column, probe)) if reader.segment.messages else []
-                for row, stored in zip(rows, decoded(Place(reader, row) for row in rows), strict=True):
+                if not reader.segment.messages:
+                    return
+                rows = sorted(row for _, row in reader.find(column, probe))
+                messages = decoded(Place(reader, row) for row in rows)
+                for row, stored in zip(rows, messages, strict=True):
                     copies[segment.name, row] = SealedCopy(stored, segment, row)
             except StoreError as error:
                 failure = str(error)
-                blocked[column].update(within(segment, wanted["id"]) if column == "id" else keyed)
+                if column == "id":
+                    blocked_ids.update(within(segment, values))
+                else:
+                    blocked_keys.update(values)
 
         together(search_in, (segment for segment in segments if not log.pending.has_expired(segment)))
 
-    search("id", log.containing(wanted["id"], SEALED))
-    if keyed:
-        search("key", keys.unindexed(log, keyed, min(keyed.values()), max(keyed.values())))
+    search("id", wanted_ids, log.containing(wanted_ids, SEALED))
+    if wanted_keys:  # Only the segments that the index of claims does not cover are searched by key.
+        times_ms = made_ms_by_key.values()
+        search("key", wanted_keys, keys.unindexed(log, wanted_keys, min(times_ms), max(times_ms)))
+
     answered = [
         entry
         for entry in entries
-        if entry.key not in blocked["key"] and blocked["id"].isdisjoint([entry.id, *ids_by_key[entry.key]])
+        if entry.key not in blocked_keys and blocked_ids.isdisjoint([entry.id, *ids_by_key[entry.key]])
     ]
-    answered_ids, answered_keys = {entry.id for entry in answered}, {entry.key for entry in answered} - {None}
-    answered_ids.update(entry.id for entry in entries if entry.is_erased)  # their text leaves the readable segments now
-    wanted_copies = [
-        copy
-        for copy in copies.values()
-        if copy.stored.record.id in answered_ids or copy.stored.record.key in answered_keys
+    ready_keys = {entry.key for entry in answered if entry.key is not None}
+    ready_ids = {entry.id for entry in answered}
+    # An erased text leaves the readable segments now, even if its entry stays unresolved because of another segment.
+    ready_ids.update(entry.id for entry in entries if entry.is_erased)
+    ready_copies = [
+        copy for copy in copies.values() if copy.stored.record.id in ready_ids or copy.stored.record.key in ready_keys
     ]
-    return Findings(answered, wanted_copies, failure)
+    return Findings(answered, ready_copies, failure)
 
 
 def apply(log: LogWriter, cache: WriterCache, findings: Findings) -> Change:
-    """Apply the result of `look_up`, in a transaction. Raises ChangedError if one of the segments has changed."""
-    change, copies = cache.new_change(), findings.copies
-    log.require_unchanged({copy.segment.name: copy.segment for copy in copies}.values())
+    """Hide or merge the sealed copies that `look_up` has found, and mark its entries as resolved.
+
+    The caller provides the transaction. Raises ChangedError if one of the segments has changed since the look-up.
+    """
+    change = cache.new_change()
+    segments = {copy.segment.name: copy.segment for copy in findings.copies}
+    log.require_unchanged(segments.values())
     erased_ids = {entry.id for entry in findings.entries if entry.is_erased}
-    erased_ids.update(copy.stored.record.id for copy in copies if copy.stored.record.id in cache.erased)
-    copies = _erase_single(log, change, copies, erased_ids)
-    rows = log.get([copy.stored.record.id for copy in copies])
-    displaced, staying = list[SealedCopy](), dict[str, SealedCopy]()
+    erased_ids.update(copy.stored.record.id for copy in findings.copies if copy.stored.record.id in cache.erased)
+    copies = _erase_unlinked(log, change, findings.copies, erased_ids)
+
+    # Decide which copies stay sealed, and which must change and therefore become rows again.
+    duplicate_rows = log.get([copy.stored.record.id for copy in copies])
+    changing: list[SealedCopy] = []
+    staying: dict[str, SealedCopy] = {}
     for copy in copies:
         record = copy.stored.record
-        row = rows.pop(record.id, None)
-        if record.id in erased_ids or (row and row.record.key and not record.key):
-            displaced.append(copy)
-        elif (first := staying.setdefault(record.id, copy)) is not copy:  # two segments have the message
+        row = duplicate_rows.pop(record.id, None)
+        gains_key = row and row.record.key and not record.key
+        if record.id in erased_ids or gains_key:
+            changing.append(copy)
+        elif record.id in staying:  # Two segments have the message. The second copy becomes an alias of the first.
             _hide(log, [copy])
-            aliases.swap(log, copy.stored, first.stored)
-        elif row:  # the usual case: the sealed message stays, and the row becomes its alias
-            log.remove([record.id])
-            aliases.swap(log, row, copy.stored)
-    displaced += _with_relatives(log, list(staying.values()))
+            aliases.swap(log, copy.stored, staying[record.id].stored)
+        else:
+            staying[record.id] = copy
+            if row:  # This is the usual case: the sealed message stays, and the row becomes its alias.
+                log.remove([record.id])
+                aliases.swap(log, row, copy.stored)
+    changing += _with_relatives(log, list(staying.values()))
+    restored = to_rows(log, change, changing)
 
-    restored = to_rows(log, change, displaced)
-    by_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
-    erasures.erase_by_key(log, change, list(by_key.items()))
-    for record, origin, _ in (stored for stored in restored if by_key.get(stored.record.id) is not stored.record):
+    # Now the rules for rows apply. The erased messages with keys come first, because they may erase the others.
+    erased_with_key = {record.id: record for record, *_ in restored if record.key and record.id in erased_ids}
+    erasures.erase_by_key(log, change, list(erased_with_key.items()))
+    for record, origin, _ in restored:
+        if erased_with_key.get(record.id) is record:
+            continue
         is_erased = record.id in erased_ids or record.id in change.erased
         if erasures.absorbs(log, change, log.number(origin), record, is_erased=is_erased):
             aliases.remove(log, change, [record.id])
-    keys.merge(log, change, [record for record, *_ in restored if record.key and record.id not in change.erased])
-    log.mark_urgent(erased_ids | change.erased)
+    surviving_with_key = [record for record, *_ in restored if record.key and record.id not in change.erased]
+    keys.merge(log, change, surviving_with_key)
+
+    log.mark_urgent(erased_ids | change.erased)  # The files still contain the erased texts, and must be rewritten.
     log.resolve(findings.entries)
     return change
 
 
 def to_rows(log: LogWriter, change: Change, copies: Sequence[SealedCopy]) -> list[Stored]:
-    """Hide sealed messages and store them in SQLite again; returns those that did not join a twin."""
+    """Hide sealed messages in their segments, and store them in SQLite again.
+
+    Returns: the messages that are rows now. One without a key that has the id of a twin becomes an alias instead.
+    """
     for segment in _hide(log, copies):
         if segment.stale:  # a cut-off may cover a message that only an alias has kept
             retention.reopen(log, change, log.pending.cutoffs_of(segment))
-    messages = [
-        stored
-        for stored, *_ in copies
-        if stored.record.key or not aliases.add_to_twin(log, log.number(stored.origin), stored.record)
-    ]
+    messages = []
+    for stored, *_ in copies:
+        if stored.record.key or not aliases.add_to_twin(log, log.number(stored.origin), stored.record):
+            messages.append(stored)
     log.unpack([stored.record.id for stored in messages])
     for stored in log.restore_rows(messages):
         (holder,) = log.get([stored.record.id]).values()
@@ -139,15 +170,16 @@ def to_rows(log: LogWriter, change: Change, copies: Sequence[SealedCopy]) -> lis
     return messages
 
 
-def _erase_single(log: LogWriter, change: Change, copies: list[SealedCopy], erased_ids: set[str]) -> list[SealedCopy]:
+def _erase_unlinked(log: LogWriter, change: Change, copies: list[SealedCopy], erased_ids: set[str]) -> list[SealedCopy]:
     """Hide the erased messages that no key or alias links with others, without making rows; returns the rest."""
     records = [copy.stored.record for copy in copies]
-    single = erased_ids.intersection(record.id for record in records) - {record.id for record in records if record.key}
-    single -= aliases.with_several_records(log, single)
-    if single:
-        _hide(log, [copy for copy in copies if copy.stored.record.id in single])
-        aliases.remove(log, change, sorted(single))
-    return [copy for copy in copies if copy.stored.record.id not in single]
+    unlinked = erased_ids.intersection(record.id for record in records)
+    unlinked -= {record.id for record in records if record.key}
+    unlinked -= aliases.with_several_records(log, unlinked)
+    if unlinked:
+        _hide(log, [copy for copy in copies if copy.stored.record.id in unlinked])
+        aliases.remove(log, change, sorted(unlinked))
+    return [copy for copy in copies if copy.stored.record.id not in unlinked]
 
 
 def _hide(log: LogWriter, copies: Iterable[SealedCopy]) -> list[Segment]:
@@ -155,24 +187,31 @@ def _hide(log: LogWriter, copies: Iterable[SealedCopy]) -> list[Segment]:
     by_segment = defaultdict[Segment, list[SealedCopy]](list)
     for copy in copies:
         by_segment[copy.segment].append(copy)
-    for segment, some in by_segment.items():
-        sums = sums_of((copy.stored.record.id, checksum(copy.stored.record)) for copy in some)
-        log.hide(segment.name, [copy.row for copy in some], sums)
+    for segment, its_copies in by_segment.items():
+        sums = sums_of((copy.stored.record.id, checksum(copy.stored.record)) for copy in its_copies)
+        log.hide(segment.name, [copy.row for copy in its_copies], sums)
     return list(by_segment)
 
 
 def _with_relatives(log: LogWriter, copies: Sequence[SealedCopy]) -> list[SealedCopy]:
-    """The sealed copies that are erased by their key, are merged already, or have a twin."""
-    holders = defaultdict[str | None, list[Stored]](list)
+    """Return the sealed copies that are related to another message, and so must be erased or merged as rows."""
+    holders_by_key = defaultdict[str | None, list[Stored]](list)
     sealed_keys = {copy.stored.record.key for copy in copies if copy.stored.record.key}
-    for stored in [*(copy.stored for copy in copies), *log.unsealed_with_keys(sealed_keys)]:
-        holders[stored.record.key].append(stored)
+    sealed = [copy.stored for copy in copies]
+    for stored in sealed + log.unsealed_with_keys(sealed_keys):
+        holders_by_key[stored.record.key].append(stored)
 
     def has_relatives(copy: SealedCopy) -> bool:
         record = copy.stored.record
-        if aliases.ids_of(log, record.id)[0] != record.id or erasures.has_trace(log, record):
+        shown_id = aliases.ids_of(log, record.id)[0]
+        if shown_id != record.id:  # It has already been merged into a message with another id.
             return True
-        others = (other for other, *_ in holders[record.key] if other.id != record.id) if record.key else ()
+        if erasures.has_trace(log, record):  # It is the twin of an erased message.
+            return True
+        if not record.key:
+            return False
+        # It has a twin if another message arrived with the same key and content within the key's lifetime.
+        others = (holder.record for holder in holders_by_key[record.key] if holder.record.id != record.id)
         return any(
             is_same_use(key_time_ms(other), key_time_ms(record)) and digest(other) == digest(record) for other in others
         )

@@ -29,7 +29,7 @@ from nodes.storage.write import aliases, keys
 # Limits on the rows that one decision covers and that one transaction removes, so that commits get in between.
 EXPIRE_MESSAGES = 900
 EXPIRE_BYTES = 1_000_000
-EXPIRE_SEGMENTS = 200  # limit on the segments that end within one decision; its commit marks each of them
+EXPIRE_SEGMENTS = 200  # At most this many segments end within one decision, because its commit marks each of them.
 
 _PENDING = f"SELECT origin, sequence, {CUTOFF_COLUMNS} FROM cutoffs WHERE pending"  # noqa: S608 (a constant)
 
@@ -49,20 +49,30 @@ def record_of(sequence: int, origin: int, upto: int, bound: str, topic: str = ""
 
 
 def plan(log: Log, until: str, topic: str = "") -> list[Record]:
-    """Unnumbered cut-offs for the next batch of the oldest messages of a topic up to the id `until`.
+    """Make the cut-offs, still without sequence numbers, that remove the next batch of a topic's oldest messages.
 
-    It opens only the segments within which the bound lies. It raises StoreError if all remaining messages up to the
-    bound are in unreadable segments. No cut-off of the topic may be pending for rows.
+    All of them have the same bound, which is at most the id `until`. Each origin with messages up to that bound gets
+    one. Only the segments that the bound divides are opened. No cut-off of the topic may be pending for rows.
+
+    Raises:
+        StoreError: all remaining messages up to the bound are in unreadable segments.
     """
     if not until:
         return []
-    log, failures = log.within([topic]), list[StoreError]()
-    rows, is_cut_short = _first(unsealed.oldest(log, until, topic))
-    bound = rows[-1][0] if is_cut_short else min(until, last_id(HIGHEST_MS))
-    if len(first := list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))) == EXPIRE_SEGMENTS:
-        bound = min(bound, max(segment.last_id for segment in first))
+    log = log.within([topic])
+
+    # Lower the bound until it covers only one batch of unsealed messages, and one of segments.
+    oldest_ids, is_full_batch = _first_batch(unsealed.oldest(log, until, topic))
+    bound = oldest_ids[-1] if is_full_batch else min(until, last_id(HIGHEST_MS))
+    # Ranges of ids are exclusive. An appended "~" gives a bound just above an id, and so includes it.
+    oldest_segments = list(itertools.islice(log.overlapping("", f"{bound}~"), EXPIRE_SEGMENTS))
+    if len(oldest_segments) == EXPIRE_SEGMENTS:
+        bound = min(bound, max(segment.last_id for segment in oldest_segments))
+
+    failures: list[StoreError] = []
 
     def last_sequences(segment: Segment) -> Iterable[tuple[int, int]]:
+        """Pairs of an origin and its last sequence number among the segment's messages up to the bound."""
         if segment.last_id <= bound:
             return [(span.origin, span.upto) for span in catalog.spans(log.sql, segment.name)]
         try:
@@ -71,43 +81,56 @@ def plan(log: Log, until: str, topic: str = "") -> list[Record]:
             failures.append(error)
             return ()
 
-    reached = together(last_sequences, list(log.overlapping("", f"{bound}~")))
-    last = dict(sorted(itertools.chain(unsealed.last_sequences(log, bound, topic).items(), *reached)))
-    if failures and not last:
+    in_segments = together(last_sequences, list(log.overlapping("", f"{bound}~")))
+    in_unsealed = unsealed.last_sequences(log, bound, topic).items()
+    # The pairs are sorted, so the dictionary keeps the highest number of each origin.
+    last_by_origin = dict(sorted(itertools.chain(in_unsealed, *in_segments)))
+    if failures and not last_by_origin:
         raise failures[0]
-    return [record_of(0, origin, upto, bound, topic) for origin, upto in last.items() if origin]
+    return [record_of(0, origin, upto, bound, topic) for origin, upto in last_by_origin.items() if origin]
 
 
 def plan_forgetting(log: Log, topic: str, position: Position) -> list[Record]:
-    """Unnumbered cut-offs for the records of a topic other than `default` that a position covers. It opens no segment.
+    """Make the cut-offs, still without sequence numbers, that remove a topic's records up to a reader's position.
 
-    An origin gets one only if it may still have such records, and it includes the earlier ones, which `store` drops.
+    The topic must not be `default`. An origin gets a cut-off only if it may still have such records. No segment is
+    opened.
     """
-    got, extents = position.vector(log.vector), unsealed.extents(log, topic)
+    forgotten = position.vector(log.vector)
+    extents = unsealed.extents(log, topic)
     for segment in log.within([topic]).overlapping("", ABOVE_ALL):
         extents += [(*span, segment.last_id) for span in catalog.spans(log.sql, segment.name)]
-    needed: dict[int, list[tuple[int, str]]] = {}
+
+    # An end is a sequence number and an id, both of which the origin's cut-off must reach.
+    ends_by_origin: dict[int, list[tuple[int, str]]] = {}
     for origin, after, upto, highest_id in extents:
-        if origin and after < got.get(origin, 0):
-            needed.setdefault(origin, []).append((min(upto, got[origin]), highest_id))
+        if origin and after < forgotten.get(origin, 0):
+            ends_by_origin.setdefault(origin, []).append((min(upto, forgotten[origin]), highest_id))
+
     cutoffs = []
-    for origin, ends in sorted(needed.items()):
+    for origin, ends in sorted(ends_by_origin.items()):
         earlier = pending.cutoffs_of_origins(log.sql, [origin], topic)
-        if not all(any(upto <= old.upto and bound <= old.bound for old in earlier) for upto, bound in ends):
-            ends += [(min(old.upto, got[origin]), old.bound) for old in earlier]
-            cutoffs.append(record_of(0, origin, max(upto for upto, _ in ends), max(bound for _, bound in ends), topic))
+        is_covered = all(any(upto <= old.upto and bound <= old.bound for old in earlier) for upto, bound in ends)
+        if is_covered:
+            continue
+        # The new cut-off includes the earlier ones as far as the position allows, so that `store` can drop them.
+        ends += [(min(old.upto, forgotten[origin]), old.bound) for old in earlier]
+        highest_sequence = max(upto for upto, _ in ends)
+        highest_id = max(bound for _, bound in ends)
+        cutoffs.append(record_of(0, origin, highest_sequence, highest_id, topic))
     return cutoffs
 
 
-def _first(messages: Iterable[tuple[str, int]]) -> tuple[list[tuple[str, int]], bool]:
-    """The first batch of (id, size) pairs, and whether it has reached EXPIRE_MESSAGES or EXPIRE_BYTES."""
-    taken, size = [], 0
-    for message in messages:
-        taken.append(message)
-        size += message[1]
-        if len(taken) == EXPIRE_MESSAGES or size >= EXPIRE_BYTES:
-            return taken, True
-    return taken, False
+def _first_batch(messages: Iterable[tuple[str, int]]) -> tuple[list[str], bool]:
+    """Take (id, size) pairs up to EXPIRE_MESSAGES or EXPIRE_BYTES; returns their ids, and whether a limit was hit."""
+    message_ids = []
+    total_bytes = 0
+    for message_id, size_bytes in messages:
+        message_ids.append(message_id)
+        total_bytes += size_bytes
+        if len(message_ids) == EXPIRE_MESSAGES or total_bytes >= EXPIRE_BYTES:
+            return message_ids, True
+    return message_ids, False
 
 
 def store(log: LogWriter, change: Change, number: int, record: Record) -> None:
@@ -141,17 +164,22 @@ def reopen(log: LogWriter, change: Change, cutoffs: Iterable[Cutoff]) -> None:
 
 
 def apply(log: LogWriter, change: Change) -> None:
-    """Remove what pending cut-offs cover in rows, blocks and aliases: a first part of it, if it is much."""
+    """Remove what pending cut-offs cover in rows, blocks and aliases, or one batch of it if it is much.
+
+    `change.swept` is the last id that was handled, after which the next transaction goes on. `change.expiring` becomes
+    False when no cut-off is pending any more.
+    """
     handled = 0
     for origin, sequence, *extent in log.sql.execute(_PENDING).fetchall():
         cutoff = Cutoff(*extent)
-        covered = dict(_first(unsealed.covered(log, cutoff, change.swept))[0])
-        _remove_covered(log, change, cutoff, list(covered))
-        handled += len(covered)
-        change.swept = max(covered, default="")
+        batch, _ = _first_batch(unsealed.covered(log, cutoff, change.swept))
+        covered_ids = list(dict.fromkeys(batch))
+        _remove_covered(log, change, cutoff, covered_ids)
+        handled += len(covered_ids)
+        change.swept = max(covered_ids, default="")
         if any(unsealed.covered(log, cutoff, change.swept)):
             return
-        change.swept = ""  # a last pass from the start, because commits in between may have moved records
+        change.swept = ""  # A last pass begins at the start, because commits in between may have moved records.
         if handled > EXPIRE_MESSAGES or any(unsealed.covered(log, cutoff, "")):
             return
         log.sql.execute("UPDATE cutoffs SET pending = 0 WHERE origin = ? AND sequence = ?", (origin, sequence))
@@ -162,18 +190,28 @@ def apply(log: LogWriter, change: Change) -> None:
 def _remove_covered(log: LogWriter, change: Change, cutoff: Cutoff, message_ids: Sequence[str]) -> None:
     """Remove the records of these messages that the cut-off covers, and each message that has no record left."""
     keys.keep(log, message_ids)
-    number, aliased = log.number(cutoff.origin), aliases.aliased(log, message_ids)
+    number = log.number(cutoff.origin)
+    aliased = aliases.aliased(log, message_ids)
     log.unpack(aliased)
+    # Of a sealed message, only the aliases are in SQLite. The compactor applies the cut-off to its segment.
     sealed = aliased - log.get(aliased).keys()
     aliases.remove_covered(log, cutoff, sealed)
-    gone = []
-    for message_id in (message_id for message_id in message_ids if message_id not in sealed):
-        records = aliases.records_of(log, message_id) if message_id in aliased else ()
-        if kept := [(n, r) for n, r in records if n != number or not cutoff.covers(r)]:
-            aliases.replace(log, change, [message_id], kept)
+    expired_ids = []
+    for message_id in message_ids:
+        if message_id in sealed:
+            continue
+        surviving_records = []
+        if message_id in aliased:
+            surviving_records = [
+                (origin_number, record)
+                for origin_number, record in aliases.records_of(log, message_id)
+                if origin_number != number or not cutoff.covers(record)
+            ]
+        if surviving_records:
+            aliases.replace(log, change, [message_id], surviving_records)
         else:
-            gone.append(message_id)
-    aliases.remove(log, change, gone)
+            expired_ids.append(message_id)
+    aliases.remove(log, change, expired_ids)
 
 
 def highest_bound(connection: sqlite3.Connection, topic: str) -> str:

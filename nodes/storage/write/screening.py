@@ -43,48 +43,70 @@ NO_SUSPECTS = Suspects(frozenset(), frozenset())
 
 
 def screen(log: Log, ranges: Sequence[Range], listed: Collection[int]) -> Suspects:
-    """The suspects among some records; `listed` are the origins that have looked up their imports."""
-    fresh, late, new_keys, key_times_ms = list[str](), list[str](), list[str](), list[int]()
+    """Find the ids and keys of incoming records that a sealed segment has, or may have.
+
+    `listed` has the origins that are listed replicas. They have looked up their imports themselves, so their ids are
+    compared only with the recent segments. All other ids are compared with all of history.
+    """
+    ids_for_recent: list[str] = []
+    ids_for_history: list[str] = []
+    new_keys: list[str] = []
+    key_times_ms: list[int] = []  # has the earliest and the latest arrival of a key in each range
     for received in ranges:
-        is_fresh, keyed = received.origin in listed, with_keys(received.records)
-        if type(received.records) is PackedRecords:
-            (fresh if is_fresh else late).extend(received.records.packed.columns.ids)
+        ids_of_range = ids_for_recent if received.origin in listed else ids_for_history
+        keyed = with_keys(received.records)
+        if type(received.records) is PackedRecords:  # It has only messages, and is read without unpacking it.
+            ids_of_range.extend(received.records.packed.columns.ids)
             new_keys += received.records.packed.keys
-            key_times_ms += key_time_bounds(keyed) if keyed else ()
+            if keyed:
+                key_times_ms += key_time_bounds(keyed)
             continue
-        if keyed := [record for record in keyed if record.term >= 0]:
+        # A negative term marks an erasure or a cut-off. Only messages are screened.
+        keyed = [record for record in keyed if record.term >= 0]
+        if keyed:
             new_keys += [str(record.key) for record in keyed]
             key_times_ms += key_time_bounds(keyed)
         for record in received.records:
-            if record.term >= 0:
-                is_repair = record.term and not record.key
-                (fresh if is_fresh and not is_repair else late).append(record.id)
-    suspect_ids = _probe(log, log.containing(late, SEALED), "id", late)
-    if fresh and min(fresh) <= log.last_id:
-        fresh.sort()
+            if record.term < 0:
+                continue
+            if record.term and not record.key:  # The term is REPEATED: the message may be anywhere in history.
+                ids_for_history.append(record.id)
+            else:
+                ids_of_range.append(record.id)
+
+    suspect_ids = _probe(log, log.containing(ids_for_history, SEALED), "id", ids_for_history)
+    if ids_for_recent and min(ids_for_recent) <= log.last_id:  # Usually all new ids are above all segments.
+        ids_for_recent.sort()
         recent = catalog.recent(log.sql, meta_number(log.sql, RECENT_AFTER))
-        suspect_ids |= _probe(log, (segment for segment in recent if within(segment, fresh)), "id", fresh)
+        overlapping = (segment for segment in recent if within(segment, ids_for_recent))
+        suspect_ids |= _probe(log, overlapping, "id", ids_for_recent)
+
     suspect_keys = set[str]()
     if new_keys:
+        # The index of claims answers for most segments. Only those that it does not cover are opened.
         suspect_keys = {key for key, _ in log.segments.claims.find(log.sql, new_keys)}
-        suspect_keys |= _probe(
-            log, keys.unindexed(log, new_keys, min(key_times_ms), max(key_times_ms)), "key", new_keys
-        )
+        unindexed = keys.unindexed(log, new_keys, min(key_times_ms), max(key_times_ms))
+        suspect_keys |= _probe(log, unindexed, "key", new_keys)
     return Suspects(suspect_ids, suspect_keys)
 
 
 def _probe(log: Log, segments: Iterable[Segment], column: str, values: Sequence[str]) -> set[str]:
-    """The ids or keys that any of the segments has, or may have."""
-    probe, suspects = Probe(values), set[str]()
+    """Return the `values` of the column "id" or "key" that any of the segments has, or may have."""
+    probe = Probe(values)
+    suspects = set[str]()
     for segment in segments:
         candidates = None
         try:
             reader = log.file_reader(segment)
-            if candidates := reader.candidates(column, probe):
+            candidates = reader.candidates(column, probe)  # These may be false positives, so `find` confirms them.
+            if candidates:
                 suspects.update(value for value, _ in reader.find(column, Probe(candidates)))
         except (NotFetchedError, StoreError):
-            first, last = (
-                (segment.first_id, segment.last_id) if column == "id" else (segment.first_key, segment.last_key)
-            )
-            suspects.update(candidates or (value for value in values if first <= value <= last))
+            # A commit must not wait or fail, so whatever could not be ruled out is a suspect.
+            if candidates:
+                suspects.update(candidates)
+            elif column == "id":
+                suspects.update(value for value in values if segment.first_id <= value <= segment.last_id)
+            else:
+                suspects.update(value for value in values if segment.first_key <= value <= segment.last_key)
     return suspects
