@@ -1,4 +1,9 @@
-"""Plans the fetches ahead of an ordered read, so that it needs few round trips to the bucket in a row."""
+"""Plans the fetches ahead of an ordered read, so that it needs few round trips to the bucket in a row.
+
+A *miss* is the NotFetchedError of a read that has reached bytes which are only in the bucket. The read's `Course` says
+whether it is a *scan*, which takes its whole range, or a *page*, which ends when it is full. A large segment is a *set*
+of files, its *runs*, which cover the same time. Each has several *parts*, which are ranges of row groups.
+"""
 
 import contextlib
 import itertools
@@ -13,40 +18,63 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import INDEX_SHARE, FileReader, fetch_for
 from nodes.storage.segments.remote import Fetch, NotFetchedError
 
-MOST_SEGMENTS = 16
-MOST_BYTES = 24_000_000  # well below the cache of fetched parts
-GROWTH = 4  # a page mostly needs one segment, so it looks further ahead only with each one that it has missed
+MOST_SEGMENTS = 16  # One plan has fetches for at most this many segments or parts.
+MOST_BYTES = 24_000_000  # A scan plans about this much at most, which is well below the cache of fetched parts.
+GROWTH = 4  # A page mostly needs one segment, so it looks further ahead only with each one that it has missed.
+
+_Columns = tuple[str, ...] | None  # the names of the columns to fetch; None for all, and () for only the index
 
 
 def plan(log: Log, miss: NotFetchedError, missed: Collection[str]) -> list[Fetch]:
-    """The fetches for the segment of a miss and for those that follow it; `missed` names the read's earlier ones."""
-    if not (course := log.course) or not (first := catalog.find(log.sql, miss.name)):
+    """Plan the fetches for the segment of a miss and for those that the read reaches next.
+
+    `missed` names the segments for which the read has waited before. A read that is not ordered gets no plan.
+    """
+    course = log.course
+    if not course:
+        return []
+    first = catalog.find(log.sql, miss.name)
+    if not first:
         return []
     following = _following(log, course, first)
-    count = MOST_SEGMENTS if course.is_scan else min(GROWTH ** len({*missed} - {first.name}), MOST_SEGMENTS)
-    names = None if course.reads_texts else tuple(miss.columns)
-    if course.is_scan and not miss.columns:  # fetch only the indexes, which may rule out the rows
-        names = ()
+    names: _Columns = tuple(miss.columns)
+    if course.is_scan and not miss.columns:
+        names = ()  # The scan has missed an index. Only indexes are fetched, because they may rule out the rows.
+    elif course.reads_texts:
+        names = None
+
+    # A scan that has missed rows of a file with parts fetches part by part.
     if course.is_scan and miss.group is not None and (reader := log.file_reader(first)).footer.parts:
         parts = _parts(course, reader)
-        rest = list(itertools.dropwhile(lambda part: miss.group not in part, parts))
-        if not rest:
+        remaining = list(itertools.dropwhile(lambda part: miss.group not in part, parts))
+        if not remaining:
             return []
-        if rest != parts:  # the scan is beyond the first part, so it will probably need the others too
-            fetches = [_part_fetch(log, first, names, part) for part in rest[:MOST_SEGMENTS]]
+        if remaining != parts:  # The scan is beyond the first part, so it will probably need the others, too.
+            fetches = [_part_fetch(log, first, names, part) for part in remaining[:MOST_SEGMENTS]]
             return fetches + _fetches_of_other_runs(log, course, first, names)
-        # A page may fill up in the first part. In a set it needs the first part of each run, which is planned below.
+        # The scan may end in the first part. In a set it needs the first part of each run, which is planned below.
         if not first.run_set:
             return [_part_fetch(log, first, names, parts[0])]
+
     remote = list(filter(log.segments.is_remote, itertools.islice(following, 2 * MOST_SEGMENTS)))
-    if first.run_set:  # a page merges all runs of a set
+    earlier_misses = len({*missed} - {first.name})
+    count = MOST_SEGMENTS if course.is_scan else min(GROWTH**earlier_misses, MOST_SEGMENTS)
+    if first.run_set:  # A read merges all runs of a set, so it needs all of them at once.
         count = max(count, sum(segment.run_set == first.run_set for segment in remote))
-    fetches, size = [], 0.0
-    for segment in remote:
+    return _first_fetches(log, course, names, remote[:count])
+
+
+def _first_fetches(log: Log, course: Course, names: _Columns, segments: list[Segment]) -> list[Fetch]:
+    """Plan a fetch of what a read needs first in each segment. A scan stops at about MOST_BYTES."""
+    fetches = []
+    planned_bytes = 0.0
+    for segment in segments:
+        # Reads share the fetches with equal keys. Which row group a page needs depends on its range.
         key = (segment.name, names, None if course.is_scan else course)
         fetches.append(Fetch(key, partial(fetch_for, log.segments, segment, partial(_require, course, names))))
-        size += segment.size_bytes * (1 if names is None else INDEX_SHARE) if course.is_scan else 0
-        if len(fetches) == count or size >= MOST_BYTES:
+        if course.is_scan:
+            planned_bytes += segment.size_bytes * (1 if names is None else INDEX_SHARE)
+        if planned_bytes >= MOST_BYTES:
             break
     return fetches
 
@@ -60,7 +88,7 @@ def _following(log: Log, course: Course, first: Segment) -> Iterator[Segment]:
     return itertools.chain([first], (segment for segment in from_set if segment.name != first.name))
 
 
-def _fetches_of_other_runs(log: Log, course: Course, run: Segment, names: tuple[str, ...] | None) -> list[Fetch]:
+def _fetches_of_other_runs(log: Log, course: Course, run: Segment, names: _Columns) -> list[Fetch]:
     """The fetches for the parts that a scan needs of the other runs of a set, after the first one of each."""
     fetches = list[Fetch]()
     for other in log.other_remote_runs(run):
@@ -70,16 +98,21 @@ def _fetches_of_other_runs(log: Log, course: Course, run: Segment, names: tuple[
     return fetches[:MOST_SEGMENTS]
 
 
-def _part_fetch(log: Log, segment: Segment, names: tuple[str, ...] | None, part: range) -> Fetch:
+def _part_fetch(log: Log, segment: Segment, names: _Columns, part: range) -> Fetch:
     read = methodcaller("require", names, part)
     return Fetch((segment.name, names, part), partial(fetch_for, log.segments, segment, read))
 
 
-def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) -> None:
-    """A scan needs the index, and some or all columns of its first part. A page needs its first row group."""
+def _require(course: Course, names: _Columns, reader: FileReader) -> None:
+    """Ask for the bytes that a read needs first in a file. `fetch_for` repeats this until none is missing.
+
+    A scan needs the index, and some or all columns of its first part. A page needs its first row group.
+    """
     if course.is_scan:
-        if (parts := _parts(course, reader)) and names != ():
-            reader.require(names, parts[0] if reader.footer.parts else None)
+        parts = _parts(course, reader)  # This reads the index.
+        if parts and names != ():
+            first_part = parts[0] if reader.footer.parts else None  # None stands for all row groups of a normal file.
+            reader.require(names, first_part)
         return
     bounds = enumerate(zip(reader.footer.first_ids, reader.footer.last_ids, strict=True))
     groups = [group for group, (first_id, last_id) in bounds if last_id > course.after and first_id < course.before]
@@ -89,7 +122,7 @@ def _require(course: Course, names: tuple[str, ...] | None, reader: FileReader) 
 def _parts(course: Course, reader: FileReader) -> list[range]:
     """The parts of a file whose rows a scan needs, in its direction."""
     is_needed = [course.needs_rows(reader, index) for index in reader.indexes]
-    if not is_needed:
+    if not is_needed:  # The file has no index, so only the ids can rule out a part.
         first_ids, last_ids = reader.footer.first_ids, reader.footer.last_ids
         is_needed = [last_ids[part[-1]] > course.after and first_ids[part[0]] < course.before for part in reader.parts]
     parts = list(itertools.compress(reader.parts, is_needed))

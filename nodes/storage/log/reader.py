@@ -11,7 +11,7 @@ import heapq
 import itertools
 import sqlite3
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, TypeVar
 
@@ -82,7 +82,9 @@ class Log:
     tiers: Collection[Tier] = tuple(Tier)  # in which look-ups search
 
     def __init__(self, sql: sqlite3.Connection, segments: Segments, fetched: Fetched | None = None) -> None:
-        self.sql, self.segments, self.pending = sql, segments, PendingRemovals(sql)
+        self.sql = sql
+        self.segments = segments
+        self.pending = PendingRemovals(sql)
         self.course: Course | None = None
         self.shows: Callable[[str], bool] = lambda _topic: True
         self.topic_filter = UNFILTERED
@@ -227,20 +229,30 @@ class Log:
         Segments outside of the `needed` ids are left out.
         """
         rows = self.rows_of_origin(origin, after, upto)
-        segments, early = itertools.tee(
-            (bound, segment)
-            for bound, segment in catalog.of_origin(self.sql, Span(origin, after, upto), self.topic_filter)
+        # `tee` lets this function look at the first segments, while the merge still gets all of them, lazily.
+        segments, preview = itertools.tee(
+            (first_sequence, segment)
+            for first_sequence, segment in catalog.of_origin(self.sql, Span(origin, after, upto), self.topic_filter)
             if needed.overlaps(segment.first_id, segment.last_id)
         )
-        if not (first := next(early, None)):
+        first_entry = next(preview, None)
+        if not first_entry:
             return rows
-        # The merge opens these before its first record, so fetch their numbers in parallel.
-        begun = (segment for _, segment in itertools.takewhile(lambda pair: pair[0] <= after + 1, early))
-        if remote := list(filter(self.segments.is_remote, begun)):
-            together(
-                lambda segment: next(self._by_number_with_set(segment, origin, after, upto), None), [first[1], *remote]
-            )
-        sources = ((bound, self._by_number_with_set(segment, origin, after, upto)) for bound, segment in segments)
+        _, first_segment = first_entry
+
+        # Before its first record, the merge opens each segment that has begun by then. If some are in the bucket, one
+        # record of each is read here, so that their sequence numbers are fetched in parallel.
+        remote = []
+        for first_sequence, segment in preview:
+            if first_sequence > after + 1:
+                break
+            if self.segments.is_remote(segment):
+                remote.append(segment)
+        numbered = partial(self._by_number_with_set, origin=origin, after=after, upto=upto)
+        if remote:
+            together(lambda segment: next(numbered(segment), None), [first_segment, *remote])
+
+        sources = ((first_sequence, numbered(segment)) for first_sequence, segment in segments)
         entries = merge(((row.record.sequence, row) for row in rows), sources, int)
         return decoded((message for _, message in entries), read_ahead)
 
@@ -365,7 +377,8 @@ class Log:
 
     def _merge_by_id(self, rows: Iterator[tuple[str, Any]], course: Course) -> Iterator[tuple[str, Any]]:
         """Merge ordered (id, anything) pairs with the (id, Place) of each message in a block or a segment."""
-        self.course, (after, before, newest_first, *_) = course, course
+        self.course = course
+        after, before, newest_first, *_ = course
 
         def places(segment: Segment) -> Iterator[tuple[str, Place]]:
             reader = self.reader(segment)
@@ -394,12 +407,17 @@ class Log:
             raise
 
     def _by_number(self, segment: Segment, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, Place]]:
+        """Yield (number, place) for a segment's messages with numbers in (after, upto], in ascending order.
+
+        The numbers are the sequence numbers of `origin`, or the arrival numbers if that is None.
+        """
         if self.pending.has_expired(segment):
             return
         reader = self.reader(segment, with_duplicates=origin is not None)
         places = ((number, Place(reader, row)) for number, row in reader.by_number(origin, after, upto))
         # A page needs only the first number of most overlapping objects, so a whole part is fetched only after that.
-        if not (first := next(places, None)):
+        first = next(places, None)
+        if not first:
             return
         yield first
         if not self.segments.is_remote(segment):
@@ -409,8 +427,9 @@ class Log:
         required = set[range]()
         for pair in places:
             row = pair[1].row
-            if (part := file.part_of(file.group_of(row))) not in required:
-                file.require_parts(range(row, row + 1))  # records in this order lie in all of its row groups
+            part = file.part_of(file.group_of(row))
+            if part not in required:
+                file.require_parts(range(row, row + 1))  # Records in this order lie in all of its row groups.
                 required.add(part)
             yield pair
 
@@ -428,16 +447,18 @@ def with_keys_between(segments: Iterable[Segment], keys: Collection[str]) -> lis
 
 def together(work: Callable[[Segment], T], segments: Iterable[Segment]) -> list[T]:
     """Call `work` for each segment. If several need the bucket, one NotFetchedError fetches for all in parallel."""
-    results, first = [], None
+    results = []
+    first_miss = None
     for segment in segments:
         try:
             results.append(work(segment))
         except NotFetchedError as miss:
-            if first:
-                first.needed += miss.needed
-            first = first or miss
-    if first:
-        raise first
+            if first_miss:
+                first_miss.needed += miss.needed
+            else:
+                first_miss = miss
+    if first_miss:
+        raise first_miss
     return results
 
 

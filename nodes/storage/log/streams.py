@@ -9,9 +9,9 @@ from typing import Any, NamedTuple
 from nodes.storage.segments.reader import Reader
 from nodes.storage.values import DEFAULT_LIMITS, LOAD_BYTES, Stored
 
-READ_AHEAD = 501  # sealed records that an iterator decodes at once: twice that is a full page and a look beyond it
-OBJECTS_AHEAD = 8  # limit on the archived segments among them
-RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # the same if one is a run, because the rows of a set alternate
+READ_AHEAD = 501  # An iterator decodes this many sealed records at once. Twice that is a full page and a look beyond.
+OBJECTS_AHEAD = 8  # They come from at most this many archived segments.
+RUNS_AHEAD = OBJECTS_AHEAD + DEFAULT_LIMITS.runs  # That limit is higher for runs, because the rows of a set alternate.
 
 
 class Place(NamedTuple):
@@ -37,8 +37,11 @@ def merge(
 ) -> Iterator[tuple[Any, Any]]:
     """Merge iterators of pairs that are ordered by the `key` of their first element.
 
-    `others` come with, and are ordered by, a bound that none of their pairs precedes. Each is started when needed.
+    Each of the `others` comes with a bound that none of its pairs precedes, and they are ordered by those bounds. A
+    source is started only when the merge reaches its bound, so a short read opens few segments.
     """
+    # The heap has the next pair of each started source, as (key, tiebreak, pair, source). The tiebreak keeps Python
+    # from comparing the pairs. Plain tuples are used because this runs for each message.
     heap: list[tuple[Any, int, tuple[Any, Any], Iterator[tuple[Any, Any]]]] = []
     tiebreaks = itertools.count()
 
@@ -47,6 +50,7 @@ def merge(
             heapq.heappush(heap, (key(pair[0]), next(tiebreaks), pair, source))
 
     def pop_before(limit: Any) -> Iterator[tuple[Any, Any]]:
+        """Yield the pairs whose keys are below `limit`; all of them if it is None."""
         while heap and (limit is None or heap[0][0] < limit):
             _, _, pair, source = heapq.heappop(heap)
             yield pair
@@ -66,7 +70,10 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
         if isinstance(first, Stored):
             yield first
             continue
-        chunk, size, objects = [], 0, set()
+        # Take the next messages, too, up to a limit. The outer loop goes on after them, as it has the same iterator.
+        chunk = []
+        size = 0
+        objects = set()  # the readers of archived segments, each of which may need a fetch
         most_objects = OBJECTS_AHEAD
         for message in itertools.chain([first], messages):
             chunk.append(message)
@@ -80,6 +87,7 @@ def decoded(messages: Iterable[Stored | Place], read_ahead: int = READ_AHEAD) ->
                         most_objects = RUNS_AHEAD
             if len(chunk) >= read_ahead or size > LOAD_BYTES or len(objects) >= most_objects:
                 break
+        # Each reader decodes all of its rows in one call. The results are then dealt out in the original order.
         places = by_reader(message for message in chunk if isinstance(message, Place))
         records = {reader: iter(reader.stored(rows)) for reader, rows in places.items()}
         yield from [next(records[message.reader]) if isinstance(message, Place) else message for message in chunk]

@@ -1,4 +1,7 @@
-"""Counts and sizes of the log, mostly from the precomputed sums."""
+"""Counts and sizes of the log, mostly from the precomputed sums.
+
+`Sums` is a tuple of an hour, its number of messages, and the total of their checksums. The topic `default` is "".
+"""
 
 import contextlib
 import sqlite3
@@ -12,7 +15,7 @@ from nodes.storage.db import schema
 from nodes.storage.log import unsealed
 from nodes.storage.log.reader import Log, together
 from nodes.storage.segments import catalog
-from nodes.storage.segments.catalog import SEALED, Segment, Tier, Totals
+from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.segments.sums import Sums, negated, sums_of, total
 from nodes.storage.segments.topic_filter import TopicFilter
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, SegmentLimits, TopicSize, Usage, hour_of, last_id_of
@@ -35,36 +38,53 @@ def internal_counts(connection: sqlite3.Connection) -> Counter[str]:
 
 def topic_sizes(log: Log) -> dict[str, TopicSize]:
     """The size of `default`, and of each other topic that has messages, internal ones included."""
-    tiers = catalog.topic_totals(log.sql)
-    counts = {topic: sum(tier.messages for tier in sums.values()) for topic, sums in tiers.items() if topic}
-    counts = {"": catalog.all_messages(log.sql) - sum(counts.values()), **counts}
-
-    def size_bytes(topic: str) -> int:
-        counted_bytes = sum(sums.visible_bytes for sums in tiers.get(topic, {}).values())
-        return counted_bytes if topic else counted_bytes + unsealed.row_bytes(log, topic)
-
-    return {
-        topic: TopicSize(messages, size_bytes(topic), _oldest_ms(log, topic) if messages else 0)
-        for topic, messages in counts.items()
-        if messages or not topic
+    tiers_by_topic = catalog.topic_totals(log.sql)
+    named_counts = {
+        topic: sum(tier.messages for tier in tiers.values()) for topic, tiers in tiers_by_topic.items() if topic
     }
+    # The totals by topic leave out the rows of `default`. So its count is the remainder, and its rows are measured.
+    default_count = catalog.all_messages(log.sql) - sum(named_counts.values())
+    sizes = {}
+    for topic, messages in {"": default_count, **named_counts}.items():
+        if topic and not messages:
+            continue
+        size_bytes = sum(tier.visible_bytes for tier in tiers_by_topic.get(topic, {}).values())
+        if not topic:
+            size_bytes += unsealed.row_bytes(log, topic)
+        oldest_ms = _oldest_ms(log, topic) if messages else 0
+        sizes[topic] = TopicSize(messages, size_bytes, oldest_ms)
+    return sizes
 
 
 def usages(log: Log, topics: Iterable[str], limits: SegmentLimits) -> dict[str, Usage]:
-    """The usage of some topics, from the precomputed sums."""
-    stored, by_topic = catalog.topic_totals(log.sql), {}
+    """Estimate the sizes of some topics from the precomputed sums, for scheduling retention."""
+    tiers_by_topic = catalog.topic_totals(log.sql)
+    usage_by_topic = {}
     for topic in topics:
-        tiers = stored.get(topic, {})
-        sealed = Totals(*map(sum, zip((0,) * 5, *(tiers[tier] for tier in SEALED if tier in tiers), strict=True)))
-        size = sum(sums.visible_bytes for sums in tiers.values())
-        rows = 0 if topic else unsealed.count_default(log, stored)  # the sums leave out the rows of `default`
-        if rows:
-            size += int(rows * (unsealed.average_bytes(log) + schema.ROW_BYTES))
-        segments = max(sealed.messages / limits.segment_rows, sealed.content_bytes / limits.segment_bytes)
-        messages = rows + sum(sums.messages for sums in tiers.values())
-        segment_bytes = sealed.visible_bytes / segments if segments else size * limits.segment_rows / max(messages, 1)
-        by_topic[topic] = Usage(size, size - sealed.visible_bytes, min(int(segment_bytes), limits.segment_bytes))
-    return by_topic
+        tiers = tiers_by_topic.get(topic, {})
+        messages = sum(tier.messages for tier in tiers.values())
+        size_bytes = sum(tier.visible_bytes for tier in tiers.values())
+        default_rows = 0 if topic else unsealed.count_default(log, tiers_by_topic)  # The sums leave those out.
+        if default_rows:
+            messages += default_rows
+            size_bytes += int(default_rows * (unsealed.average_bytes(log) + schema.ROW_BYTES))
+
+        sealed = [tiers[tier] for tier in SEALED if tier in tiers]
+        sealed_bytes = sum(tier.visible_bytes for tier in sealed)
+        full_segments = max(
+            sum(tier.messages for tier in sealed) / limits.segment_rows,
+            sum(tier.content_bytes for tier in sealed) / limits.segment_bytes,
+        )
+        if full_segments:
+            segment_bytes = sealed_bytes / full_segments
+        else:  # Nothing is sealed yet, so the unsealed size of a message must do.
+            segment_bytes = size_bytes * limits.segment_rows / max(messages, 1)
+        usage_by_topic[topic] = Usage(
+            stored_bytes=size_bytes,
+            unsealed_bytes=size_bytes - sealed_bytes,
+            segment_bytes=min(int(segment_bytes), limits.segment_bytes),
+        )
+    return usage_by_topic
 
 
 def topic_growth(log: Log, from_hour: int) -> dict[str, tuple[int, int]]:
@@ -109,18 +129,22 @@ def hour_after(log: Log, first: int, count: int) -> int | None:
 
 def hours_until(log: Log, first: int, until: str) -> list[Sums]:
     """The exact sums of the hours from `first` on, up to the id `until`."""
-    last = hour_of(until)
-    sums = hours(log, first, last) if first <= last else []
-    if not sums or sums[-1][0] != last or until >= last_id_of(last):
+    last_hour = hour_of(until)
+    sums = hours(log, first, last_hour) if first <= last_hour else []
+    has_last_hour = any(hour == last_hour for hour, _, _ in sums)
+    if not has_last_hour or until >= last_id_of(last_hour):
         return sums
-    later = (until, f"{last_id_of(last)}~")
+
+    # `until` lies within the last hour, so the messages of that hour after it are subtracted.
+    later = (until, f"{last_id_of(last_hour)}~")
     query = f"SELECT ?, count(*), coalesce(sum(crc), 0) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608
-    surplus = list(log.sql.execute(query, (last, *later)))
+    surplus = list(log.sql.execute(query, (last_hour, *later)))
 
     def later_sums(segment: Segment) -> list[Sums]:
         reader = log.reader(segment)
-        if segment.first_id > until and reader.segment.messages == segment.messages:
-            return [share for share in catalog.hours(log.sql, segment.name) if share[0] == last]
+        has_pending_removals = reader.segment.messages != segment.messages
+        if segment.first_id > until and not has_pending_removals:  # The catalog has the answer.
+            return [share for share in catalog.hours(log.sql, segment.name) if share[0] == last_hour]
         return reader.sums(reader.visible_between(*later))
 
     for shares in together(later_sums, log.overlapping(*later)):
@@ -173,26 +197,33 @@ def _first_visible_id(log: Log, segment: Segment) -> str:
 
 
 def _pending(log: Log, after: str, before: str) -> Iterator[Sums]:
-    """The sums of the messages that pending removals cover, at least of those between two exclusive ids."""
-    segments = list(catalog.stale(log.sql))
-    if highest := max((cutoff.bound for cutoff in log.pending.cutoffs if log.shows(cutoff.topic)), default=""):
+    """Yield the sums of the messages that pending removals cover, at least of those between two exclusive ids.
+
+    The stored sums still include these messages, although reads no longer show them.
+    """
+    segments = list(catalog.stale(log.sql))  # those that may have such messages
+    highest_bound = max((cutoff.bound for cutoff in log.pending.cutoffs if log.shows(cutoff.topic)), default="")
+    if highest_bound:  # A cut-off has not been applied to the rows and the blocks yet.
         query = f"""SELECT id, crc FROM messages WHERE id > ? AND id <= ? AND {log.topic_filter.condition}
             AND NOT {log.pending.row_condition}"""  # noqa: S608
-        yield from sums_of(log.sql.execute(query, (after, min(highest, before))))
+        yield from sums_of(log.sql.execute(query, (after, min(highest_bound, before))))
         segments += catalog.in_tier(log.sql, Tier.BLOCK)
-    if unresolved := log.pending.unresolved_between(after, before):
+    unresolved = log.pending.unresolved_between(after, before)
+    if unresolved:
         segments += log.containing(unresolved, SEALED)
 
-    def hidden(segment: Segment) -> list[Sums]:
+    def covered_sums(segment: Segment) -> list[Sums]:
+        """The sums of the rows that the stored mask shows, and a reader hides."""
         if log.pending.has_expired(segment):
             return catalog.hours(log.sql, segment.name)
         reader = log.reader(segment)
         if reader.segment.messages == segment.messages:
             return []
-        pairs = enumerate(zip(segment.visible(), reader.visible, strict=True))
-        return reader.sums([row for row, (stored, shown) in pairs if stored != shown])
+        flags = enumerate(zip(segment.visible(), reader.visible, strict=True))
+        return reader.sums([row for row, (in_mask, in_reader) in flags if in_mask != in_reader])
 
     shown = (segment for segment in segments if log.shows(segment.topic))
+    # A segment may have been added twice above, and must count once.
     affected = {segment.name: segment for segment in shown if segment.last_id > after and segment.first_id < before}
-    for sums in together(hidden, affected.values()):
+    for sums in together(covered_sums, affected.values()):
         yield from sums

@@ -5,6 +5,9 @@ end where a row group ends, which saves reading ids. A window may span many part
 
 Where segments overlap, as the runs of a large one do, the end of a window cuts the parts of all but one. Each of those
 is then opened twice, and its cubes are useless. So windows are longer there, and prefer an end that cuts nothing.
+
+Each window has two limits, and ends at whichever it reaches first: the number of rows in SQLite, and the work in
+segments, which is measured in row groups. A *part* is a series of row groups with one index.
 """
 
 import bisect
@@ -33,13 +36,15 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.segments.reader import Reader
 from nodes.storage.values import IdRange
 
-FIRST_ROWS, MOST_ROWS = 256, 8_192  # SQLite rows in a window
-ROW_BYTES = 3_000_000  # limit on their texts and fields
-BLOCK_BYTES = 3_000_000  # limit on the texts and fields of the blocks in one batch
-MOST_GROUPS = 16  # limit on the row groups that end in a window, for each of the segments that overlap there
-MOST_OVERLAP = 128  # the same for all of those segments together
-MOST_INDEXES, MOST_FETCHED = 512, 64  # parts in a window of which only the index is read: on the disk, in the bucket
-GROWTH = 4
+FIRST_ROWS = 256  # The first window has at most this many SQLite rows.
+MOST_ROWS = 8_192  # Later windows grow up to this many.
+ROW_BYTES = 3_000_000  # The texts and fields of those rows have at most this size.
+BLOCK_BYTES = 3_000_000  # The texts and fields of the blocks in one batch have at most this size.
+MOST_GROUPS = 16  # At most this many row groups end in a window, for each of the segments that overlap there.
+MOST_OVERLAP = 128  # At most this many end there in all of those segments together.
+MOST_INDEXES = 512  # A window has at most this many parts on the disk of which only the index is read.
+MOST_FETCHED = 64  # It has at most this many such parts in the bucket.
+GROWTH = 4  # Each window is this many times as large as the one before, up to the limits.
 
 _EXTENT = """SELECT count(*), total(size), min(id), max(id) FROM (
     SELECT id, length(CAST(msg AS BLOB)) + length(CAST(fields AS BLOB)) AS size FROM messages
@@ -62,30 +67,54 @@ def windows(
     reads_all: bool = False,
     shortcuts: Shortcuts | None = None,
 ) -> Iterator[ScanWindow]:
-    """The windows between two exclusive ids; `Snapshot.windows` describes the arguments."""
+    """Divide the messages between two exclusive ids into windows, lazily and in the direction of the scan.
+
+    Args:
+        log: the snapshot.
+        after: the lower bound.
+        before: the upper bound.
+        newest_first: the direction.
+        cost: the worst-case work for a message, in searches for one word. Windows are smaller by this factor.
+        usual_cost: a lower estimate, which replaces `cost` as the limit on the growth of later windows.
+        reads_texts: the scan reads most columns, so archived segments are fetched whole.
+        likely_end: an ascending scan needs everything up to this id. Windows start large, and one ends soon after it.
+        reads_all: the scan will probably reach the end, so even its first windows avoid cutting parts.
+        shortcuts: tests on a part's index, by which the scan skips the rows of that part.
+    """
+    # Each part is tested several times: to end a window, to plan fetches, and to make batches.
     may_match, is_summarised, index_cost = shortcuts or Shortcuts()
     shortcuts = Shortcuts(cache(may_match), cache(is_summarised), index_cost)
-    course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts)
-    most_groups = MOST_GROUPS / cost
-    rows, groups = FIRST_ROWS, most_groups if likely_end else min(1, most_groups)
-    uncut_groups = MOST_OVERLAP / (usual_cost or cost) if reads_all and most_groups >= 1 else 0
-    log.course = course._replace(needs_rows=partial(_needs_rows, shortcuts, (after, before)))
-    listing, has_rows = _Listing(log, after, before, newest_first=newest_first), True
+    needs_rows = partial(_needs_rows, shortcuts, (after, before))
+    log.course = Course(after, before, newest_first, is_scan=True, reads_texts=reads_texts, needs_rows=needs_rows)
+
+    usual_cost = usual_cost or cost
+    worst_case_groups = MOST_GROUPS / cost  # Below 1, a window has only that fraction of a row group.
+    most_row_bytes = ROW_BYTES * min(1, worst_case_groups)
+    uncut_groups = MOST_OVERLAP / usual_cost if reads_all and worst_case_groups >= 1 else 0
+    row_limit = FIRST_ROWS
+    group_limit = worst_case_groups if likely_end else min(1, worst_case_groups)
+    listing = _Listing(log, after, before, newest_first=newest_first)
+    has_rows = True  # False once the rest of the range has no SQLite rows
     while True:
+        # `end` is the last id of the window, or None if it takes all that is left. The segments may shorten it.
         end = None
         if has_rows:
-            end, rows = _end_of_rows(log, (after, before), rows, ROW_BYTES * min(1, most_groups), newest_first)
-            has_rows = rows > 0
+            end, row_limit = _end_of_rows(log, (after, before), row_limit, most_row_bytes, newest_first)
+            has_rows = row_limit > 0
         bounds = _bounds(after, before, end, newest_first)
-        size = _WindowSize(groups, cost, uncut_groups)
+        size = _WindowSize(group_limit, cost, uncut_groups)
         end = _end_of_groups(log, listing, bounds, size, shortcuts=shortcuts, goal=likely_end) or end
         bounds = _bounds(after, before, end, newest_first)
         segments = sorted(listing.overlapping(*bounds), key=attrgetter("first_id", "last_id"))
         yield ScanWindow(_batches(log, segments, *bounds, shortcuts, has_rows=has_rows), end)
         if end is None:
             return
-        after, before = (after, end) if newest_first else (end, before)
-        rows, groups = min(GROWTH * rows, MOST_ROWS), min(GROWTH * groups, MOST_GROUPS / (usual_cost or cost))
+        if newest_first:
+            before = end
+        else:
+            after = end
+        row_limit = min(GROWTH * row_limit, MOST_ROWS)
+        group_limit = min(GROWTH * group_limit, MOST_GROUPS / usual_cost)
 
 
 class _Listing:
@@ -93,7 +122,8 @@ class _Listing:
 
     def __init__(self, log: Log, after: str, before: str, *, newest_first: bool) -> None:
         self.newest_first = newest_first
-        self._unread, self._reached = log.overlapping(after, before, newest_first=newest_first), list[Segment]()
+        self._unread = log.overlapping(after, before, newest_first=newest_first)
+        self._reached: list[Segment] = []  # taken from `_unread`, and kept because the next window may need them, too
 
     def overlapping(self, after: str, before: str) -> Iterator[Segment]:
         """Like `Log.overlapping`. The start of the range must not move against the direction of the scan."""
@@ -131,16 +161,22 @@ def _bounds(after: str, before: str, end: str | None, newest_first: bool) -> tup
 def _end_of_rows(
     log: Log, bounds: tuple[str, str], limit: int, most_bytes: float, newest_first: bool
 ) -> tuple[str | None, int]:
-    """The id of the last SQLite row that fits into a window, or None if all do; and the limit that made them fit.
+    """Find where a window must end to have at most `limit` SQLite rows, with at most `most_bytes`.
 
-    That limit is 0 if there are no rows.
+    Returns: the id of the last row that fits, or None if all do; and `limit`, lowered as far as their size required.
+        That is 0 if the range has no rows.
     """
     query = _EXTENT.format(log.topic_filter.condition, "DESC" if newest_first else "ASC")
     while True:
-        count, size, first, last = log.sql.execute(query, (*bounds, limit)).fetchone()
-        if size <= most_bytes or count == 1:
-            return (first if newest_first else last) if count == limit else None, limit if count else 0
-        limit = max(1, int(0.9 * count * most_bytes / size))
+        count, size_bytes, lowest_id, highest_id = log.sql.execute(query, (*bounds, limit)).fetchone()
+        if size_bytes <= most_bytes or count == 1:
+            break
+        limit = max(1, int(0.9 * count * most_bytes / size_bytes))
+    if not count:
+        return None, 0
+    if count < limit:
+        return None, limit
+    return (lowest_id if newest_first else highest_id), limit
 
 
 class _WindowSize(NamedTuple):
@@ -179,9 +215,11 @@ def _group_ends(
     """The ends of the row groups between two ids; for a `limit` below 1, only the end of that fraction of the first."""
     name = reader.segment.name
     if limit < 1:
-        rows, count = reader.rows_between(after, before), int(limit * ROW_BYTES / reader.row_bytes())
+        rows = reader.rows_between(after, before)
+        count = int(limit * ROW_BYTES / reader.row_bytes())
         if count < len(rows):
-            yield reader.id_of(rows[~count if newest_first else count]), _End(name, 1, ends_part=False)
+            last_row = rows[-1 - count] if newest_first else rows[count]
+            yield reader.id_of(last_row), _End(name, 1, ends_part=False)
     else:
         ends = [end for end in reader.group_ends(newest_first=newest_first) if after < end < before]
         yield from ((end, _End(name, 1, ends_part=end == ends[-1])) for end in ends)
@@ -190,95 +228,111 @@ def _group_ends(
 def _end_of_groups(
     log: Log, listing: _Listing, bounds: tuple[str, str], size: _WindowSize, *, shortcuts: Shortcuts, goal: str
 ) -> str | None:
-    """The id at which a window has its size; None if the range has less.
+    """Find the id at which a window has enough work in segments; None if the whole range has less.
 
-    The row group that reaches the id `goal` is the last.
+    It goes through the ends of the row groups of all segments in the order of the scan, and adds up their work. The row
+    group that reaches the id `goal` is the last in any case.
     """
-    (after, before), newest_first = bounds, listing.newest_first
+    after, before = bounds
+    newest_first = listing.newest_first
     ends_within = partial(_group_ends, limit=size.groups, newest_first=newest_first)
-    pending: dict[str, IdRange] = {}  # by segment, the bounds of its next part, unless the index rules that out
+    # For each open segment, the bounds of the last part that it has reached and that may match. An end may cut those.
+    open_parts: dict[str, IdRange] = {}
 
     def ends(segment: Segment) -> Iterator[tuple[str, _End]]:
+        """Yield the possible ends in one segment, and keep its entry in `open_parts` up to date."""
         reader = log.reader(segment)
         most_indexes = MOST_FETCHED if log.segments.is_remote(segment) else MOST_INDEXES
         index_work = min(size.groups * shortcuts.cost, MOST_GROUPS) / most_indexes
         index_only = _End(segment.name, index_work, ends_part=True, reads_rows=False)
-        if not reader.indexes:
-            pending[segment.name] = IdRange(segment.first_id, segment.last_id)
+        if not reader.indexes:  # A segment without an index counts as one part, all of which must be read.
+            open_parts[segment.name] = IdRange(segment.first_id, segment.last_id)
             yield from ends_within(reader, after, before)
-        for part in reader.indexes[:: -1 if newest_first else 1]:
-            first_id, last_id = part.entry.first_id, part.entry.last_id
+        for part in reversed(reader.indexes) if newest_first else reader.indexes:
             if not part.overlaps(after, before):
                 continue
-            if is_wanted := shortcuts.may_match(part):
-                pending[segment.name] = IdRange(first_id, last_id)
-            if is_wanted and not _is_summarised(shortcuts, bounds, reader, part):
+            first_id, last_id = part.entry.first_id, part.entry.last_id
+            may_match = shortcuts.may_match(part)
+            if may_match:
+                open_parts[segment.name] = IdRange(first_id, last_id)
+            if may_match and not _is_summarised(shortcuts, bounds, reader, part):
                 yield from ends_within(reader, max(after, first_id[:-1]), min(before, f"{last_id}~"))
-            else:
-                end = first_id if newest_first else last_id
-                yield end, index_only
-        pending.pop(segment.name, None)
+            else:  # Its index rules the part out or answers for it. That is little work, and has a single end.
+                yield (first_id if newest_first else last_id), index_only
+        open_parts.pop(segment.name, None)
 
+    # The merge opens a segment only when it reaches the id at which that begins.
     segments = listing.overlapping(after, before)
     sources = ((segment.last_id if newest_first else segment.first_id, ends(segment)) for segment in segments)
-    done = 0.0
-    for end, at in merge(iter(()), sources, descending_id if newest_first else str):
-        if not after < end < before:
+    work = 0.0
+    for end_id, end in merge(iter(()), sources, descending_id if newest_first else str):
+        if not after < end_id < before:
             break
-        done += at.work
-        if after < goal <= end or _is_good_end(end, at, pending, done, size):
-            return str(end)
+        work += end.work
+        if after < goal <= end_id or _is_good_end(end_id, end, open_parts, work, size):
+            return str(end_id)
     return None
 
 
-def _is_good_end(end: str, at: _End, pending: Mapping[str, IdRange], done: float, size: _WindowSize) -> bool:
-    """True if a window should end here, after `done` work; `pending` has the part of each segment that it may cut.
+def _is_good_end(end_id: str, end: _End, open_parts: Mapping[str, IdRange], work: float, size: _WindowSize) -> bool:
+    """True if a window with this much `work` should end here. `open_parts` has each segment's part that it may cut.
 
     An end that cuts no part is taken from half of the limit on, and always if the limit is about one part. The next
     window must open each cut part again, so an end that cuts some is taken only after the limit for each of them.
     """
     limit = size.groups
-    if not at.reads_rows and done < limit:
+    if not end.reads_rows and work < limit:
         return False
-    others = (part for name, part in pending.items() if name != at.segment)
-    if cut_parts := sum(part.first <= end <= part.last for part in others):
-        limit_for_all = min((1 + cut_parts) * max(limit, at.work), MOST_OVERLAP / size.cost)
-        return done >= max(limit, limit_for_all, size.uncut_groups)
-    if at.ends_part and at.reads_rows:
-        is_one_part = limit == MOST_GROUPS / 2  # a full part of a sealed segment has so many row groups
-        return is_one_part or 2 * done > limit
-    return done >= limit
+    others = (part for name, part in open_parts.items() if name != end.segment)
+    cut_parts = sum(1 for part in others if part.first <= end_id <= part.last)
+    if cut_parts:
+        limit_for_all = min((1 + cut_parts) * max(limit, end.work), MOST_OVERLAP / size.cost)
+        return work >= max(limit, limit_for_all, size.uncut_groups)
+    if end.ends_part and end.reads_rows:
+        is_one_part = limit == MOST_GROUPS / 2  # A full part of a sealed segment has so many row groups.
+        return is_one_part or 2 * work > limit
+    return work >= limit
 
 
 def _batches(
     log: Log, segments: Sequence[Segment], after: str, before: str, shortcuts: Shortcuts, *, has_rows: bool
 ) -> Iterator[Batch]:
+    """Yield the messages of one window: a batch of SQLite rows, then one for each part of a file, then the blocks."""
+    # All segments are opened first, so that a miss fetches their indexes from the bucket in parallel.
+    opened = together(lambda segment: _pieces(log.reader(segment), after, before, shortcuts), segments)
+    pieces = list(itertools.chain.from_iterable(opened))
+    if has_rows:
+        query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608
+        (count,) = log.sql.execute(query, (after, before)).fetchone()
+        if count:
+            yield _row_batch(log, count, after, before)
+    for reader, rows, part in pieces:
+        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message, part)):
+            yield batch
+    blocks = [reader for reader, rows, _ in pieces if rows and isinstance(reader, BlockReader)]
+    for group in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
+        if joined := _block_batch(log, group, after, before):
+            yield joined
+
+
+def _row_batch(log: Log, count: int, after: str, before: str) -> Batch:
+    """Make a batch of the `count` SQLite rows between two ids. Each column is read when the scan first asks for it."""
+
     @cache
     def strings(name: str) -> pa.Array:
         (joined,) = log.sql.execute(_COLUMN.format(name, log.row_condition), (after, before)).fetchone()
         values = pa.array(joined.split(b"\xff"), pa.binary())
-        if len(values) == count:
+        if len(values) == count:  # Otherwise a damaged value contains the separator.
             with suppress(pa.ArrowInvalid):
                 return values.cast(pa.string())
         raise UnusableError(f"the column {name} of a message is not UTF-8")
 
     def messages(rows: Sequence[int]) -> list[Message]:
         wanted = strings("id").take(pa.array(rows, pa.int64())).to_pylist()
-        found = log.get(wanted)
-        return [log.message(found[message_id]) for message_id in wanted]
+        stored_by_id = log.get(wanted)
+        return [log.message(stored_by_id[message_id]) for message_id in wanted]
 
-    opened = together(lambda segment: _pieces(log.reader(segment), after, before, shortcuts), segments)
-    readers = list(itertools.chain.from_iterable(opened))
-    query = f"SELECT count(*) FROM messages WHERE id > ? AND id < ? AND {log.row_condition}"  # noqa: S608 (a constant)
-    if has_rows and (count := log.sql.execute(query, (after, before)).fetchone()[0]):
-        yield JsonBatch(count, strings, messages)
-    for reader, rows, part in readers:
-        if isinstance(reader, FileReader) and (batch := FileBatch(reader, rows, log.message, part)):
-            yield batch
-    blocks = [reader for reader, rows, _ in readers if rows and isinstance(reader, BlockReader)]
-    for some in batched(blocks, attrgetter("segment.content_bytes"), max_bytes=BLOCK_BYTES, max_items=len(blocks)):
-        if joined := _block_batch(log, some, after, before):
-            yield joined
+    return JsonBatch(count, strings, messages)
 
 
 def _pieces(
@@ -299,6 +353,7 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
     """Combine blocks into one batch, because a scan has a fixed cost for each batch."""
     parts = [(reader, reader.visible_between(after, before)) for reader in readers]
     starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
+    # An index counts the rows of all blocks, one block after the other. `order` has those indices in id order.
 
     def unsorted(name: str) -> pa.Array:
         values = itertools.chain.from_iterable(reader.values(name, rows) for reader, rows in parts if rows)
@@ -310,7 +365,8 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
         return Place(reader, rows[index - starts[number]])
 
     def messages(rows: Sequence[int]) -> list[Message]:
-        return list(map(log.message, decoded(map(place, order.take(pa.array(rows, pa.int64())).to_pylist()))))
+        indices = order.take(pa.array(rows, pa.int64())).to_pylist()
+        return [log.message(stored) for stored in decoded(map(place, indices))]
 
     order = pc.sort_indices(unsorted("id"))
     return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages)

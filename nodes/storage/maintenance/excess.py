@@ -2,6 +2,10 @@
 
 A segment counts with the size of its file. Where only some of its rows count, they are encoded in memory, because one
 message may take a thousand times the space of another. Whatever cannot be measured counts as nothing, which keeps more.
+
+The size *from an id on* is that of all messages with that id or a higher one. It falls as the id rises, so the search
+is for the highest id from which on the size still exceeds the limit. The catalog gives a lower and an upper bound of
+that size. Messages are encoded only if those two leave the answer open.
 """
 
 import bisect
@@ -28,13 +32,14 @@ if TYPE_CHECKING:
 
     from nodes.storage.segments.file_reader import FileReader
 
-ENCODED_SEGMENTS = 32  # limit on the full segments that one measurement encodes; each takes about 0.3 s
-OLDEST_ROWS = 50_000  # limit on the rows that one search finds to be in excess
-CANDIDATES = 8_192  # number of sealed messages, evenly spread, among which the bound is chosen
+ENCODED_SEGMENTS = 32  # One measurement encodes at most this many full segments. Each takes about 0.3 s.
+OLDEST_ROWS = 50_000  # One search finds at most this many rows to be in excess.
+CANDIDATES = 8_192  # The bound is chosen among about this many sealed messages, which are evenly spread.
 # Sealing for a measurement makes files that are mostly footer and index until they are merged. A file is tiny if it
 # is among the NEWEST_FILES and has at most TINY_SHARE of a segment. Tiny files and unsealed messages count as one file.
-NEWEST_FILES, TINY_SHARE = 32, 1 / 16
-YOUNG_MS = 60_000  # see `sparing_newest`
+NEWEST_FILES = 32
+TINY_SHARE = 1 / 16
+YOUNG_MS = 60_000  # A size limit spares the messages of this last period, so that followers can read them.
 
 T = TypeVar("T")
 
@@ -59,53 +64,77 @@ class ExcessSearch:
     def __init__(
         self, log: Log, journal: JobHost, topic: str, limit_bytes: int, tolerance_bytes: int, *, seals: bool
     ) -> None:
-        self._journal, self._limit, self._tolerance = journal, limit_bytes, tolerance_bytes
-        log, tiers = log.within([topic]), SEALED if seals else tuple(Tier)
+        self._journal = journal
+        self._limit = limit_bytes
+        self._tolerance = tolerance_bytes
+        log = log.within([topic])
+        tiers = SEALED if seals else tuple(Tier)  # The segments of these tiers count with their stored size.
+
+        # The stored size overstates a segment that hides rows, or that a pending removal reaches.
         unresolved = log.containing(log.pending.unresolved_between("", ABOVE_ALL), tiers)
         hiding = [*catalog.wasteful(log.sql, tiers, 0), *catalog.stale(log.sql), *unresolved]
         self._with_hidden_rows = {segment for segment in hiding if segment.topic == topic}
+
+        # One decision of retention covers at most EXPIRE_SEGMENTS, so the search ends at the id `_until`.
         in_order = catalog.overlapping(log.sql, "", ABOVE_ALL, tiers=tiers, topic=topic)
         oldest = list(itertools.islice(in_order, EXPIRE_SEGMENTS))
         self._until = oldest[-1].first_id if len(oldest) == EXPIRE_SEGMENTS else ABOVE_ALL
+
+        # The topic has three portions: `_segments`, which are looked at one by one; the newer segments, of which only
+        # the sum matters; and the unsealed messages together with the tiny files.
         tiny = _tiny_files(log, topic, journal.sizes) if seals else []
-        self._segments = sorted(
-            {*oldest, *self._with_hidden_rows}.difference(tiny), key=lambda segment: (segment.first_id, segment.name)
-        )
-        sizes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
-        self._newer_bytes = sum(sizes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments + tiny)
-        block_bytes = sizes.get(Tier.BLOCK, 0) if seals else 0
+        examined = {*oldest, *self._with_hidden_rows}.difference(tiny)
+        self._segments = sorted(examined, key=lambda segment: (segment.first_id, segment.name))
+        tier_bytes = {tier: sums.size_bytes for tier, sums in catalog.topic_totals(log.sql).get(topic, {}).items()}
+        self._newer_bytes = sum(tier_bytes.get(tier, 0) for tier in tiers) - _file_bytes(self._segments + tiny)
+        block_bytes = tier_bytes.get(Tier.BLOCK, 0) if seals else 0
         self._unsealed_bytes = unsealed.row_bytes(log, topic) + block_bytes + _file_bytes(tiny)
+
+        # The catalog alone proves that everything before the id `_start` is in excess.
         starts = [segment.first_id for segment in oldest]
         self._start = max((start for start in starts if self._min_bytes_from(start) > limit_bytes), default="")
-        self._unsealed = None  # stays so if the catalog alone decides
-        if self._start < self._until and self._max_bytes_from(self._start) > limit_bytes + tolerance_bytes:
+        self._unsealed = None  # It stays None if `bound` need not measure anything.
+        may_have_more_excess = self._max_bytes_from(self._start) > limit_bytes + tolerance_bytes
+        if self._start < self._until and may_have_more_excess:
             self._unsealed = _as_segment(log, topic, tiny, journal.sizes) if seals else _as_rows(log, topic)
 
     async def bound(self) -> str:
-        """The id up to which the messages are in excess; "" if none is."""
-        bound = self._start and ids.previous(self._start)
-        if not self._unsealed or (low_bytes := await self._bytes_from(self._start)) <= self._limit + self._tolerance:
+        """Return the highest id up to which the messages are known to be in excess; "" if none is."""
+        bound = ids.previous(self._start) if self._start else ""
+        if not self._unsealed:
+            return bound
+        tolerated_bytes = self._limit + self._tolerance
+        low_bytes = await self._bytes_from(self._start)
+        if low_bytes <= tolerated_bytes:
             return bound
         oldest = [old for old in self._reaching(self._start) if self._max_bytes_from(old.first_id) > self._limit]
         candidates = await self._candidates(oldest, self._unsealed.message_ids)
 
-        # The bound lies between two indices of `candidates`. Only `low` decides what is removed, and it is always
-        # measured, so an estimate will do for `high_bytes`. A small run reaches far beyond the other candidates, and
-        # the catalog alone would then make each of them seem too large.
-        low, high = -1, len(candidates)
+        # Search between two indices of `candidates`: the size from `low` on exceeds the limit, and that from `high` on
+        # does not. Only `low` decides what is removed, and it is always measured, so an estimate will do for
+        # `high_bytes`. A small run reaches far beyond the other candidates, and the catalog alone would then make each
+        # of them seem too large.
+        low = -1
+        high = len(candidates)
         candidate_bytes = sum(old.share(old.size_bytes) for old in oldest) + self._unsealed_bytes
         high_bytes = max(self._min_bytes_from(max(candidates, default="")), low_bytes - candidate_bytes)
         for step in itertools.count(1):
-            if high - low == 1 or low_bytes <= self._limit + self._tolerance:
+            if high - low == 1 or low_bytes <= tolerated_bytes:
                 break
-            # Interpolation ends at once if the messages are alike, and halving limits the steps if they are not.
-            wanted_bytes = low_bytes - self._limit - self._tolerance / 2
-            share = wanted_bytes / max(low_bytes - high_bytes, 1) if step % 3 else 0.5
-            middle = min(max(low + int(share * (high - low)), low + 1), high - 1)
-            if (size := await self._bytes_from(candidates[middle])) > self._limit:
-                low, low_bytes, bound = middle, size, candidates[middle]
+            # Interpolation ends at once if the messages are alike. Each third step halves, in case they are not.
+            if step % 3 == 0:
+                share = 0.5
             else:
-                high, high_bytes = middle, size
+                removed_bytes = low_bytes - self._limit - self._tolerance / 2
+                share = removed_bytes / max(low_bytes - high_bytes, 1)
+            guess = low + int(share * (high - low))
+            middle = min(max(guess, low + 1), high - 1)
+            middle_bytes = await self._bytes_from(candidates[middle])
+            if middle_bytes > self._limit:
+                low, low_bytes = middle, middle_bytes
+                bound = candidates[middle]
+            else:
+                high, high_bytes = middle, middle_bytes
         return bound
 
     def _is_whole(self, segment: Segment, start: str) -> bool:
@@ -123,8 +152,13 @@ class ExcessSearch:
         return self._newer_bytes + _file_bytes(self._reaching(start)) + self._unsealed_bytes
 
     async def _bytes_from(self, start: str) -> int:
-        """The size of the visible messages from an id on."""
-        journal, size = self._journal, self._min_bytes_from(start)
+        """Measure the size of the visible messages from an id on.
+
+        Whole segments count with their stored size. Unsealed messages and the rest of a divided segment are encoded,
+        but never count for more than they take now.
+        """
+        journal = self._journal
+        size = self._min_bytes_from(start)
         if self._unsealed:
             size += min(await journal.in_thread(partial(self._unsealed.bytes_from, start)), self._unsealed_bytes)
 
@@ -132,9 +166,11 @@ class ExcessSearch:
             kept = reader.segment.hiding(reader.rows_between("", start))
             if not kept.messages:
                 return 0
-            key = "encoded bytes", kept.name, kept.mask
-            rewritten = partial(_rewritten_bytes, reader.showing(kept), journal.sizes)
-            return min(journal.segments.footers.get(key, lambda: (rewritten(), 1_000)), kept.size_bytes)
+            cache_key = "encoded bytes", kept.name, kept.mask
+            encode = partial(_rewritten_bytes, reader.showing(kept), journal.sizes)
+            # The cache of footers also keeps this number, and counts 1,000 bytes for the entry.
+            encoded_bytes = journal.segments.footers.get(cache_key, lambda: (encode(), 1_000))
+            return min(encoded_bytes, kept.size_bytes)
 
         divided = [segment for segment in self._reaching(start) if not self._is_whole(segment, start)]
         return size + sum(await self._read_each(divided, measure))
@@ -150,7 +186,7 @@ class ExcessSearch:
         return sorted(message_id for message_id in message_ids if self._start <= message_id <= self._until)
 
     async def _read_each(self, segments: Iterable[Segment], read: Callable[[Reader], T]) -> list[T]:
-        """The results for those of the first ENCODED_SEGMENTS that still exist and can be read."""
+        """Call `read` for each segment that still exists and can be read, up to the rows of ENCODED_SEGMENTS."""
 
         def read_if_listed(log: Log, segment: Segment) -> list[T]:
             if not catalog.find(log.sql, segment.name):
@@ -159,31 +195,37 @@ class ExcessSearch:
                 log.file_reader(segment).require(None)
             return [read(log.reader(segment))]
 
-        results, spare_rows = list[T](), ENCODED_SEGMENTS * SegmentLimits().segment_rows
+        results: list[T] = []
+        spare_rows = ENCODED_SEGMENTS * SegmentLimits().segment_rows
         for segment in segments:
-            with contextlib.suppress(StoreError):  # the status reports damage, and a bucket that fails
+            with contextlib.suppress(StoreError):  # The status reports damage, and a bucket that fails.
                 results += await self._journal.in_background(partial(read_if_listed, segment=segment))
-            if (spare_rows := spare_rows - segment.messages) <= 0:
+            spare_rows -= segment.messages
+            if spare_rows <= 0:
                 break
         return results
 
 
 def sparing_newest(log: Log, until: str, limits: SegmentLimits) -> str:
-    """A bound for `default` that leaves its newest minute for followers to read, unless that overfills a segment.
+    """Lower the bound `until` of the topic `default`, so that its newest minute stays for followers to read.
 
-    The newest message always stays. It opens no file, so a damaged one cannot stop retention.
+    If that minute has more than a full segment, only the newest message is spared. No file is opened, so a damaged one
+    cannot stop retention.
     """
     log = log.within([""])
-    last = next(log.overlapping("", ABOVE_ALL, newest_first=True), None)
-    newest = max(until, unsealed.newest_default_id(log), last.last_id if last else "")
-    if until <= (older := ids.last_id(max(ids.time_ms(newest) - YOUNG_MS, 0))):
+    newest_segment = next(log.overlapping("", ABOVE_ALL, newest_first=True), None)
+    newest_sealed_id = newest_segment.last_id if newest_segment else ""
+    newest_id = max(until, unsealed.newest_default_id(log), newest_sealed_id)
+    last_old_id = ids.last_id(max(ids.time_ms(newest_id) - YOUNG_MS, 0))
+    if until <= last_old_id:
         return until
-    young = [segment for segment in log.overlapping(older, ABOVE_ALL) if segment.first_id > older]
-    count, size = unsealed.default_rows_after(log, older)
-    count += sum(segment.messages for segment in young)
-    size += sum(segment.share(segment.content_bytes) for segment in young)
-    is_overfull = size > limits.segment_bytes or count > limits.segment_rows
-    return min(until, ids.previous(newest)) if is_overfull else older
+    young = [segment for segment in log.overlapping(last_old_id, ABOVE_ALL) if segment.first_id > last_old_id]
+    young_messages, young_bytes = unsealed.default_rows_after(log, last_old_id)
+    young_messages += sum(segment.messages for segment in young)
+    young_bytes += sum(segment.share(segment.content_bytes) for segment in young)
+    if young_bytes > limits.segment_bytes or young_messages > limits.segment_rows:
+        return min(until, ids.previous(newest_id))
+    return last_old_id
 
 
 def _as_rows(log: Log, topic: str) -> _UnsealedSizes:

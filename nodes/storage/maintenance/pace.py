@@ -6,17 +6,19 @@ from collections.abc import Callable
 
 from common.pacing import Pacer, RateMeter
 
-LIGHT_RATE = 2_000  # messages a second with which the sealer keeps up although it rests
-REST = 3  # duration of a rest, as a multiple of the work before it
-LONGEST_S = 0.04  # limit on one rest, because steps take long on a busy machine
-MEASURE_S = 0.5  # interval in which the rate is measured
-READER_PACER = Pacer(24, longest_s=0.8)  # while clients read pages; long, because three nodes may seal on one host
-READING_S, WRITING_S = 0.2, 0.05  # how long readers count as active after a page, and writers after a message
-URGENT_REST = 0.5  # REST for the rewriting of erased messages, which must leave the files within minutes
-BURST_IDS, QUIET_S = 20, 3.0  # so many erasures are a burst, which has ended if no others follow in this time
-HELD_S = 120.0  # limit on the time for which rewrites are held back
-HEAVY_RATE = 10_000  # messages a second from which large merges leave the processor to ingestion
-HEAVY_PAUSE_S = 2.0  # between two of their steps then, so that even an endless load does not stop them
+LIGHT_RATE = 2_000  # Below this many messages a second, the sealer keeps up although it rests.
+REST = 3  # A rest is this many times as long as the work before it.
+LONGEST_S = 0.04  # One rest is at most this long, because steps take long on a busy machine.
+MEASURE_S = 0.5  # The rate of arriving messages is measured over this interval.
+READER_PACER = Pacer(24, longest_s=0.8)  # Rests for readers are long, because three nodes may seal on one host.
+READING_S = 0.2  # Readers count as active for this long after a page.
+WRITING_S = 0.05  # Writers count as active for this long after a message.
+URGENT_REST = 0.5  # This replaces REST for erased messages, which must leave the files within minutes.
+BURST_IDS = 20  # This many erasures are a burst.
+QUIET_S = 3.0  # A burst has ended if no other follows within this time.
+HELD_S = 120.0  # Rewrites are held back for at most this long.
+HEAVY_RATE = 10_000  # From this many messages a second on, large merges leave the processor to ingestion.
+HEAVY_PAUSE_S = 2.0  # They then take a step at this interval, so that even an endless load does not stop them.
 
 
 class Pace:
@@ -59,7 +61,8 @@ class Pace:
         """Rest for some time, but only until the reads end or a message arrives."""
         while rest_s > 0:
             now_s = self._clock()
-            is_read, is_written = self._reads.age_s(now_s) < READING_S, self._writes.age_s(now_s) < WRITING_S
+            is_read = self._reads.age_s(now_s) < READING_S
+            is_written = self._writes.age_s(now_s) < WRITING_S
             if is_written or not is_read:
                 return
             self._sleep(min(rest_s, LONGEST_S))
@@ -104,17 +107,23 @@ class RewritePace:
     """
 
     def __init__(self, erased: Callable[[], int]) -> None:
-        self._erased, self._counted = erased, erased()
-        self._burst_s = self._began_s = self._asked_s = -math.inf
+        self._erased = erased
+        self._counted = erased()  # the number of erased ids at the last burst
+        self._burst_s = -math.inf  # when that burst was noticed
+        self._began_s = -math.inf  # since when rewrites have been held back
+        self._asked_s = -math.inf  # when `must_wait` was last called
         self._was_busy = False
 
     def must_wait(self, now_s: float, *, is_busy: bool = False) -> bool:
         """True during a burst of erasures, or while the caller `is_busy` otherwise, but for at most HELD_S on end."""
-        has_paused, self._asked_s = now_s - self._asked_s >= HELD_S, now_s
-        if (erased := self._erased()) - self._counted >= BURST_IDS:
-            self._counted, self._burst_s = erased, now_s
+        is_first_call_for_long = now_s - self._asked_s >= HELD_S
+        self._asked_s = now_s
+        erased = self._erased()
+        if erased - self._counted >= BURST_IDS:
+            self._counted = erased
+            self._burst_s = now_s
         is_busy = is_busy or now_s - self._burst_s < QUIET_S
-        if is_busy and (has_paused or not self._was_busy):
+        if is_busy and (is_first_call_for_long or not self._was_busy):  # A new period of waiting begins.
             self._began_s = now_s
         self._was_busy = is_busy
         return is_busy and now_s - self._began_s < HELD_S

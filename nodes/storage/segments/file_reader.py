@@ -1,7 +1,8 @@
 """Reads one segment file, from the disk or from fetched byte ranges of its object.
 
-A large file is read part by part: metadata and orders are those of a part. So a read costs about what it
-does in a normal file, which is one part.
+A file is ordered by id, and divided into row groups. A *part* is a range of row groups with one index. A large file
+lists its parts in `footer.parts`, and is read part by part, so a read costs about what it does in a normal file. A
+normal file is one part, and its `footer.parts` is empty. A *chunk* is one column of one row group.
 
 No byte is decoded unless a checksum covers it: the catalog has that of the footer, and the footer those of the column
 chunks. Arrow gets only the copy in memory that was verified, never the file.
@@ -38,24 +39,27 @@ from nodes.storage.segments.remote import (
     Fetch,
     Fetched,
     NotFetchedError,
+    extent_of,
     in_reads,
 )
 from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import OPTIONAL_COLUMNS, RECORD_COLUMNS, Cutoff, Stored
 
-STEP = 128  # values that an iterator converts to Python objects at once
-CHUNK_METADATA_BYTES = 1_000  # memory for the metadata of one column in one row group
-OBJECT_BYTES = 600  # memory for a decoded record or a cached array, besides its content
-FEW_ROWS = 200  # the checksums of more rows are computed and cached by row group
-STRETCH_ROWS = 1_024  # consecutive rows that are decoded and cached together
-CLOSE_ROWS = 16  # that is done if on average so many rows of each stretch are wanted
-FEW_GROUPS = 8  # ids in so many row groups are looked up there, because hashing all ids of a file takes longer
-CACHED_TEXT_GROUPS = 4  # a read of more texts is part of a long scan, which would only flush the cache
-LACKING_SHARE = 0.5  # of row groups must be ruled out undecoded, because the others are decompressed twice
+STEP = 128  # An iterator converts this many values to Python objects at once.
+CHUNK_METADATA_BYTES = 1_000  # The metadata of one chunk take about this much memory.
+OBJECT_BYTES = 600  # A decoded record or a cached array takes about this much memory besides its content.
+FEW_ROWS = 200  # The checksums of more rows than this are computed and cached by row group.
+STRETCH_ROWS = 1_024  # A stretch has this many consecutive rows, which are decoded and cached together.
+CLOSE_ROWS = 16  # Stretches are used if on average this many rows of each are wanted.
+FEW_GROUPS = 8  # Ids in so many row groups are looked up there, because hashing all ids of a file takes longer.
+CACHED_TEXT_GROUPS = 4  # A read of more texts is part of a long scan, which would only flush the cache.
+LACKING_SHARE = 0.5  # This share of row groups must be ruled out undecoded, because the others are decompressed twice.
 # The end of an object is fetched in one request, as the least of these shares that is expected to have what is needed.
-TAIL_SHARES = FOOTER_SHARE, INDEX_SHARE, _, _ = 1 / 50, 1 / 4, 1 / 2, 1
-TAIL_BYTES = 32_768  # at least
+FOOTER_SHARE = 1 / 50
+INDEX_SHARE = 1 / 4
+TAIL_SHARES = (FOOTER_SHARE, INDEX_SHARE, 1 / 2, 1)
+TAIL_BYTES = 32_768  # Such a request fetches at least this much.
 
 _KEY_COLUMNS = ("key", "term", "arrived_ms")  # have their defaults in a record without a key
 _INDEX_TYPES = pa.uint8(), pa.uint16(), pa.uint32()
@@ -90,15 +94,18 @@ class FileReader(Reader):
         return range(self._first_row_from(f"{after}\0"), self._first_row_from(before))
 
     def by_id(self, after: str, before: str, *, newest_first: bool) -> Iterator[tuple[str, int]]:
-        """Reads the ids of a row group when it reaches that group."""
-        rows, direction = self.rows_between(after, before), -1 if newest_first else 1
+        """Yield (id, row) for the visible rows between two exclusive ids. A row group is read when it is reached."""
+        rows = self.rows_between(after, before)
+        direction = -1 if newest_first else 1
         for group in self.groups_of(rows)[::direction]:
-            base, end = self.footer.starts[group : group + 2]
-            for start in range(max(base, rows.start), min(end, rows.stop), STEP)[::direction]:
-                stop = min(start + STEP, end, rows.stop)
-                if 1 in (visible := self.visible[start:stop]):
-                    some_ids = self._ids(group)[start - base : stop - base].to_pylist()
-                    yield from list(itertools.compress(zip(some_ids, itertools.count(start)), visible))[::direction]
+            group_start, group_stop = self.footer.starts[group : group + 2]
+            for start in range(max(group_start, rows.start), min(group_stop, rows.stop), STEP)[::direction]:
+                stop = min(start + STEP, group_stop, rows.stop)
+                visible = self.visible[start:stop]
+                if 1 in visible:
+                    message_ids = self._ids(group)[start - group_start : stop - group_start].to_pylist()
+                    pairs = list(itertools.compress(zip(message_ids, itertools.count(start)), visible))
+                    yield from pairs[::direction]
 
     def id_of(self, row: int) -> str:
         """Reads the ids of one row group."""
@@ -106,38 +113,52 @@ class FileReader(Reader):
         return str(self._ids(group)[row - self.footer.starts[group]].as_py())
 
     def by_number(self, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
-        """Sorts the numbers of a part when it reaches that part, and caches that order."""
+        """Iterate over (number, row) for the visible rows with numbers in (after, upto], in ascending order.
+
+        The numbers are the sequence numbers of `origin`, or the arrival numbers if that is None. A part is sorted when
+        it is reached, and its order is cached.
+        """
         if not self.footer.parts:
             return self._by_number(self.parts[0], origin, after, upto)
         sources = []
         for groups, part in zip(self.parts, self.footer.parts, strict=True):
             bounds = part.arrivals if origin is None else part.sequences.get(origin)
-            if bounds and after < bounds[1] and bounds[0] <= upto and self._shows_any(groups):
-                # The merge takes a source's next pair only after this placeholder has had its turn.
-                sources.append(itertools.chain([(bounds[0], -1)], self._by_number(groups, origin, after, upto)))
+            if not bounds:
+                continue
+            lowest, highest = bounds
+            if after < highest and lowest <= upto and self._shows_any(groups):
+                # The merge takes the first pair of every source at once. A placeholder with the row -1 keeps it from
+                # reading the part before it has reached the part's lowest number.
+                sources.append(itertools.chain([(lowest, -1)], self._by_number(groups, origin, after, upto)))
         return (pair for pair in heapq.merge(*sources) if pair[1] >= 0)
 
     def within(self, spans: Sequence[Span]) -> bytes:
-        """For each row, 1 if it is visible and lies within any of the spans, else 0."""
+        """One byte for each row: 1 if it is visible and its record lies within any of the spans, else 0."""
+
+        def reaches(span: Span, bounds: tuple[int, int] | None) -> bool:
+            if not bounds:
+                return False
+            lowest, highest = bounds
+            return span.after < highest and lowest <= span.upto
+
         flags = bytearray(self.segment.length)
         for groups, part in itertools.zip_longest(self.parts, self.footer.parts or ()):
-            reaching = [
-                span
-                for span in spans
-                if not part
-                or ((bounds := part.sequences.get(span.origin)) and span.after < bounds[1] and bounds[0] <= span.upto)
-            ]
+            # Only a large file has bounds for each part, which can rule spans out. In a normal one, `part` is None.
+            reaching = [span for span in spans if not part or reaches(span, part.sequences.get(span.origin))]
             if not (reaching and self._shows_any(groups)):
                 continue
             self.require(["origin", "sequence"], groups)
-            origins, numbers = self.column("origin", groups), self.column("sequence", groups)
-            found = pa.repeat(pa.scalar(value=False), len(numbers))
+            origins = self.column("origin", groups)
+            sequences = self.column("sequence", groups)
+            is_in_span = pa.repeat(pa.scalar(value=False), len(sequences))
             for origin, after, upto in reaching:
-                is_between = pc.and_(pc.greater(numbers, after), pc.less_equal(numbers, upto))
-                found = pc.or_(found, pc.and_(pc.equal(origins, origin), is_between))
+                is_between = pc.and_(pc.greater(sequences, after), pc.less_equal(sequences, upto))
+                is_in_span = pc.or_(is_in_span, pc.and_(pc.equal(origins, origin), is_between))
             rows = self.rows_of(groups)
-            found = pc.and_(found, self.mask()[rows.start : rows.stop]).fill_null(fill_value=False).cast(pa.uint8())
-            flags[rows.start : rows.stop] = found.buffers()[1].slice(found.offset, len(found)).to_pybytes()
+            is_selected = pc.and_(is_in_span, self.mask()[rows.start : rows.stop])
+            as_bytes = is_selected.fill_null(fill_value=False).cast(pa.uint8())
+            _, values = as_bytes.buffers()  # The first buffer marks the nulls.
+            flags[rows.start : rows.stop] = values.slice(as_bytes.offset, len(as_bytes)).to_pybytes()
         return bytes(flags)
 
     def covered(self, cutoff: Cutoff) -> list[int]:
@@ -158,16 +179,22 @@ class FileReader(Reader):
         return dict(sorted(pairs))
 
     def candidates(self, column: str, wanted: Probe) -> list[str]:
-        """The wanted ids or keys whose hashes the file has; all ids in its row groups if those are cheaper to read."""
+        """Narrow the wanted ids or keys down to those that the file may have. There may be false positives.
+
+        It compares hashes. If those of the ids are not cached, and computing them would cost more than it saves, it
+        only drops the ids that are outside the bounds of every row group.
+        """
         if column == "id" and self._segments.hashes.peek((self.segment.name, column)) is None:
             by_group = self._ids_by_group(wanted.values)
             is_few = len(by_group) <= FEW_GROUPS and (len(self.parts) > 1 or len(wanted.values) <= FEW_ROWS)
             if is_few or self._segments.is_remote(self.segment):
                 return list(itertools.chain.from_iterable(by_group.values()))
-        (values, hashes), known = wanted.for_files(column), self.hashes(column)
+        values, hashes = wanted.for_files(column)
+        known = self.hashes(column)
         if not len(known):
             return []
-        return list(values.filter(pc.equal(known.take(pc.search_sorted(known[:-1], hashes)), hashes)).to_pylist())
+        positions = pc.search_sorted(known[:-1], hashes)  # Without the last hash, no position is beyond the end.
+        return list(values.filter(pc.equal(known.take(positions), hashes)).to_pylist())
 
     def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
         """Reads ids or keys only for the `candidates`."""
@@ -255,15 +282,21 @@ class FileReader(Reader):
         return (table.column(0).chunk(0) for table in self._tables(groups, ["msg"], by_group=True))
 
     def groups_lacking(self, name: str, groups: Sequence[int], finds: Callable[[memoryview], object]) -> list[int]:
-        """Some row groups in whose undecoded column a search `finds` nothing. It stops if hits are frequent."""
-        lacking = list[int]()
-        if groups := [group for group in groups if not self._is_cached((name, group))]:
-            with self._verified(groups, [name]) as image:
-                for tried, (start, end) in enumerate(self._chunks(groups, [name])):
-                    if len(lacking) < LACKING_SHARE * tried:
-                        break
-                    if (contents := pages.plain_contents(image[start:end])) and not any(map(finds, contents)):
-                        lacking.append(groups[tried])
+        """Return row groups in whose undecoded column the search `finds` nothing, so that they need no decoding.
+
+        The list may be incomplete: cached groups are not tried, and it gives up if too few can be ruled out.
+        """
+        lacking: list[int] = []
+        uncached = [group for group in groups if not self._is_cached((name, group))]
+        if not uncached:
+            return lacking
+        with self._verified(uncached, [name]) as image:
+            for tried, (start, end) in enumerate(self._chunks(uncached, [name])):
+                if len(lacking) < LACKING_SHARE * tried:
+                    break
+                contents = pages.plain_contents(image[start:end])
+                if contents and not any(map(finds, contents)):
+                    lacking.append(uncached[tried])
         return lacking
 
     def corrected_levels(self, group: int) -> pa.Array | None:
@@ -305,8 +338,10 @@ class FileReader(Reader):
         if names is None and groups is None:
             self._contents([(0, self.segment.size_bytes)], ())
             return
-        leaves, groups = self._metadata.leaves, range(len(self.footer.first_ids)) if groups is None else groups
-        names = [name for name in (leaves if names is None else names) if name in leaves]
+        leaves = self._metadata.leaves
+        if groups is None:
+            groups = range(len(self.footer.first_ids))
+        names = list(leaves) if names is None else [name for name in names if name in leaves]
         if groups and not self.footer.parts:  # a read-ahead must not download many large objects at once
             self._checksums(names, min(groups))
         self._contents(self._chunks(groups, names), names, min(groups, default=None))
@@ -359,14 +394,19 @@ class FileReader(Reader):
 
     @cached_property
     def _metadata(self) -> _Metadata:
+        """The verified and parsed footer, from the shared cache if it is there."""
+
         def load() -> tuple[_Metadata, int]:
+            # A Parquet file ends with its footer, four bytes for the footer's length, and four of magic.
             end = self.segment.size_bytes
             length = int.from_bytes(self._read_end(end - 8, end - 4, FOOTER_SHARE), "little") + 8
             data = self._read_end(end - length, end, FOOTER_SHARE) if length <= end else b""
             if zlib.crc32(data) != self.segment.footer_crc:
                 raise self._segments.report(self.segment.name, "the checksum of its footer is wrong")
-            footer, leaves = _FOOTER.decode(footers.description(data)), dict[str, list[int]]()
+            footer = _FOOTER.decode(footers.description(data))
+            # Of a large file only the schema is parsed here. `_parquet` parses the row groups of a part when needed.
             parquet, size = _parse(footers.only(data, footer.offsets, range(0)) if footer.parts else data)
+            leaves: dict[str, list[int]] = {}
             for number, path in enumerate(parquet.column_paths):
                 leaves.setdefault(path[0], []).append(number)
             if footer.parts:
@@ -392,9 +432,12 @@ class FileReader(Reader):
         return not self.segment.mask or self.visible.find(1, rows.start, rows.stop) >= 0
 
     def _by_number(self, part: range, origin: int | None, after: int, upto: int) -> Iterator[tuple[int, int]]:
+        """`by_number` for one part."""
+
         def sort() -> pa.RecordBatch:
             self.require(["arrival"] if origin is None else ["origin", "sequence"], part)
-            numbers, rows = self.column("arrival" if origin is None else "sequence", part), self.rows_of(part)
+            numbers = self.column("arrival" if origin is None else "sequence", part)
+            rows = self.rows_of(part)
             index = pa.record_batch({"number": numbers, "row": pa.arange(rows.start, rows.stop)})
             if origin is not None:
                 index = index.filter(pc.equal(self.column("origin", part), origin))
@@ -438,9 +481,12 @@ class FileReader(Reader):
 
     def _ids_by_group(self, message_ids: Iterable[str]) -> dict[int, list[str]]:
         """Group the ids by the row group whose bounds contain them. Other ids are dropped."""
-        first_ids, last_ids, by_group = self.footer.first_ids, self.footer.last_ids, dict[int, list[str]]()
+        first_ids = self.footer.first_ids
+        last_ids = self.footer.last_ids
+        by_group: dict[int, list[str]] = {}
         for message_id in message_ids:
-            if (group := bisect.bisect_left(last_ids, message_id)) < len(last_ids) and first_ids[group] <= message_id:
+            group = bisect.bisect_left(last_ids, message_id)
+            if group < len(last_ids) and first_ids[group] <= message_id:
                 by_group.setdefault(group, []).append(message_id)
         return dict(sorted(by_group.items()))
 
@@ -471,7 +517,8 @@ class FileReader(Reader):
             yield field_columns.decode(rows.take(pa.array(within, pa.int64())), names)
             return
 
-        by_stretch = {start: [*some] for start, some in itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)}
+        stretches = itertools.groupby(within, lambda row: row - row % STRETCH_ROWS)
+        by_stretch = {start: list(rows) for start, rows in stretches}
         are_close = len(within) > 1 and (len(by_stretch) == 1 or len(within) >= CLOSE_ROWS * len(by_stretch))
         if not are_close:
             yield field_columns.decode(self._whole_group(group).take(pa.array(within, pa.int64())), names)
@@ -482,12 +529,13 @@ class FileReader(Reader):
             # A slice would keep the memory of the whole row group in the cache.
             return field_columns.decode(rows.take(pa.arange(start, min(start + STRETCH_ROWS, len(rows)))), names)
 
-        for start, some in by_stretch.items():
+        for start, wanted in by_stretch.items():
             stretch = self._cached(("stretch", group, start), partial(decode_stretch, start))
-            if some[-1] - some[0] + 1 == len(some):
-                yield stretch.slice(some[0] - start, len(some))
+            are_consecutive = wanted[-1] - wanted[0] + 1 == len(wanted)
+            if are_consecutive:
+                yield stretch.slice(wanted[0] - start, len(wanted))
             else:
-                yield stretch.take(pa.array([row - start for row in some], pa.int64()))
+                yield stretch.take(pa.array([row - start for row in wanted], pa.int64()))
 
     def _by_group(self, rows: Sequence[int]) -> Iterator[tuple[int, list[int]]]:
         """The row groups of ascending rows, each with the indices of those rows in it."""
@@ -555,26 +603,37 @@ class FileReader(Reader):
         numbers = [number for name in names for number in leaves[name]]
         with self._verified(groups, names) as image:
             file = pa.BufferReader(pa.py_buffer(image))
-            for part, some in itertools.groupby(groups, self.part_of):
-                parquet, within = pq.ParquetReader(), [group - part.start for group in some]
+            for part, its_groups in itertools.groupby(groups, self.part_of):
+                parquet = pq.ParquetReader()
+                indices = [group - part.start for group in its_groups]  # A part's metadata count row groups from 0.
                 parquet.open(file, metadata=self._parquet(part), read_dictionary=dictionaries)
-                for together in [[group] for group in within] if by_group else [within]:
-                    yield parquet.read_row_groups(together, column_indices=numbers, use_threads=False)
+                if by_group:
+                    for index in indices:
+                        yield parquet.read_row_groups([index], column_indices=numbers, use_threads=False)
+                else:
+                    yield parquet.read_row_groups(indices, column_indices=numbers, use_threads=False)
 
     @contextlib.contextmanager
     def _verified(self, groups: Sequence[int], names: Sequence[str]) -> Iterator[memoryview]:
-        """An image of the file in which these columns of these row groups are intact. Reports errors in decoding it."""
-        name, size = self.segment.name, self.segment.size_bytes
-        checksums, needed = self._checksums(names, min(groups)), self._chunks(groups, names)
-        reads = [(read[0][0], read[-1][1]) for read in in_reads(needed)]
+        """Provide a buffer of the file's size, in which only these columns of these row groups are filled in.
+
+        They are verified against their checksums. An I/O or Arrow error, also one in the caller's `with` body, is
+        reported as damage of the segment.
+        """
+        name = self.segment.name
+        size = self.segment.size_bytes
+        checksums = self._checksums(names, min(groups))
+        needed = self._chunks(groups, names)
+        reads = [extent_of(read) for read in in_reads(needed)]
         try:
-            with images.borrowed(size, reads[0][0], reads[-1][1]) as image:
+            with images.borrowed(size, *extent_of(reads)) as image:
                 try:
                     if not self._segments.folder.read_into(name, reads, image):
                         raise self._segments.report(name, "it has the wrong size")
                 except FileNotFoundError:
                     if not self.segment.is_archived:
                         raise
+                    # The disk has no copy of this object. Either the chunks were fetched, or the whole object was.
                     contents = self._contents(needed, names, min(groups))
                     for start, end in needed:
                         image[start:end] = contents.get((start, end)) or memoryview(contents[0, size])[start:end]
@@ -589,15 +648,19 @@ class FileReader(Reader):
         """The checksums of all chunks. If the footer lacks them, they are computed once from the verified file."""
         if self.footer.checksums:
             return self.footer.checksums
-        segments, name, whole = self._segments, self.segment.name, (0, self.segment.size_bytes)
+        segments = self._segments
+        name = self.segment.name
+        whole = (0, self.segment.size_bytes)
 
-        def download() -> Fetched:  # a read keeps what it has fetched, so this does not return the object
+        def download() -> Fetched:
+            """Fetch the object, but return only its checksums, because a read keeps all that it has fetched."""
             checksums = chunks.checksums_of(segments.fetch(self.segment, [whole])[name, whole])
             segments.checksums.put(name, checksums, len(checksums) + OBJECT_BYTES)
             return {(name, CHECKSUMS): checksums}
 
         def load() -> tuple[bytes, int]:
-            if (data := self._part(whole) or self._from_disk([whole]).get(whole)) is None:
+            data = self._part(whole) or self._from_disk([whole]).get(whole)
+            if data is None:
                 raise self._miss(Fetch((name, CHECKSUMS), download), names, group)
             if not is_intact(name, data):
                 raise segments.report(name, "its checksum is wrong")
@@ -608,12 +671,14 @@ class FileReader(Reader):
 
     def _chunks(self, groups: Sequence[int], names: Sequence[str]) -> dict[ByteRange, int]:
         """Map the byte range of each requested column chunk to its number among the chunks of the file."""
-        leaves, numbers = [leaf for name in names for leaf in self._metadata.leaves[name]], dict[ByteRange, int]()
-        for part, some in itertools.groupby(groups, self.part_of):
+        leaves = [leaf for name in names for leaf in self._metadata.leaves[name]]
+        numbers: dict[ByteRange, int] = {}
+        for part, its_groups in itertools.groupby(groups, self.part_of):
             parquet = self._parquet(part)
-            for group in some:
-                metadata, first = parquet.row_group(group - part.start), group * parquet.num_columns
-                numbers |= {chunks.range_of(metadata, leaf): first + leaf for leaf in leaves}
+            for group in its_groups:
+                metadata = parquet.row_group(group - part.start)
+                first_number = group * parquet.num_columns
+                numbers |= {chunks.range_of(metadata, leaf): first_number + leaf for leaf in leaves}
         return numbers
 
     def _from_disk(self, parts: Iterable[ByteRange]) -> dict[ByteRange, bytes]:
@@ -643,10 +708,16 @@ class FileReader(Reader):
         self, parts: Collection[ByteRange], names: Sequence[str], group: int | None = None
     ) -> dict[ByteRange, bytes]:
         """The fetched byte ranges of the object, or the whole object; raises NotFetchedError if a range is missing."""
-        if whole := self._part((0, self.segment.size_bytes)):
+        whole = self._part((0, self.segment.size_bytes))
+        if whole:
             return {(0, len(whole)): whole}
-        present = {part: data for part in parts if (data := self._part(part)) is not None}
-        if missing := tuple(part for part in parts if part not in present):
+        present = {}
+        for part in parts:
+            data = self._part(part)
+            if data is not None:
+                present[part] = data
+        missing = tuple(part for part in parts if part not in present)
+        if missing:
             fetch = Fetch((self.segment.name, missing), partial(self._segments.fetch, self.segment, missing))
             raise self._miss(fetch, names, group)
         return present

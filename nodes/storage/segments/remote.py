@@ -10,15 +10,16 @@ from typing import Any, NamedTuple, Protocol
 
 from common.errors import DamagedError, StoreError
 
-GAP_BYTES = 8_192  # parts with less between them are fetched in one request
-HELD_BYTES = 256_000_000  # limit on what one read keeps of the bucket
-ENOUGH_BYTES = 32_000_000  # a page in the order of records ends early instead of fetching more than this
+GAP_BYTES = 8_192  # Byte ranges with no larger gap between them are fetched in one request.
+HELD_BYTES = 256_000_000  # One read keeps at most this much of the bucket.
+ENOUGH_BYTES = 32_000_000  # A page in the order of records ends early instead of fetching more than this.
 
 ByteRange = tuple[int, int]  # the [start, end) of some bytes in a file
-Fetched = dict[tuple[str, ByteRange], bytes]  # by the name of the object, and the part
-FAILED: ByteRange = (0, 0)  # under which a read keeps the reason why an object could not be fetched
-DAMAGED: ByteRange = (1, 1)  # the same if the bucket works, but the object is damaged or missing
-CHECKSUMS: ByteRange = (2, 2)  # under which it keeps the checksums of an object whose footer has none
+Fetched = dict[tuple[str, ByteRange], bytes]  # by the name of the object, and the byte range
+# No fetch has an empty byte range, so a read uses these three as keys for other facts about an object.
+FAILED: ByteRange = (0, 0)  # the reason why the bucket could not be read
+DAMAGED: ByteRange = (1, 1)  # the reason if the bucket works, but the object is damaged or missing
+CHECKSUMS: ByteRange = (2, 2)  # the checksums of an object whose footer has none
 
 
 class Fetch(NamedTuple):
@@ -40,7 +41,10 @@ class NotFetchedError(Exception):
 
     def __init__(self, name: str, columns: Sequence[str], needed: list[Fetch], group: int | None = None) -> None:
         super().__init__(f"a part of {name} has not been fetched")
-        self.name, self.columns, self.needed, self.group = name, columns, needed, group
+        self.name = name
+        self.columns = columns
+        self.needed = needed
+        self.group = group
         self.ahead: list[Fetch] = []
 
 
@@ -76,16 +80,20 @@ class Downloads:
             StoreError: the read has exceeded HELD_BYTES.
         """
         self.missed.add(miss.name)
-        needed = miss.ahead[:1] if miss.ahead and miss.ahead[0].key not in self._awaited else miss.needed
+        # The first read-ahead probably includes the missing bytes. They are fetched alone only if it has not helped.
+        has_new_read_ahead = miss.ahead and miss.ahead[0].key not in self._awaited
+        needed = miss.ahead[:1] if has_new_read_ahead else miss.needed
         for fetch in [*needed, *miss.ahead]:
             if fetch.key not in self._begun:
                 self._begun[fetch.key] = self._running.get(fetch.key) or self._begin(fetch)
         for fetch in needed:
             self._awaited.add(fetch.key)
             try:
-                await asyncio.shield(self._begun[fetch.key])  # other reads may wait for it, too
+                await asyncio.shield(self._begun[fetch.key])  # Other reads may wait for it, too.
             except StoreError as error:
-                self.fetched[fetch.key[0], DAMAGED if isinstance(error, DamagedError) else FAILED] = str(error).encode()
+                object_name = fetch.key[0]
+                marker = DAMAGED if isinstance(error, DamagedError) else FAILED
+                self.fetched[object_name, marker] = str(error).encode()
         for done in self._begun.values():
             if done.done() and not done.cancelled() and not done.exception():
                 self.fetched.update(done.result())
@@ -129,13 +137,22 @@ def in_reads(parts: Iterable[ByteRange]) -> list[list[ByteRange]]:
     return reads
 
 
+def extent_of(read: Sequence[ByteRange]) -> ByteRange:
+    """The one byte range that covers a group from `in_reads`."""
+    start, _ = read[0]
+    _, end = read[-1]
+    return start, end
+
+
 def fetch(remote: Remote, name: str, parts: Sequence[ByteRange]) -> dict[ByteRange, bytes] | None:
     """Fetch parts of an object in few requests; None if it does not exist. Raises StoreError."""
     reads = in_reads(parts)
-    if (fetched := remote.get_ranges(name, [(read[0][0], read[-1][1]) for read in reads])) is None:
+    extents = [extent_of(read) for read in reads]
+    contents = remote.get_ranges(name, extents)
+    if contents is None:
         return None
-    return {
-        (start, end): data[start - read[0][0] : end - read[0][0]]
-        for read, data in zip(reads, fetched, strict=True)
-        for start, end in read
-    }
+    fetched = {}
+    for read, (offset, _), data in zip(reads, extents, contents, strict=True):
+        for start, end in read:
+            fetched[start, end] = data[start - offset : end - offset]
+    return fetched

@@ -1,4 +1,8 @@
-"""Runs the jobs that change segments, one at a time: settling, rewriting, indexing, merging, and deleting files."""
+"""Runs the jobs that change segments, one at a time: settling, rewriting, indexing, merging, and deleting files.
+
+*Settling* hides erased and expired messages in the masks of segments. A *rewrite* replaces a file by one without its
+hidden rows; that is *urgent* if one of them is erased. A *sweep* deletes the files that the catalog no longer lists.
+"""
 
 import asyncio
 import contextlib
@@ -24,13 +28,13 @@ from nodes.storage.segments.catalog import Segment, Tier
 
 logger = structlog.get_logger()
 
-TIDY_S = 5.0  # least pause between two looks at the segments; erasures within this time share a rewrite
-ROUND_S = 0.05  # least pause between two rounds, so that the commits of this time share a look-up
-BLOCKED_S = 1.0  # that pause while a segment cannot be read
-WASTE = 1 / 8  # share of expired rows at which a segment is rewritten,
-EXPIRED_S = 3_600.0  # and the interval in which all others with expired rows are
-HELD_BACK_S = 0.25  # pause after which a large merge looks again whether ingestion is still heavy
-RELEASE_S = 30.0  # time for which `compact` waits for reads that keep space in use
+TIDY_S = 5.0  # The segments are looked at no more often than this. Erasures within this time share a rewrite.
+ROUND_S = 0.05  # Two rounds are at least this far apart, so that the commits of this time share a look-up.
+BLOCKED_S = 1.0  # They are this far apart while a segment cannot be read.
+WASTE = 1 / 8  # A segment is rewritten when more than this share of its rows has expired.
+EXPIRED_S = 3_600.0  # At this interval, a purge also rewrites the segments with fewer expired rows.
+HELD_BACK_S = 0.25  # After this pause, a large merge checks again whether ingestion is still heavy.
+RELEASE_S = 30.0  # `compact` waits this long for reads that keep space in use.
 
 
 class Compactor:
@@ -43,19 +47,24 @@ class Compactor:
     """
 
     def __init__(self, journal: JobHost, sealer: Sealer) -> None:
-        self._journal, self._segments, self._sealer = journal, journal.segments, sealer
+        self._journal = journal
+        self._segments = journal.segments
+        self._sealer = sealer
         self._prepare = partial(Replacement.prepare, journal, sealer, Pace(journal.last_arrival, journal.sleep).rest)
         self._urgent_pace = Pace(journal.last_arrival, journal.sleep, factor=URGENT_REST)
-        self._rewrite_pace, self._has_held_back = RewritePace(lambda: len(journal.cache.erased)), False
+        self._rewrite_pace = RewritePace(lambda: len(journal.cache.erased))
+        self._has_held_back = False  # True if the last background pass has put off an urgent rewrite
         self._compacting = 0  # the number of running calls of `compact`
         self._woken = asyncio.Event()
-        self._sweeping = asyncio.Lock()  # two sweeps could take the other locks in opposite orders
-        self._blocked_by = ""
-        self._is_trimmed = False  # a topic has lost segments, which a flood cannot leave for the next TIDY_S
-        self.lock, self.error = asyncio.Lock(), ""
+        self._sweeping = asyncio.Lock()  # Without it, two sweeps could take the other locks in opposite orders.
+        self._blocked_by = ""  # why the last settling could not read a segment
+        self._is_trimmed = False  # Cut-offs have emptied files. In a flood, their deletion cannot wait for TIDY_S.
+        self.lock = asyncio.Lock()
+        self.error = ""
         self._planner = MergePlanner(journal, Tier.FILE, self._may_merge)
         self._large = LargeMerger(journal, self._prepare)
-        self._unindexed, self._indexed = UnindexedSegments(journal, Tier.FILE), 0
+        self._unindexed = UnindexedSegments(journal, Tier.FILE)
+        self._indexed = 0  # the number of files that `add_index` has taken
         self._preloader = Preloader()
         self.packer = ErasurePacker(journal)
         self._compactions: list[int] = []  # the last arrival that each running `compact` covers
@@ -72,41 +81,66 @@ class Compactor:
             await self._work()
 
     async def _work(self) -> None:
-        clock, changes = asyncio.get_running_loop().time, self._journal.changes
-        tidied_s, purged_s, is_busy, seen = -math.inf, clock(), False, changes.count
+        """Run rounds for ever. Each settles the removals, tidies up if that is due, and does one spare job."""
+        clock = asyncio.get_running_loop().time
+        changes = self._journal.changes
+        tidied_s = -math.inf
+        purged_s = clock()
+        has_spare_work = False
+        seen_changes = changes.count
         while True:
             self._woken.clear()
             await self._settle_what_is_readable()
             try:
                 if clock() - tidied_s >= TIDY_S:
-                    is_purge, tidied_s, seen = clock() - purged_s >= EXPIRED_S, clock(), changes.count
-                    is_busy = await self._tidy(0 if is_purge else WASTE)
-                    purged_s, self.error = clock() if is_purge else purged_s, ""
+                    is_purge = clock() - purged_s >= EXPIRED_S
+                    tidied_s = clock()
+                    seen_changes = changes.count
+                    has_spare_work = await self._tidy(0 if is_purge else WASTE)
+                    if is_purge:
+                        purged_s = clock()
+                    self.error = ""
                 if self._is_trimmed:
                     await self._drop_empty(WASTE)
-                is_busy = is_busy and await self._do_spare_job()
+                if has_spare_work:
+                    has_spare_work = await self._do_spare_job()
             except StoreError as error:
                 if str(error) != self.error:
                     logger.warning("segments could not be rewritten", reason=str(error))
-                self.error, is_busy = str(error), False
-            await asyncio.sleep(BLOCKED_S if self._blocked_by and not is_busy else ROUND_S)
-            if is_busy or self._blocked_by:
-                continue
-            has_chores = self.error or self._has_held_back or self._segments.damaged or self._segments.needs_sweep
-            has_chores = has_chores or (self._planner.has_unseen and self._segments.last_id)
-            if not (has_chores or self._woken.is_set()):
-                await changes.wait(seen, purged_s + EXPIRED_S - clock())
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(tidied_s + TIDY_S - clock()):
-                    await self._woken.wait()
+                self.error = str(error)
+                has_spare_work = False
+            await asyncio.sleep(BLOCKED_S if self._blocked_by and not has_spare_work else ROUND_S)
+            if not has_spare_work and not self._blocked_by:
+                await self._idle(seen_changes, next_tidy_s=tidied_s + TIDY_S, next_purge_s=purged_s + EXPIRED_S)
+
+    async def _idle(self, seen_changes: int, *, next_tidy_s: float, next_purge_s: float) -> None:
+        """Sleep until the next round is needed. `seen_changes` counts the journal's changes up to the last tidy."""
+        clock = asyncio.get_running_loop().time
+        has_chores = (
+            self.error
+            or self._has_held_back
+            or self._segments.damaged
+            or self._segments.needs_sweep
+            or (self._planner.has_unseen and self._segments.last_id)
+        )
+        # With nothing left over, an idle node costs nothing: only a change or the purge ends this wait.
+        if not has_chores and not self._woken.is_set():
+            await self._journal.changes.wait(seen_changes, next_purge_s - clock())
+        # Then the next tidy is awaited, unless a commit has deferred something that must be settled first.
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(next_tidy_s - clock()):
+                await self._woken.wait()
 
     async def _do_spare_job(self) -> bool:
         """Do one step of the work that can wait; False if there is none until the journal changes."""
-        if self._compactions:  # the planner would begin again after each call that is not eager
+        if self._compactions:  # The planner would begin again after each call that is not eager.
             return False
-        is_recent = self._indexed < self._journal.sizes.unmerged  # a large merge gives older files an index anyway
-        jobs = (self.add_index, self.merge) if is_recent else (self.merge, self.add_index)
-        return await self._index_claims() or await jobs[0]() or await jobs[1]()
+        if await self._index_claims():
+            return True
+        # The newest files get their index first. Older ones can wait, because a large merge gives them one anyway.
+        if self._indexed < self._journal.sizes.unmerged:
+            return await self.add_index() or await self.merge()
+        return await self.merge() or await self.add_index()
 
     async def _patrol(self) -> None:
         while True:
@@ -128,7 +162,8 @@ class Compactor:
         await self._settle_what_is_readable()
         await self.packer.pack()
         await self.rewrite()
-        self._compactions.append(arrival := self._journal.last_arrival())
+        arrival = self._journal.last_arrival()
+        self._compactions.append(arrival)
         try:
             while await self.merge(eager=True) or await self.add_index():
                 pass
@@ -169,21 +204,22 @@ class Compactor:
             await settling.expire_rows(self._journal)
 
     async def rewrite(self, waste: float = 0, *, is_background: bool = False) -> None:
-        """Rewrite what has erased rows, or more than a share of expired ones.
+        """Rewrite each file that has erased rows, or more than the share `waste` of hidden ones.
 
-        In the background, it leaves erased rows for later while more are arriving, or while a compaction would have to
-        wait for each rewrite. If one fails, its error is raised after the others are done.
+        In the background, it leaves erased rows for later while more erasures are arriving, or while `compact` would
+        have to wait for each rewrite. If a rewrite fails, its error is raised after the others are done.
         """
-        self._has_held_back = self._has_held_back and not is_background
+        if is_background:
+            self._has_held_back = False
         await self._sealer.seal_wasteful_blocks(waste)
         failure = None
         for segment in await self._drop_empty(waste):
             if is_background and segment.urgent:
                 waits = self._rewrite_pace.must_wait(asyncio.get_running_loop().time(), is_busy=self._compacting > 0)
-                if waits and not self._segments.reserve.is_disk_full():  # the next erasures need the space
+                if waits and not self._segments.reserve.is_disk_full():  # On a full disk, erasures need the space.
                     self._has_held_back = True
                     continue
-                await self._settle_what_is_readable()  # the last rewrite has kept that waiting
+                await self._settle_what_is_readable()  # New removals have had to wait for the previous rewrite.
             try:
                 await self._rewrite([segment.name])
             except StoreError as error:
@@ -242,7 +278,8 @@ class Compactor:
         """Delete the files without messages; returns the other wasteful ones."""
         self._is_trimmed = False
         wasteful = await self._journal.in_background(lambda log: catalog.wasteful(log.sql, [Tier.FILE], waste))
-        if empty := [segment.name for segment in wasteful if not segment.messages]:
+        empty = [segment.name for segment in wasteful if not segment.messages]
+        if empty:
             for start in range(0, len(empty), settling.EXPIRED):
                 await self._rewrite(empty[start : start + settling.EXPIRED])
             await self.sweep()
@@ -287,17 +324,21 @@ class Compactor:
         return not is_damaged and segment.name not in self._segments.unfinished
 
     async def _rewrite(self, names: Sequence[str], *, only_wasteful: bool = True) -> None:
+        """Replace the named files by ones without their hidden rows. `only_wasteful` skips those that hide none."""
         async with self.lock:
             entries = await self._journal.in_background(lambda log: [catalog.find(log.sql, name) for name in names])
-            if inputs := [
-                segment
-                for segment in entries
-                if segment and (segment.mask or not only_wasteful) and self._is_replaceable(segment)
-            ]:
-                with contextlib.suppress(ChangedError):  # the sealer has just finished one of them
-                    merge = merge_policy.rewrite_of(inputs[0], self._journal.sizes)._replace(inputs=inputs)
-                    urgently = partial(Replacement.prepare, self._journal, self._sealer, self._urgent_pace.rest)
-                    await (await (urgently if inputs[0].urgent else self._prepare)(merge)).finish()
+            listed = [segment for segment in entries if segment and self._is_replaceable(segment)]
+            inputs = [segment for segment in listed if segment.mask or not only_wasteful]
+            if not inputs:
+                return
+            with contextlib.suppress(ChangedError):  # The sealer has just finished one of them.
+                # There are several inputs only if all are empty, so the first can decide how they are rewritten.
+                merge = merge_policy.rewrite_of(inputs[0], self._journal.sizes)._replace(inputs=inputs)
+                if inputs[0].urgent:
+                    replacement = await Replacement.prepare(self._journal, self._sealer, self._urgent_pace.rest, merge)
+                else:
+                    replacement = await self._prepare(merge)
+                await replacement.finish()
 
     async def _start_large_rewrite(self, name: str) -> None:
         async with self.lock:
@@ -311,9 +352,11 @@ class Compactor:
         if allows_large and self._large.is_running:
             await self._large.advance()
             return True
-        if not (merge := await self._planner.next(eager=eager, allows_large=allows_large)):
+        merge = await self._planner.next(eager=eager, allows_large=allows_large)
+        if not merge:
             return False
         if merge.is_large:
             return await self._large.start(merge, eager=eager)
-        await (await self._prepare(merge)).finish()
+        replacement = await self._prepare(merge)
+        await replacement.finish()
         return True

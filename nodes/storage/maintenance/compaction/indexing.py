@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import itertools
+from typing import NamedTuple
 
 from common.errors import StoreError
 from nodes.storage.log.reader import Log
@@ -12,17 +13,19 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import SEALED, Segment, Tier
 from nodes.storage.values import ABOVE_ALL
 
-STEP = 50  # segments that one step looks at
+STEP = 50  # One step looks at this many segments.
 RETRY_S = 600.0
-PRELOADED_PARTS, PRELOADED_BYTES = 200, 24_000_000  # limits on the indexes that are loaded before a search needs them
+PRELOADED_PARTS = 200  # The indexes of about this many parts are loaded before a search needs them.
+PRELOADED_BYTES = 24_000_000  # Preloading also stops at this size.
 
 
 class UnindexedSegments:
     """Goes through the segments of one tier that may lack the present index, the newest first."""
 
     def __init__(self, journal: JobHost, tier: Tier) -> None:
-        self._journal, self._tier = journal, tier
-        self._passed: set[str] = set()  # those that were tried
+        self._journal = journal
+        self._tier = tier
+        self._passed: set[str] = set()  # the segments that were tried, and are skipped until `_retry_s`
         self._retry_s = 0.0
 
     async def next(self) -> Segment | None:
@@ -47,8 +50,10 @@ class UnindexedSegments:
                         return segment
                     indexed.append(segment.name)
             await self._mark(indexed)
-        if (now_s := asyncio.get_running_loop().time()) >= self._retry_s:
-            self._passed, self._retry_s = set(), now_s + RETRY_S
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._retry_s:
+            self._passed = set()
+            self._retry_s = now_s + RETRY_S
         return None
 
     async def _lacks_index(self, segment: Segment) -> bool:
@@ -58,16 +63,20 @@ class UnindexedSegments:
         always have one, so they are not fetched.
         """
         limits = self._journal.sizes
-        if segment.messages < limits.indexed_rows or (
-            segment.is_archived and (segment.has_index or is_large(segment, limits))
-        ):
+        if segment.messages < limits.indexed_rows:
             return False
-        return await self._journal.in_background(
-            lambda log: (
-                bool(catalog.find(log.sql, segment.name))
-                and not any(part.is_current or segment.is_archived for part in log.file_reader(segment).indexes)
-            )
-        )
+        if segment.is_archived and (segment.has_index or is_large(segment, limits)):
+            return False
+
+        def lacks_index(log: Log) -> bool:
+            if not catalog.find(log.sql, segment.name):  # It has been replaced meanwhile.
+                return False
+            indexes = log.file_reader(segment).indexes
+            if segment.is_archived:
+                return not indexes
+            return not any(part.is_current for part in indexes)
+
+        return await self._journal.in_background(lacks_index)
 
     async def _mark(self, names: list[str]) -> None:
         if names:
@@ -75,25 +84,37 @@ class UnindexedSegments:
             self._passed.difference_update(names)
 
 
+class _Preloaded(NamedTuple):
+    """How much of a segment's index was loaded. Each segment counts as at least one part."""
+
+    parts: int
+    size_bytes: int
+
+
 class Preloader:
     """Loads what most searches need of the newest indexes on the disk, so that the first search is quick, too."""
 
     def __init__(self) -> None:
-        self._loaded: dict[str, tuple[int, int]] = {}  # the parts and the bytes of each segment
+        self._loaded: dict[str, _Preloaded] = {}  # by the name of the segment
 
     def run(self, log: Log) -> None:
-        """Load those that are new since the last call."""
-        earlier, self._loaded, parts, size = self._loaded, {}, 0, 0
+        """Load the indexes that are new since the last call."""
+        earlier = self._loaded
+        self._loaded = {}
+        parts = 0
+        size_bytes = 0
         for segment in catalog.overlapping(log.sql, "", ABOVE_ALL, newest_first=True, tiers=SEALED):
-            self._loaded[segment.name] = more = earlier.get(segment.name) or _preload(log, segment)
-            parts, size = parts + more[0], size + more[1]
-            if parts >= PRELOADED_PARTS or size >= PRELOADED_BYTES:
+            loaded = earlier.get(segment.name) or _preload(log, segment)
+            self._loaded[segment.name] = loaded
+            parts += loaded.parts
+            size_bytes += loaded.size_bytes
+            if parts >= PRELOADED_PARTS or size_bytes >= PRELOADED_BYTES:
                 return
 
 
-def _preload(log: Log, segment: Segment) -> tuple[int, int]:
+def _preload(log: Log, segment: Segment) -> _Preloaded:
     if not log.segments.is_remote(segment):
-        with contextlib.suppress(StoreError):  # the damage is noted
+        with contextlib.suppress(StoreError):  # The reader has noted the damage.
             indexes = log.file_reader(segment).indexes
-            return max(len(indexes), 1), sum(index.preload() for index in indexes)
-    return 1, 0
+            return _Preloaded(max(len(indexes), 1), sum(index.preload() for index in indexes))
+    return _Preloaded(parts=1, size_bytes=0)

@@ -1,4 +1,8 @@
-"""Finds the next merge of a tier. It reads the catalog only around what has changed, and not at all if nothing has."""
+"""Finds the next merge of a tier. It reads the catalog only around what has changed, and not at all if nothing has.
+
+For each topic it keeps the ranges of ids in which segments have changed. It reads such a range one *window* of segments
+at a time, and lets `merge_policy` choose among them. A *set* is the files of one large segment, which are its *runs*.
+"""
 
 import asyncio
 import itertools
@@ -17,10 +21,10 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment, Tier
 from nodes.storage.values import ABOVE_ALL, ALL_IDS, IdRange, SegmentLimits
 
-WINDOW = 512  # limit on the segments of a changed range that are compared at once
-MOST_NEAR = 2_000  # limit on the catalog entries that are read to complete the sets in a window
-UNSEEN_S = 30.0  # pause between two windows of the pass after a start
-MARGIN = LONGEST_SERIES + 1  # neighbours on each side of them; a series and the segment that ends it
+WINDOW = 512  # About this many segments of a changed range are compared at once.
+MOST_NEAR = 2_000  # At most this many catalog entries are read to complete the sets in a window.
+UNSEEN_S = 30.0  # The pass after a start pauses this long between two windows.
+MARGIN = LONGEST_SERIES + 1  # A window has so many neighbours on each side: a series, and the segment that ends it.
 
 
 @dataclass(slots=True)
@@ -28,8 +32,8 @@ class _TopicRanges:
     """The ranges of ids in which a merge may be due in one topic.
 
     Attributes:
-        due: the last is examined first.
-        awaited: ranges with recent segments, which the policy may merge once they are not.
+        due: the ranges to examine. The last one comes first.
+        awaited: ranges with recent segments, which the policy may merge once they are no longer recent.
         history: the ids that could be in new large segments when the topic was last examined.
     """
 
@@ -53,11 +57,13 @@ class MergePlanner:
     """
 
     def __init__(self, journal: JobHost, tier: Tier, is_replaceable: Callable[[Segment], bool] = bool) -> None:
-        self._journal, self._tier, self._is_replaceable = journal, tier, is_replaceable
+        self._journal = journal
+        self._tier = tier
+        self._is_replaceable = is_replaceable
         self._topics = defaultdict[str, _TopicRanges](_TopicRanges)  # in the order of their turns
-        self._unseen: IdRange | None = ALL_IDS  # since the start
+        self._unseen: IdRange | None = ALL_IDS  # the ids that the pass after the start has not reached
         self._unseen_due_s = -math.inf
-        self._skipped: dict[str, Segment] = {}  # those that were not replaceable
+        self._skipped: dict[str, Segment] = {}  # the segments that were not replaceable when they were examined
         self._recent_after = 0
         self._is_eager = False
 
@@ -69,15 +75,17 @@ class MergePlanner:
     async def next(self, *, eager: bool, allows_large: bool = True) -> Merge | None:
         """The next merge; None if none is worth it. It is returned again until it is done. Raises StoreError.
 
-        Topics take turns. Large merges that are passed over are found again when a neighbour changes, as by the one
-        that is under way.
+        Topics take turns. Without `allows_large`, large merges are passed over. They are found again when a neighbour
+        changes, which the large merge that is under way will cause.
         """
         journal, topics = self._journal, self._topics
-        if eager and not self._is_eager:
+        if eager and not self._is_eager:  # The eager policy merges more, so everything must be examined again.
             for topic in await journal.in_background(lambda log: catalog.topic_totals(log.sql)):
                 topics[topic].due = [ALL_IDS]
             self._unseen = None
         self._is_eager = eager
+
+        # Collect the ranges in which a merge may have become due.
         await self._add_unseen()
         for topic, changed in journal.segments.changed[self._tier].take().items():
             topics[topic].add(changed)
@@ -86,80 +94,112 @@ class MergePlanner:
             del self._skipped[segment.name]
         if not any(ranges.due or ranges.awaited for ranges in topics.values()):
             return None
-        # Changes are noted before their commit, for which this waits.
+
+        # A change is noted before its commit. Going through the writer's thread waits for that commit.
         recent_after = await journal.in_writer(lambda log: meta_number(log.sql, RECENT_AFTER))
-        if recent_after != self._recent_after:
+        if recent_after != self._recent_after:  # Some segments are no longer recent.
             self._recent_after = recent_after
             for ranges in topics.values():
                 ranges.add(ranges.awaited)
                 ranges.awaited = []
         for topic in [topic for topic, ranges in topics.items() if ranges.due]:
-            topics[topic] = topics.pop(topic)
+            topics[topic] = topics.pop(topic)  # The topic moves to the end of the queue.
             if merge := await self._next_in(topic, allows_large=allows_large):
                 return merge
         return None
 
     async def _next_in(self, topic: str, *, allows_large: bool) -> Merge | None:
-        journal, ranges, recent_after = self._journal, self._topics[topic], self._recent_after
-        earlier, history = ranges.history, await journal.in_background(partial(self._find_history, topic=topic))
-        if earlier and earlier.last < history.last and ALL_IDS not in ranges.due:
-            ranges.add([IdRange(earlier.last, history.last)])
-        ranges.history, history = history, history if allows_large else NO_IDS
+        """Examine the due ranges of a topic, window by window, until one has a merge. That range stays due."""
+        journal = self._journal
+        ranges = self._topics[topic]
+        recent_after = self._recent_after
+
+        # As the log grows, more segments become old enough for a large merge, although they have not changed.
+        earlier_history = ranges.history
+        history = await journal.in_background(partial(self._find_history, topic=topic))
+        if earlier_history and earlier_history.last < history.last and ALL_IDS not in ranges.due:
+            ranges.add([IdRange(earlier_history.last, history.last)])
+        ranges.history = history
+        ids_for_large = history if allows_large else NO_IDS
+
         while ranges.due:
             window, rest = await journal.in_background(partial(self._window, ids=ranges.due[-1], topic=topic))
             self._skipped |= {segment.name: segment for segment in window if not self._is_replaceable(segment)}
-            held_sets = {segment.run_set for segment in self._skipped.values()} - {""}  # a set is merged only whole
-            segments = [file for file in window if file.name not in self._skipped and file.run_set not in held_sets]
-            choose = partial(merge_policy.choose, segments, journal.sizes, recent_after, history, eager=self._is_eager)
-            if merge := await journal.in_thread(choose):
-                return merge
-            ranges.due[-1:] = [rest] if rest else []
-            recent = (
-                IdRange(segment.first_id, segment.last_id)
-                for segment in window
-                if segment.newest_arrival > recent_after
+            # A set is merged only whole, so one skipped run holds back the others.
+            held_sets = {segment.run_set for segment in self._skipped.values() if segment.run_set}
+            mergeable = [file for file in window if file.name not in self._skipped and file.run_set not in held_sets]
+            merge = await journal.in_thread(
+                partial(
+                    merge_policy.choose, mergeable, journal.sizes, recent_after, ids_for_large, eager=self._is_eager
+                )
             )
-            ranges.awaited = _joined([*ranges.awaited, *recent])
+            if merge:
+                return merge
+            ranges.due.pop()
+            if rest:
+                ranges.due.append(rest)
+            recent = [IdRange(file.first_id, file.last_id) for file in window if file.newest_arrival > recent_after]
+            ranges.awaited = _joined(ranges.awaited + recent)
         return None
 
     async def _add_unseen(self) -> None:
+        """Advance the pass after the start by one window of all topics, if that is due."""
         now_s = asyncio.get_running_loop().time()
-        if not (ids := self._unseen) or now_s < self._unseen_due_s:
+        ids = self._unseen
+        if not ids or now_s < self._unseen_due_s:
             return
-        window, self._unseen = await self._journal.in_background(partial(self._window, ids=ids, topic=None))
+        window, rest = await self._journal.in_background(partial(self._window, ids=ids, topic=None))
+        self._unseen = rest
         self._unseen_due_s = now_s + UNSEEN_S
+        passed_ids = IdRange(ids.first, rest.first) if rest else ids
         for topic in sorted({segment.topic for segment in window}):
-            self._topics[topic].add([IdRange(ids.first, self._unseen.first) if self._unseen else ids])
+            self._topics[topic].add([passed_ids])
 
     def _window(self, log: Log, ids: IdRange, topic: str | None) -> tuple[list[Segment], IdRange | None]:
-        """The first segments of a range with their neighbours, and the rest of the range if they are not all."""
+        """Read the first WINDOW segments of a range of ids, and MARGIN neighbours on each side.
+
+        Returns: those segments, and the rest of the range; None for the rest if the window reaches its end.
+        """
         overlapping = partial(catalog.overlapping, log.sql, tiers=[self._tier], topic=topic)
-        window = list(itertools.islice(overlapping("", ids.first, newest_first=True), MARGIN)) if ids.first else []
-        within, beyond = list[Segment](), 0
-        for segment in overlapping(ids.first[:-1], ABOVE_ALL):
+        window: list[Segment] = []
+        if ids.first:  # These are the neighbours before the range.
+            window += itertools.islice(overlapping("", ids.first, newest_first=True), MARGIN)
+
+        starts_in_range: list[str] = []
+        later_neighbours = 0
+        for segment in overlapping(ids.first[:-1], ABOVE_ALL):  # The bound is exclusive, and just below `ids.first`.
             window.append(segment)
-            if segment.first_id > ids.last or len(within) > WINDOW:
-                if (beyond := beyond + 1) == MARGIN:
+            if segment.first_id > ids.last or len(starts_in_range) > WINDOW:
+                later_neighbours += 1
+                if later_neighbours == MARGIN:
                     break
-            elif segment.first_id > ids.first:
-                within.append(segment)
-        if runs := [segment for segment in window if segment.run_set]:  # the margins may end within a set
+            elif segment.first_id > ids.first:  # Only these count, so that the rest always begins at a higher id.
+                starts_in_range.append(segment.first_id)
+
+        runs = [segment for segment in window if segment.run_set]
+        if runs:  # The margins may end within a set, so its other runs are added.
             sets = {run.run_set for run in runs}
             near = overlapping(min(run.first_id for run in runs)[:-1], f"{max(run.last_id for run in runs)}~")
             window += [segment for segment in itertools.islice(near, MOST_NEAR) if segment.run_set in sets]
-        return list(dict.fromkeys(window)), IdRange(within[-1].first_id, ids.last) if len(within) > WINDOW else None
+        rest = IdRange(starts_in_range[-1], ids.last) if len(starts_in_range) > WINDOW else None
+        return list(dict.fromkeys(window)), rest
 
     def _find_history(self, log: Log, topic: str) -> IdRange:
-        """The ids that may be in new large segments."""
-        limits, first, last = self._journal.sizes, "", ABOVE_ALL
-        segments = partial(catalog.overlapping, log.sql, "", ABOVE_ALL, tiers=[self._tier], topic=topic)
-        if self._tier is Tier.FILE and self._journal.segments.remote:  # these files are about to be uploaded
+        """Return the range of ids whose segments may be merged into new large ones."""
+        if self._tier is Tier.FILE and self._journal.segments.remote:  # These files are about to be uploaded.
             return NO_IDS
-        if self._journal.cache.expired:  # retention divides the oldest large segment, and removes the parts next
-            first = oldest.first_id if (oldest := _after(segments(), limits.large_parts, limits)) else ABOVE_ALL
-        if not self._is_eager:
-            last = newest.last_id if (newest := _after(segments(newest_first=True), limits.unmerged, limits)) else ""
-        return IdRange(first, last)
+        limits = self._journal.sizes
+        segments = partial(catalog.overlapping, log.sql, "", ABOVE_ALL, tiers=[self._tier], topic=topic)
+        first_id = ""
+        if self._journal.cache.expired:
+            # Retention cuts the oldest large segment into pieces and removes them next, so they are not merged again.
+            oldest = _after(segments(), limits.large_parts, limits)
+            first_id = oldest.first_id if oldest else ABOVE_ALL
+        last_id = ABOVE_ALL
+        if not self._is_eager:  # The newest segments stay as they are, because pages and followers read them.
+            newest = _after(segments(newest_first=True), limits.unmerged, limits)
+            last_id = newest.last_id if newest else ""
+        return IdRange(first_id, last_id)
 
 
 def _after(segments: Iterable[Segment], count: int, limits: SegmentLimits) -> Segment | None:

@@ -19,17 +19,18 @@ from common.ids import time_ms
 from nodes.storage.segments.catalog import Segment, hash_of
 from nodes.storage.values import ABOVE_ALL, HOUR_MS, IdRange, SegmentLimits
 
-FAN_IN = 16  # limit on the full segments of one merge, which then takes some seconds
-BUSY_OVERLAP = 8  # similar segments that must overlap while more such segments are arriving
-SIMILAR = 4  # two segments are similar if their durations and their sizes differ by at most this factor
-SHORTEST_SERIES, LONGEST_SERIES = 4, 64  # the fewest and the most small segments in one merge
-SMALL_SHARE = 3 / 4  # of a full segment
-SET_DIGITS = 12  # of the id of a set
+FAN_IN = 16  # One merge takes at most this many full segments, and then lasts some seconds.
+BUSY_OVERLAP = 8  # While more such segments are arriving, this many similar ones must overlap for a merge.
+SIMILAR = 4  # Two segments are similar if their durations and their sizes differ by at most this factor.
+SHORTEST_SERIES = 4  # A merge of small segments takes at least this many.
+LONGEST_SERIES = 64  # A merge of neighbours takes at most this many.
+SMALL_SHARE = 3 / 4  # A segment is small if it has less than this share of a full one.
+SET_DIGITS = 12  # The id of a set has this many hexadecimal digits.
 # No merge bridges a pause that is longer than GAP_MS, and GAP_RATIO times as long as the rest of its time.
 GAP_MS = 24 * HOUR_MS
 GAP_RATIO = 8
 NO_IDS = IdRange(ABOVE_ALL, "")
-WIDENING = 1.25  # limit on the factor by which late messages may lengthen the time of a set
+WIDENING = 1.25  # Late messages may lengthen the time of a set by at most this factor.
 
 
 class Merge(NamedTuple):
@@ -63,21 +64,27 @@ def choose(
         history: the ids that may be in new large segments; NO_IDS if no large merge may begin.
         eager: merge whatever overlaps, and any two neighbours.
     """
-    files_of = _by_set(segment for segment in segments if segment.messages)
+    files_of = _by_set(segment for segment in segments if segment.messages)  # From here on, a set is one segment.
     ordered = sorted(files_of, key=lambda segment: segment.first_id)
 
     def files(chosen: Iterable[Segment]) -> list[Segment]:
         return [file for segment in chosen for file in files_of[segment]]
 
-    if overlapping := _overlapping(ordered, recent_after, eager=eager):
-        fitting = list(_fitting(overlapping, limits, 2 * FAN_IN))
+    # The kinds of merge are tried in this order: overlapping segments, small neighbours, and large merges.
+    overlapping = _overlapping(ordered, recent_after, eager=eager)
+    if overlapping:
+        # A merge holds a row group of each file in memory, so it takes at most `fan_in` files, but always two segments.
+        fitting = _fitting(overlapping, limits, 2 * FAN_IN)
         file_counts = list(itertools.accumulate(len(files_of[segment]) for segment in fitting))
-        chosen = overlapping[: max(2, bisect.bisect(file_counts, limits.fan_in))]
+        segment_count = max(2, bisect.bisect(file_counts, limits.fan_in))
+        chosen = overlapping[:segment_count]
         allows_large = history != NO_IDS
         return Merge(files(chosen), is_large=allows_large and _fit_into_their_set(chosen, limits))
-    if small := _small(ordered, limits, eager=eager):
+    small = _small(ordered, limits, eager=eager)
+    if small:
         return Merge(files(small))
-    if large := _large(ordered, limits, history, eager=eager) or _undivided(ordered, limits, history):
+    large = _large(ordered, limits, history, eager=eager) or _undivided(ordered, limits, history)
+    if large:
         return Merge(files(large), is_large=True)
     return None
 
@@ -129,33 +136,41 @@ def _sum_of(files: Sequence[Segment]) -> Segment:
 
 
 def _overlapping(ordered: Sequence[Segment], recent_after: int, *, eager: bool) -> Sequence[Segment]:
-    """A wide segment and others that lie mostly within it. Their merge reduces the sum of all durations."""
-    starts, ends = ([_position(getattr(segment, bound)) for segment in ordered] for bound in ("first_id", "last_id"))
+    """Find a wide segment and others that lie mostly within it; empty if no such merge is worth it.
+
+    Their merge reduces the sum of all durations. The result has the wide one first, and at most FAN_IN segments.
+    """
+    starts = [_position(segment.first_id) for segment in ordered]
+    ends = [_position(segment.last_id) for segment in ordered]
     widths = [end - start for start, end in zip(starts, ends, strict=True)]
-    for seed in sorted(range(len(ordered)), key=widths.__getitem__, reverse=True):
-        start, end, size = starts[seed], ends[seed], ordered[seed].messages
-        near = range(bisect.bisect_left(starts, start - widths[seed]), bisect.bisect(starts, end))
-        inside = [
-            index
-            for index in near
-            if index != seed
-            and widths[index] <= widths[seed]
-            and 2 * (min(end, ends[index]) - max(start, starts[index])) >= widths[index]
-        ]
+
+    def widest_first(indices: Iterable[int]) -> list[int]:
+        return sorted(indices, key=lambda index: widths[index], reverse=True)
+
+    # Segments are named by their indices in `ordered`. Each in turn is tried as the wide one, the seed.
+    for seed in widest_first(range(len(ordered))):
+        start, end = starts[seed], ends[seed]
+        size = ordered[seed].messages
+        inside = []  # those that are no wider than the seed, and lie at least half within it
+        for index in range(bisect.bisect_left(starts, start - widths[seed]), bisect.bisect(starts, end)):
+            shared_width = min(end, ends[index]) - max(start, starts[index])
+            if index != seed and widths[index] <= widths[seed] and 2 * shared_width >= widths[index]:
+                inside.append(index)
         similar = [
             index
             for index in inside
             if SIMILAR * widths[index] >= widths[seed] and size / SIMILAR <= ordered[index].messages <= SIMILAR * size
         ]
-        large = [ordered[index] for index in (seed, *inside) if SIMILAR * ordered[index].messages >= size]
-        is_calm = eager or all(segment.newest_arrival <= recent_after for segment in large)
+        substantial = [ordered[index] for index in (seed, *inside) if SIMILAR * ordered[index].messages >= size]
+        are_more_arriving = any(segment.newest_arrival > recent_after for segment in substantial)
+
         if len(similar) + 1 >= BUSY_OVERLAP:
-            chosen = sorted(similar, key=widths.__getitem__, reverse=True)
-        elif not is_calm:
+            chosen = widest_first(similar)
+        elif are_more_arriving and not eager:  # A merge now would soon have to be repeated.
             continue
         elif size / SIMILAR <= sum(ordered[index].messages for index in inside) <= 2 * FAN_IN * size:
-            chosen = inside  # a few stragglers are not worth the rewriting of many full segments
-        else:
+            chosen = inside
+        else:  # One side has only a few stragglers, which are not worth rewriting the many messages of the other.
             chosen = similar
         if chosen:
             return [ordered[index] for index in (seed, *chosen[: FAN_IN - 1])]
@@ -203,27 +218,33 @@ def _large(ordered: Sequence[Segment], limits: SegmentLimits, history: IdRange, 
 
     To keep its id range narrow, the series begins and ends with full segments, and skips any that spans a full one.
     """
-    narrow, next_end = list[Segment](), ""
+    # Going backwards, leave out each segment that ends no earlier than the full one which begins after it.
+    narrow: list[Segment] = []
+    end_of_next_full = ""
     for segment in reversed(ordered):
-        if not next_end or segment.last_id < next_end:
-            narrow.insert(0, segment)
-            next_end = next_end if _is_small(segment, limits) else segment.last_id
+        if end_of_next_full and segment.last_id >= end_of_next_full:
+            continue
+        narrow.insert(0, segment)
+        if not _is_small(segment, limits):
+            end_of_next_full = segment.last_id
+
     for start, first in enumerate(narrow):
         if _is_small(first, limits) or not history.first <= first.first_id <= history.last:
             continue
+        # Cut the series at the limit on its content, at that on its files, and at a long pause.
         series = list(_fitting(narrow[start : start + LONGEST_SERIES], limits, limits.large_parts))
         file_bytes = list(itertools.accumulate(segment.share(segment.size_bytes) for segment in series))
         series = series[: bisect.bisect(file_bytes, limits.large_bytes)]
         series = series[: _before_gap(series)]
-        is_complete = start + len(series) < len(narrow)
+        is_complete = start + len(series) < len(narrow)  # It has been cut, so later segments cannot lengthen it.
         while series and _is_small(series[-1], limits):
             series.pop()
+        if len(series) <= 1 or series[-1].last_id > history.last:
+            continue
+        # If one segment has most of the messages, the merge would rewrite much to gain little.
         sizes = [segment.messages for segment in series]
-        if (
-            len(series) > 1
-            and series[-1].last_id <= history.last
-            and (eager or (is_complete and 2 * max(sizes) <= sum(sizes)))
-        ):
+        is_balanced = 2 * max(sizes) <= sum(sizes)
+        if eager or (is_complete and is_balanced):
             return series
     return ()
 
@@ -245,21 +266,26 @@ def _small_neighbours(ordered: Sequence[Segment], limits: SegmentLimits) -> list
     is_small = partial(_is_small, limits=limits)
     full = list(itertools.filterfalse(is_small, ordered))
     first_ids = [segment.first_id for segment in full]
-    reach = list(itertools.accumulate((segment.last_id for segment in full), max, initial=""))
-    between: dict[int | None, list[Segment]] = {}
+    # `highest_ids[n]` is the highest id in the first n full segments.
+    highest_ids = list(itertools.accumulate((segment.last_id for segment in full), max, initial=""))
+    groups: dict[int | None, list[Segment]] = {}  # by the number of full segments before them; None for stragglers
     for segment in filter(is_small, ordered):
-        earlier = bisect.bisect(first_ids, segment.first_id)
-        contains_full = earlier < len(full) and full[earlier].last_id <= segment.last_id
-        between.setdefault(None if contains_full or segment.last_id <= reach[earlier] else earlier, []).append(segment)
-    return list(between.values())
+        full_before = bisect.bisect(first_ids, segment.first_id)
+        contains_full = full_before < len(full) and full[full_before].last_id <= segment.last_id
+        is_within_full = segment.last_id <= highest_ids[full_before]
+        gap = None if contains_full or is_within_full else full_before
+        groups.setdefault(gap, []).append(segment)
+    return list(groups.values())
 
 
 def _fitting(segments: Iterable[Segment], limits: SegmentLimits, count: int) -> Iterator[Segment]:
     """The first segments, as far as their content fits into `count` full ones."""
-    rows = size = 0
+    rows = 0
+    content_bytes = 0
     for segment in segments:
-        rows, size = rows + segment.messages, size + segment.share(segment.content_bytes)
-        if rows > count * limits.segment_rows or size > count * limits.segment_bytes:
+        rows += segment.messages
+        content_bytes += segment.share(segment.content_bytes)
+        if rows > count * limits.segment_rows or content_bytes > count * limits.segment_bytes:
             return
         yield segment
 
@@ -275,4 +301,5 @@ def _before_gap(series: Sequence[Segment]) -> int:
 
 
 def _position(message_id: str) -> int:
+    """An id as a number. Ids begin with their time, so the difference of two measures a duration."""
     return int(message_id.replace("-", ""), 16)

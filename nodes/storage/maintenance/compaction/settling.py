@@ -1,10 +1,13 @@
-"""Applies what commits have deferred to the masks of segments. Reads show the same before and after."""
+"""Applies what commits have deferred to the masks of segments. Reads show the same before and after.
+
+An id is *unresolved* while its sealed copies may be erased or duplicates. A segment is *stale* while a cut-off of
+retention has not been applied to its mask. A *claim* says which message owns an idempotency key.
+"""
 
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from common.batches import batched
 from common.errors import StoreError
 from nodes.storage.db.cache import Change
 from nodes.storage.log import pending
@@ -19,9 +22,9 @@ from nodes.storage.values import ABOVE_ALL, Unresolved
 from nodes.storage.write import keys, reconciling, retention
 from nodes.storage.write.reconciling import SealedCopy
 
-RESOLVED = 250  # limit on the ids that one transaction resolves
-EXPIRED = 50  # limit on the segments that one transaction empties
-CLAIM_PAGES = 16  # limit on the pages of claims that one transaction adds
+RESOLVED = 250  # One transaction resolves at most this many ids.
+EXPIRED = 50  # One transaction empties at most this many segments.
+CLAIM_PAGES = 16  # One transaction adds at most this many pages of claims.
 
 
 class _Expiry(NamedTuple):
@@ -48,12 +51,14 @@ async def expire_rows(journal: JobHost) -> None:
 
 async def resolve(journal: JobHost) -> None:
     """Look up all unresolved ids once; raises StoreError at the end if a segment could not be read."""
-    after, failure = "", ""
+    after = ""
+    failure = ""
     while entries := await journal.in_background(partial(_unresolved, after=after)):
         findings = await journal.in_background(partial(reconciling.look_up, entries=entries))
         if findings.entries or findings.copies:
             await journal.in_transaction(partial(reconciling.apply, cache=journal.cache, findings=findings))
-        after, failure = entries[-1].id, failure or findings.failure
+        after = entries[-1].id
+        failure = failure or findings.failure
     if failure:
         raise StoreError(failure)
 
@@ -65,13 +70,19 @@ async def expire_segments(journal: JobHost, segments: Sequence[Segment]) -> None
         StoreError: a segment could not be read; the others are done.
     """
     failure = None
-    for segment in (segment for segment in segments if not segment.has_claims):
+    # A key outlives its message, so the claims of a segment must be indexed before any of its rows expire.
+    ready = []
+    for segment in segments:
         try:
-            await index_claims(journal, segment)
+            if not segment.has_claims:
+                await index_claims(journal, segment)
         except StoreError as error:
-            failure, segments = error, [other for other in segments if other is not segment]
-    for some in batched(segments, lambda _: 0, max_bytes=0, max_items=EXPIRED):
-        for segment in await journal.in_transaction(partial(_hide_whole, segments=some)):
+            failure = error
+        else:
+            ready.append(segment)
+    for start in range(0, len(ready), EXPIRED):
+        partly_expired = await journal.in_transaction(partial(_hide_whole, segments=ready[start : start + EXPIRED]))
+        for segment in partly_expired:
             try:
                 expiry = await journal.in_background(partial(_find_expired, segment=segment))
                 await journal.in_transaction(partial(_hide_expired, journal, expiry))
@@ -82,22 +93,29 @@ async def expire_segments(journal: JobHost, segments: Sequence[Segment]) -> None
 
 
 async def index_next_claims(journal: JobHost) -> bool:
-    """Index the keys of one segment from an earlier version or a restore; False if there is none."""
+    """Index the keys of one segment from an earlier version or a restore; False if none is left that can be read.
+
+    Segments whose keys have all expired come first. They are only marked as indexed, many at once and unread.
+    """
 
     def without_claims(log: Log) -> tuple[list[Segment], int]:
         return catalog.keyed(log.sql, 0, ABOVE_ALL, only_without_claims=True), keys.horizon_ms(log.sql)
 
-    def skip(log: LogWriter) -> None:
+    def skip(log: LogWriter, expired: Sequence[Segment]) -> None:
         for segment in expired:
             claims.mark_forgotten(log.sql, segment.last_key_ms)
             log.add_claims([], of_segment=segment.name)
 
-    segments, since_ms = await journal.in_background(without_claims)
-    if expired := [segment for segment in segments if segment.last_key_ms < since_ms][: 10 * EXPIRED]:
-        await journal.in_transaction(skip)
-    elif segments := [segment for segment in segments if not journal.segments.is_damaged(segment.name)]:
-        await index_claims(journal, min(segments, key=journal.segments.is_remote))
-    return bool(segments)
+    segments, horizon_ms = await journal.in_background(without_claims)
+    expired = [segment for segment in segments if segment.last_key_ms < horizon_ms]
+    if expired:
+        await journal.in_transaction(partial(skip, expired=expired[: 10 * EXPIRED]))
+        return True
+    intact = [segment for segment in segments if not journal.segments.is_damaged(segment.name)]
+    if not intact:
+        return False
+    await index_claims(journal, min(intact, key=journal.segments.is_remote))  # One on the disk is preferred.
+    return True
 
 
 async def index_claims(journal: JobHost, segment: Segment) -> None:
@@ -112,10 +130,12 @@ async def index_claims(journal: JobHost, segment: Segment) -> None:
         reader.require(None)
         return [page for records in reader.records() for page in claims.pages_of(keyed_records(records))]
 
-    if (pages := await journal.in_background(read)) is None:
+    pages = await journal.in_background(read)
+    if pages is None:
         return
     for start in range(0, len(pages), CLAIM_PAGES):
         await journal.in_transaction(partial(LogWriter.add_claims, pages=pages[start : start + CLAIM_PAGES]))
+    # Only this last transaction marks the segment as indexed, so an interrupted job is repeated.
     await journal.in_transaction(partial(LogWriter.add_claims, pages=[], of_segment=segment.name))
 
 
@@ -140,14 +160,14 @@ def _find_expired(log: Log, segment: Segment) -> _Expiry:
     expired, kept = map(sorted, log.pending.covered_rows(reader))
     if segment.is_archived and len(expired) > RESOLVED:
         log.file_reader(segment).require_parts(range(expired[0], expired[-1] + 1))
-    copies = [
-        SealedCopy(stored, segment, row) for row, stored in zip(kept, reader.stored(kept) if kept else (), strict=True)
-    ]
+    kept_messages = reader.stored(kept) if kept else []
+    copies = [SealedCopy(stored, segment, row) for row, stored in zip(kept, kept_messages, strict=True)]
     return _Expiry(segment, expired, reader.sums(expired), copies)
 
 
 def _hide_expired(journal: JobHost, expiry: _Expiry, log: LogWriter) -> Change:
-    change, segment = journal.cache.new_change(), expiry.segment
+    change = journal.cache.new_change()
+    segment = expiry.segment
     log.require_unchanged([segment])
     log.hide(segment.name, expiry.rows, expiry.sums)
     reconciling.to_rows(log, change, expiry.kept)

@@ -10,11 +10,11 @@ from nodes.storage.maintenance.jobs import JobHost
 from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Segment
 
-STEP_FILES = 100  # that one step looks for, in about 2 ms
-STEP_S = 15.0  # pause between two steps of a round
-VERIFY_BYTES_PER_S = 200_000  # a second, which takes 0.05 % of a core
-LEAST_BYTES = 100_000  # that a file counts for, because opening it has a cost too
-BURST_S = 30.0  # files are verified in bursts, each with the bytes of this time
+STEP_FILES = 100  # One step looks for this many files, in about 2 ms.
+STEP_S = 15.0  # A round pauses this long between two steps.
+VERIFY_BYTES_PER_S = 200_000  # Verifying at this rate takes 0.05 % of a core.
+LEAST_BYTES = 100_000  # A file counts for at least this size, because opening it has a cost, too.
+BURST_S = 30.0  # Files are verified in bursts, each with the bytes of this time.
 
 
 async def look_over(journal: JobHost, pause_s: float) -> None:
@@ -22,26 +22,36 @@ async def look_over(journal: JobHost, pause_s: float) -> None:
 
     Missing and truncated files are noted in `Segments.damaged`. Unlisted ones are left to the next sweep.
     """
-    segments, strays, before = journal.segments, set[str](), None
-    names = segments.folder.names()
+    segments = journal.segments
+    file_names = segments.folder.names()  # an iterator, which the steps consume
+    strays = set[str]()  # the files that the catalog does not list
 
     def step(log: Log, before: int | None) -> tuple[int, bool]:
-        entries, present = catalog.page(log.sql, before, STEP_FILES), list(itertools.islice(names, STEP_FILES))
-        segments.look_for(segment for _, segment in entries)
-        known = {segment.name for _, segment in entries}
-        strays.update(name for name in present if name not in known and not catalog.find(log.sql, name))
-        return entries[-1][0] if entries else 0, STEP_FILES in (len(entries), len(present))
+        """Check one page of the catalog below the rowid `before`, and one page of the folder.
 
+        Returns: the next value of `before`, and whether either of the two may have more.
+        """
+        entries = catalog.page(log.sql, before, STEP_FILES)
+        present = list(itertools.islice(file_names, STEP_FILES))
+        segments.look_for(segment for _, segment in entries)
+        listed = {segment.name for _, segment in entries}
+        strays.update(name for name in present if name not in listed and not catalog.find(log.sql, name))
+        lowest_rowid = min((rowid for rowid, _ in entries), default=0)
+        return lowest_rowid, len(entries) == STEP_FILES or len(present) == STEP_FILES
+
+    def missing_files() -> set[str]:
+        return {name for name in segments.damaged if not segments.folder.has(name)}
+
+    before = None
     while True:
-        damaged = len(segments.damaged)
+        damaged_before = len(segments.damaged)
         before, has_more = await journal.in_background(partial(step, before=before))
         if not has_more:
             break
-        await asyncio.sleep(pause_s if len(segments.damaged) == damaged else 0)  # files are seldom lost alone
+        # Files are seldom lost alone, so the next step follows at once if this one has found damage.
+        await asyncio.sleep(pause_s if len(segments.damaged) == damaged_before else 0)
     # If only an old SQLite file was restored, the strays have the data of the missing files, and stay until the repair.
-    if strays and not await journal.in_thread(
-        lambda: {name for name in segments.damaged if not segments.folder.has(name)}
-    ):
+    if strays and not await journal.in_thread(missing_files):
         segments.mark_for_sweep(strays)
         journal.changes.note()
 
@@ -72,11 +82,20 @@ async def _from_place(journal: JobHost, start: float) -> AsyncIterator[Segment]:
     """Yield the local segments in reverse catalog order, beginning at the fraction `start` and wrapping around."""
 
     def step(log: Log, before: int | None, lowest: int) -> tuple[list[Segment], int | None]:
-        entries = [entry for entry in catalog.page(log.sql, before, STEP_FILES) if entry[0] >= lowest]
+        """Read one page of the catalog with rowids from `lowest` to below `before`.
+
+        Returns: its segments that are on the disk, and the next value of `before`; None after the last page.
+        """
+        page = catalog.page(log.sql, before, STEP_FILES)
+        entries = [(rowid, segment) for rowid, segment in page if rowid >= lowest]
         local = [segment for _, segment in entries if not (segment.is_block or log.segments.is_remote(segment))]
-        return local, entries[-1][0] if len(entries) == STEP_FILES else None
+        if len(entries) < STEP_FILES:
+            return local, None
+        last_rowid, _ = entries[-1]
+        return local, last_rowid
 
     middle = await journal.in_background(lambda log: catalog.place_at(log.sql, start))
+    # The first leg goes from the middle down to the beginning, and the second from the end down to the middle.
     for first, lowest in ((middle, 0), (None, middle)):
         before = first
         while True:

@@ -1,4 +1,8 @@
-"""Finds damaged segments, and rebuilds them from the records of a peer."""
+"""Finds damaged segments, and rebuilds them from the records of a peer.
+
+Replicas seal at different moments, so a peer has no copy of the file. The catalog has the file's *spans*, the ranges of
+each origin's sequence numbers. The peer sends those records, and the ones that this node has nowhere else are written.
+"""
 
 import heapq
 import itertools
@@ -79,18 +83,25 @@ def _write(log: Log, old: Segment, ranges: Sequence[Range], limits: SegmentLimit
     from nodes.storage.maintenance.compaction import rewriting  # noqa: PLC0415
     from nodes.storage.segments.parquet.columns import records_of  # noqa: PLC0415
 
-    count = 0
+    count = 0  # the number of records so far
 
     def numbered(pairs: Iterable[tuple[Record, int]]) -> Iterator[pa.RecordBatch]:
-        """The records in id order, unless there are none. Their arrival numbers go on counting from 0."""
+        """Yield one batch of (record, origin) pairs in id order, or none. Arrival numbers count on from `count`."""
         nonlocal count
-        if unique := list({record.id: (record, origin) for record, origin in pairs}.values()):
-            lists = dict(zip(RECORD_COLUMNS, zip(*(record for record, _ in unique), strict=True), strict=True))
-            arrivals, count = range(count, count + len(unique)), count + len(unique)
-            yield records_of({**lists, "origin": [origin for _, origin in unique], "arrival": arrivals}).sort_by("id")
+        unique = list({record.id: (record, origin) for record, origin in pairs}.values())
+        if not unique:
+            return
+        records, origins = zip(*unique, strict=True)
+        columns = dict(zip(RECORD_COLUMNS, zip(*records, strict=True), strict=True))
+        arrivals = range(count, count + len(unique))
+        count += len(unique)
+        yield records_of({**columns, "origin": list(origins), "arrival": arrivals}).sort_by("id")
 
     def renumbered(records: pa.RecordBatch) -> pa.RecordBatch:
-        """The arrival numbers were only in the file. New ones would make followers read the messages again."""
+        """Shift the arrival numbers into the range of the damaged file, once all records have been counted.
+
+        The original numbers were only in that file. New ones would make followers read the messages again.
+        """
         shifted = pa.compute.add(records["arrival"], old.last_arrival - count + 1)
         arrivals = pa.compute.max_element_wise(shifted, old.first_arrival)
         return records.set_column(records.schema.get_field_index("arrival"), "arrival", arrivals)
@@ -155,21 +166,36 @@ def _covering(span: Span, ranges: Iterable[Range]) -> Iterator[list[Record]]:
 
 
 def _lost(log: Log, old: Segment, origin: int, records: list[Record]) -> list[Record]:
-    """The records whose messages belong in a damaged segment, because they are in no row or intact segment."""
-    records = [
-        record
-        for record in retention.surviving(log.sql, origin, records)
-        if record.term >= 0 and record.topic == old.topic and old.first_id <= record.id <= old.last_id
-    ]
-    if not (ids := [record.id for record in records]):
+    """Select those of a peer's records that belong in the damaged segment `old`.
+
+    They are messages within its bounds that this node neither has elsewhere nor has removed. All are of one origin, and
+    in the order of their sequence numbers.
+    """
+    unexpired = retention.surviving(log.sql, origin, records)
+    messages = (record for record in unexpired if record.term >= 0)  # Erasures and cut-offs have negative terms.
+    records = [record for record in messages if record.topic == old.topic and old.first_id <= record.id <= old.last_id]
+    if not records:
         return []
-    first, last = min(ids), max(ids)
+    message_ids = [record.id for record in records]
+    first_id = min(message_ids)
+    last_id = max(message_ids)
+
+    # An alias is stored in SQLite, and never in a segment.
     query = "SELECT sequence FROM aliases WHERE origin = ? AND sequence BETWEEN ? AND ?"
     bounds = (log.number(origin), records[0].sequence, records[-1].sequence)
-    aliased = {row[0] for row in log.sql.execute(query, bounds)}
-    intact = (segment for segment in log.containing(ids, SEALED) if segment.name not in log.segments.damaged)
-    intact = (segment for segment in intact if segment.topic == old.topic or segment.name not in log.segments.lost)
-    known = {message_id for message_id, _ in log.find(intact, "id", ids, log.stored_reader)}
-    known.update(set(unsealed.ids_between(log, first, last)) - pending.unresolved_among(log.sql, ids))
-    known.update(tombstones.between(log, first, last), aliases.merged_between(log, first, last))
-    return [record for record in records if record.id not in known and record.sequence not in aliased]
+    alias_sequences = {sequence for (sequence,) in log.sql.execute(query, bounds)}
+
+    # A damaged object of the same topic is searched too, so the repair fails rather than store a message twice.
+    searched = (
+        segment
+        for segment in log.containing(message_ids, SEALED)
+        if segment.name not in log.segments.damaged
+        and (segment.topic == old.topic or segment.name not in log.segments.lost)
+    )
+    sealed = {message_id for message_id, _ in log.find(searched, "id", message_ids, log.stored_reader)}
+    # An unresolved row may be only a duplicate of a message in the damaged segment, so it does not count.
+    in_sqlite = set(unsealed.ids_between(log, first_id, last_id)) - pending.unresolved_among(log.sql, message_ids)
+    erased = tombstones.between(log, first_id, last_id)
+    merged = aliases.merged_between(log, first_id, last_id)
+    excluded_ids = sealed.union(in_sqlite, erased, merged)
+    return [record for record in records if record.id not in excluded_ids and record.sequence not in alias_sequences]

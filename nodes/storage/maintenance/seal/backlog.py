@@ -16,14 +16,15 @@ from nodes.storage.segments import catalog
 from nodes.storage.segments.catalog import Tier, Totals
 from nodes.storage.values import SegmentLimits
 
-MANY = 1_000
-PAUSE_S = 3.0  # MANY messages of a topic are sealed when all writes pause for so long,
-BUSY_S = 60.0  # or after this time if they do not
-QUIET_S = 30.0  # fewer are sealed when the writes to their topic pause for so long,
-LINGER_S = 3_600.0  # or after this time. A journal with topics seals so few of a topic only once in this time.
-# Limits on the sum of all topics, in full segments. Above one, the largest topic is sealed although it is not full.
-MOST_SEGMENTS, MOST_ROW_SEGMENTS = 10, 2
-BEHIND = 4  # new batches wait while the blocks of one topic would fill this many segments, or all MOST_SEGMENTS more
+MANY = 1_000  # A backlog of this many messages is worth a file.
+PAUSE_S = 3.0  # MANY messages of a topic are sealed when all writes pause this long.
+BUSY_S = 60.0  # If writes do not pause, they are sealed after this time.
+QUIET_S = 30.0  # Fewer messages are sealed when the writes to their topic pause this long.
+LINGER_S = 3_600.0  # In a journal with topics, they are sealed after this time at the latest, and only once in it.
+# Limits on the sum of all topics, in full segments. Above either, the largest topic is sealed although it is not full.
+MOST_SEGMENTS = 10
+MOST_ROW_SEGMENTS = 2  # This one counts only the messages in rows.
+BEHIND = 4  # New batches wait while one topic's blocks would fill this many segments, or all MOST_SEGMENTS more.
 
 _EMPTY = Totals(0, 0, 0, 0, 0)
 
@@ -49,14 +50,19 @@ def measure(log: Log, limits: SegmentLimits) -> dict[str, Backlog]:
     def in_segments(messages: float, content_bytes: float) -> float:
         return max(messages / limits.segment_rows, content_bytes / limits.segment_bytes)
 
-    topics, held_back, backlogs = catalog.topic_totals(log.sql), unsealed.held_back(log), {}
-    default_rows = unsealed.count_default(log, topics)
-    default_bytes = default_rows and default_rows * unsealed.average_bytes(log)
-    for topic, tiers in {"": {}, **topics}.items():
-        blocks, counted = tiers.get(Tier.BLOCK, _EMPTY), tiers.get(ROWS, _EMPTY)
-        stored, size = (counted.messages, counted.content_bytes) if topic else (default_rows, default_bytes)
-        rows = stored - held_back.get(topic, 0)
-        row_bytes = rows and size * rows / stored
+    tiers_by_topic = catalog.topic_totals(log.sql)
+    held_back = unsealed.held_back(log)
+    # The totals by topic leave out the rows of `default`, so their size is estimated.
+    default_rows = unsealed.count_default(log, tiers_by_topic)
+    default_bytes = default_rows * unsealed.average_bytes(log) if default_rows else 0
+    backlogs = {}
+    for topic, tiers in {"": {}, **tiers_by_topic}.items():
+        blocks = tiers.get(Tier.BLOCK, _EMPTY)
+        row_totals = tiers.get(ROWS, _EMPTY)
+        stored_rows = row_totals.messages if topic else default_rows
+        stored_bytes = row_totals.content_bytes if topic else default_bytes
+        rows = stored_rows - held_back.get(topic, 0)  # Some rows may not be sealed yet.
+        row_bytes = stored_bytes * rows / stored_rows if rows else 0
         if rows or blocks.messages:
             backlogs[topic] = Backlog(
                 messages=rows + blocks.messages,
@@ -104,20 +110,27 @@ class SealingSchedule:
             written_s: when the last message of any topic arrived.
             has_topics: the journal has had a record of another topic than `default`.
         """
-        earlier, self._waiting, due = self._waiting, {}, [(math.inf, "")]
+        earlier = self._waiting
+        self._waiting = {}
+        deadlines = [(math.inf, "")]  # pairs of a time and a topic
         for topic, backlog in backlogs.items():
             known = earlier.get(topic, _Waiting(0, now_s, written_s))
-            last_s = written_s if backlog.messages > known.messages or not has_topics else known.written_s
-            self._waiting[topic] = _Waiting(backlog.messages, known.since_s, last_s)
+            # The last write counts for this topic if its backlog has grown, or if there is no other topic.
+            topic_written_s = written_s if backlog.messages > known.messages or not has_topics else known.written_s
+            self._waiting[topic] = _Waiting(backlog.messages, known.since_s, topic_written_s)
             if backlog.messages >= MANY:
-                due.append((min(written_s + PAUSE_S, known.since_s + BUSY_S), topic))
-            elif is_internal(topic):  # it is small and often rewritten, so a pause is no reason to load Arrow for it
-                due.append((known.since_s + LINGER_S, topic))
+                due_s = min(written_s + PAUSE_S, known.since_s + BUSY_S)
+            elif is_internal(topic):  # It is small and often rewritten, so a pause is no reason to load Arrow for it.
+                due_s = known.since_s + LINGER_S
             elif has_topics:
-                allowed_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S
-                due.append((max(min(last_s + QUIET_S, known.since_s + LINGER_S), allowed_s), topic))
+                wanted_s = min(topic_written_s + QUIET_S, known.since_s + LINGER_S)
+                allowed_s = self._few_sealed_s.get(topic, -math.inf) + LINGER_S  # Else each pause makes a tiny file.
+                due_s = max(wanted_s, allowed_s)
             else:
-                due.append((last_s + QUIET_S, topic))
+                due_s = topic_written_s + QUIET_S
+            deadlines.append((due_s, topic))
+
+        # A full segment, or too much in all topics together, is due at once.
         topic = largest(backlogs)
         if backlogs and backlogs[topic].segments >= 1:
             return now_s, topic
@@ -125,7 +138,7 @@ class SealingSchedule:
             return now_s, topic
         if sum(backlog.rows for backlog in backlogs.values()) >= MOST_ROW_SEGMENTS:
             return now_s, max(backlogs, key=lambda topic: backlogs[topic].rows)
-        return min(due)
+        return min(deadlines)
 
     def note_sealed(self, topic: str, now_s: float, limits: SegmentLimits) -> None:
         """Note that the topic which `next` returned was sealed."""

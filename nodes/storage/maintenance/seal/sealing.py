@@ -31,8 +31,8 @@ from nodes.storage.segments.store import Segments
 from nodes.storage.segments.sums import Sums, sums_of
 from nodes.storage.values import ABOVE_ALL, AFTER_ARRIVALS, BEFORE_ARRIVALS, SegmentLimits, fingerprint_of
 
-STEP_BYTES = 1_000_000  # limit on what one transaction deletes
-STEP_BLOCKS = 16  # limit on the blocks that one transaction deletes; short ones count a quarter
+STEP_BYTES = 1_000_000  # One transaction deletes at most this much.
+STEP_BLOCKS = 16  # One transaction deletes at most this many blocks. Short ones count a quarter.
 
 
 class SealInput(NamedTuple):
@@ -44,7 +44,7 @@ class SealInput(NamedTuple):
 
 
 class Share(NamedTuple):
-    """The rows of a new segment that have the messages of one source, and their hourly sums."""
+    """The rows of the new segment `name` that have the messages of one SealInput, and their hourly sums."""
 
     name: str
     rows: Sequence[int]
@@ -68,23 +68,29 @@ class Sealed(NamedTuple):
 
 def read_oldest(log: Log, topic: str, limits: SegmentLimits, rest: Callable[[], None]) -> list[SealInput]:
     """The oldest rows and blocks of a topic that fill a segment; raises UnusableError if one is damaged."""
-    blocks, upto = _oldest_blocks(log, topic, limits)
+    blocks, last_arrival = _oldest_blocks(log, topic, limits)
     room_rows = limits.segment_rows - sum(block.messages for block in blocks)
     room_bytes = max(limits.segment_bytes - sum(block.content_bytes for block in blocks), 1)
-    sources, after, step_rows = [], BEFORE_ARRIVALS, limits.step_rows
+    # Rows fill the remaining room. They are read in steps, each of which one transaction will delete.
+    sources = []
+    after = BEFORE_ARRIVALS
+    step_rows = limits.step_rows
     while room_rows > 0 and room_bytes > 0:
-        count, size, last = unsealed.extent(log, topic, after, upto, min(step_rows, room_rows))
+        count, size_bytes, step_end = unsealed.extent(log, topic, after, last_arrival, min(step_rows, room_rows))
         if not count:
             break
-        step_rows = min(max(1, int(0.8 * count * STEP_BYTES / (size + 1))), limits.step_rows)
-        if size > STEP_BYTES and count > 1:
+        fitting_rows = int(0.8 * count * STEP_BYTES / (size_bytes + 1))
+        step_rows = min(max(1, fitting_rows), limits.step_rows)
+        if size_bytes > STEP_BYTES and count > 1:  # The step is too large, and is tried again with fewer rows.
             continue
-        lists, step = unsealed.read(log, topic, after, last)
+        lists, step = unsealed.read(log, topic, after, step_end)
         with suspecting_damage():
             sources.append(SealInput(step, columns.records_of(lists), step.sums))
-        after, room_rows, room_bytes = last, room_rows - count, room_bytes - size
+        after = step_end
+        room_rows -= count
+        room_bytes -= size_bytes
         rest()
-    if not (sources or blocks):  # the totals may count a row whose topic is damaged
+    if not sources and not blocks:  # The totals may count a row whose topic is damaged.
         checksums.check_row_totals(log.sql)
     return sources + read_blocks(log, blocks, limits, rest)
 
@@ -96,55 +102,70 @@ def read_blocks(
 
     Short blocks are read and handed over together, because each input costs as much as a hundred records.
     """
-    sources, short = [], []
-    for block in catalog.find_all(log.sql, (earlier.name for earlier in blocks)):  # as they are now
+    sources = []
+    short = []
+    for block in catalog.find_all(log.sql, (earlier.name for earlier in blocks)):  # Their masks may have changed.
         if not block.mask and block.length < 2 * limits.block_rows:
             short.append(block)
         elif block.messages:
             records = BlockReader(log.sql, log.segments, block).unordered_records()
             sources.append(SealInput([block], records, catalog.hours(log.sql, block.name)))
             rest()
-    for some in batched(short, _block_bytes, max_bytes=STEP_BYTES, max_items=4 * STEP_BLOCKS):
-        sums = catalog.total_hours(log.sql, (block.name for block in some))
-        sources.append(SealInput(some, joined_records(log.sql, some), sums))
+    for group in batched(short, _block_bytes, max_bytes=STEP_BYTES, max_items=4 * STEP_BLOCKS):
+        sums = catalog.total_hours(log.sql, (block.name for block in group))
+        sources.append(SealInput(group, joined_records(log.sql, group), sums))
         rest()
     return sources
 
 
 def write(segments: Segments, sources: list[SealInput], limits: SegmentLimits, rest: Callable[[], None]) -> Sealed:
-    """Write the sources of one topic durably, with stragglers in separate files. `sources` is emptied."""
+    """Write the sources of one topic to durable files, and plan the transactions that hand their messages over.
+
+    Stragglers, whose times are far from the rest, get files of their own. `sources` is emptied to free its memory.
+    """
     sources.sort(key=lambda source: source.records["id"][0].as_py())
-    places = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
+    summaries = [(source.place, len(source.records), source.sums, _claims(source.records, rest)) for source in sources]
     records = pa.concat_batches([source.records for source in sources])
     sources.clear()
     order = pa.arange(0, len(records))
-    if pc.less(records["id"][1:], records["id"][:-1]).true_count:
+    is_unsorted = pc.less(records["id"][1:], records["id"][:-1]).true_count > 0
+    if is_unsorted:
         order = pc.sort_indices(records["id"]).cast(pa.int64())
         records = records.take(order)
-    written, cuts = [], ordering.straggler_cuts(records)
+
+    # A position is an index into the sorted records. File number n gets the positions from cuts[n] up to cuts[n + 1].
+    cuts = ordering.straggler_cuts(records)
+    written = []
     for start, stop in itertools.pairwise(cuts):
         encoded = writer.encode(records[start:stop], limits, rest)
         segments.write(encoded.segment.name, encoded.data)
         written.append((encoded.segment, encoded.spans))
+    names = [segment.name for segment, _ in written]
 
-    def shares(positions: pa.Array, sums: list[Sums]) -> list[Share]:
-        first, last = (bisect.bisect(cuts, position) - 1 for position in pc.min_max(positions).as_py().values())
-        if first == last:
-            return [Share(written[first][0].name, _rows_from(cuts[first], positions), sums)]
-        parts = []
-        for index in range(first, last + 1):
-            is_within = pc.and_(pc.greater_equal(positions, cuts[index]), pc.less(positions, cuts[index + 1]))
-            if len(within := positions.filter(is_within)):
-                part_sums = sums_of(columns.checksums(records.take(within)))
-                parts.append(Share(written[index][0].name, _rows_from(cuts[index], within), part_sums))
-        return parts
+    def shares_of(positions: pa.Array, sums: list[Sums]) -> list[Share]:
+        """Divide the messages of one source among the files, given their positions and their sums."""
+        extremes = pc.min_max(positions).as_py()
+        first_file = bisect.bisect(cuts, extremes["min"]) - 1
+        last_file = bisect.bisect(cuts, extremes["max"]) - 1
+        if first_file == last_file:  # In this usual case, no checksum has to be computed again.
+            return [Share(names[first_file], _rows_from(cuts[first_file], positions), sums)]
+        shares = []
+        for file in range(first_file, last_file + 1):
+            is_in_file = pc.and_(pc.greater_equal(positions, cuts[file]), pc.less(positions, cuts[file + 1]))
+            in_file = positions.filter(is_in_file)
+            if len(in_file):
+                file_sums = sums_of(columns.checksums(records.take(in_file)))
+                shares.append(Share(names[file], _rows_from(cuts[file], in_file), file_sums))
+        return shares
 
-    positions, moves, start = pc.inverse_permutation(order), [], 0
-    for place, count, sums, pages in places:
-        moves.append(Move(place, shares(positions.slice(start, count), sums), pages))
+    positions = pc.inverse_permutation(order)  # of each record, in the order of the sources
+    moves = []
+    start = 0
+    for place, count, sums, claim_pages in summaries:
+        moves.append(Move(place, shares_of(positions.slice(start, count), sums), claim_pages))
         start += count
-    steps = batched(moves, _step_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS)
-    return Sealed(written, list(steps))
+    transactions = batched(moves, _step_bytes, max_bytes=STEP_BYTES, max_items=STEP_BLOCKS)
+    return Sealed(written, list(transactions))
 
 
 def list_hidden(log: LogWriter, sealed: Sealed) -> None:
@@ -158,7 +179,8 @@ def hand_over(log: LogWriter, moves: Iterable[Move]) -> None:
     """Delete the source of each move, and show its sealed copy. A source that has changed stays for the next time."""
     by_name = defaultdict[str, list[Share]](list)
     for move in moves:
-        if log.release_rows(move.place) if isinstance(move.place, RowStep) else log.release_blocks(move.place):
+        is_deleted = log.release_rows(move.place) if isinstance(move.place, RowStep) else log.release_blocks(move.place)
+        if is_deleted:
             log.add_claims(move.claims)
             for share in move.shares:
                 by_name[share.name].append(share)
@@ -167,16 +189,23 @@ def hand_over(log: LogWriter, moves: Iterable[Move]) -> None:
 
 
 def _oldest_blocks(log: Log, topic: str, limits: SegmentLimits) -> tuple[list[Segment], int]:
-    """The oldest blocks that fit a segment with the rows before them, and the arrival number before the next block."""
-    blocks, in_blocks, total_bytes = list[Segment](), 0, 0
+    """Choose the oldest blocks that fit into a segment, together with the rows that arrived before them.
+
+    Returns: those blocks, and the arrival number just before the first block that is left out.
+    """
     has_rows = unsealed.oldest_id(log, topic) < ABOVE_ALL
-    rows = unsealed.arrivals(log, topic, AFTER_ARRIVALS, limits.segment_rows) if has_rows else []
+    row_arrivals = unsealed.arrivals(log, topic, AFTER_ARRIVALS, limits.segment_rows) if has_rows else []
+    blocks: list[Segment] = []
+    block_messages = 0
+    block_bytes = 0
     for block in catalog.blocks_of(log.sql, topic):
-        total = in_blocks + bisect.bisect_left(rows, block.first_arrival)
-        if total and (total + block.messages > limits.segment_rows or total_bytes >= limits.segment_bytes):
+        earlier_messages = block_messages + bisect.bisect_left(row_arrivals, block.first_arrival)
+        is_full = earlier_messages + block.messages > limits.segment_rows or block_bytes >= limits.segment_bytes
+        if earlier_messages and is_full:  # A block with nothing before it is always taken.
             return blocks, block.first_arrival - 1
         blocks.append(block)
-        in_blocks, total_bytes = in_blocks + block.messages, total_bytes + block.content_bytes
+        block_messages += block.messages
+        block_bytes += block.content_bytes
     return blocks, AFTER_ARRIVALS
 
 
