@@ -60,10 +60,10 @@ from nodes.storage.write import commit, screening
 
 logger = structlog.get_logger()
 
-START_MESSAGES = 10_000  # newest messages that the opening reads, because a crash most likely damaged those,
-START_S = 0.05  # and its time for them in seconds
-START_BYTES = 2_000_000  # size up to which the opening also checks the structure of the file
-START_SEGMENTS = 1_000  # number up to which it checks the catalog, in 5 ms; see checksums.CATALOG
+START_MESSAGES = 10_000  # The opening verifies this many of the newest messages, which a crash most likely damages.
+START_S = 0.05  # It takes at most this long for them.
+START_BYTES = 2_000_000  # Up to this size, the opening also checks the structure of the file.
+START_SEGMENTS = 1_000  # Up to this many segments, it checks the catalog, which takes 5 ms.
 # The event loop's thread commits, which saves a hand-over, while one of the last RECENT_COMMITS took at most SHORT_S,
 # and the very last one at most LATE_FACTOR times that. On a busy machine, many commits wait for a core, not the disk.
 SHORT_S = 0.002
@@ -73,9 +73,9 @@ LATE_FACTOR = 10
 # stall again, so only the writer's thread commits for STALL_MEMORY_S.
 STALL_FACTOR = 100
 STALL_MEMORY_S = 300.0
-ROOM_S = 0.5  # pause between two looks for room while the journal is only a copy in memory,
-REOPEN_S = 60.0  # and before the next attempt if the disk has room, but too little for the upgrade
-MESSAGES_SHARE = 0.5  # of the reserve that messages may take; the rest is for removing them
+ROOM_S = 0.5  # While the journal is only a copy in memory, it looks for room on the disk at this interval.
+REOPEN_S = 60.0  # The next attempt waits this long if the disk has room, but too little for the upgrade.
+MESSAGES_SHARE = 0.5  # Messages may take this share of the reserve. The rest is for removing them.
 DISK_FULL = "disk full"
 
 T = TypeVar("T")
@@ -120,11 +120,15 @@ class StorageEngine:
         self._address = address
         self._on_commit = on_commit
         self._draw = draw
-        self._clock, self._short_s = clock, short_s
-        self.cluster_name, self.sizes = cluster_name, sizes.within(memory.merges)
-        self.changes, self._is_sealing = ChangeSignal(), False
-        self._damaged: Mapping[str, str] = {}  # as `changes` has last counted it
-        self._is_catalog_checked, self._checking_catalog = False, asyncio.Lock()
+        self._clock = clock
+        self._short_s = short_s
+        self.cluster_name = cluster_name
+        self.sizes = sizes.within(memory.merges)
+        self.changes = ChangeSignal()
+        self._is_sealing = False
+        self._damaged: Mapping[str, str] = {}  # the damaged segments when `changes` last counted them
+        self._is_catalog_checked = False
+        self._checking_catalog = asyncio.Lock()
         self.client_pages = 0
         self.local_bytes = math.inf
         self.flushed_ms = 0
@@ -142,20 +146,37 @@ class StorageEngine:
         self._has_deferred = False
         self._reserve = Reserve(reserve_of(path) if keeps_reserve else None)
         self.is_in_memory = False
+        self._open_or_copy(files, remote, memory, keeps_reserve=keeps_reserve)
+        self.sealer = Sealer(self)
+        self.compactor = Compactor(self, self.sealer)
+        self.repairs = Repairs(self, self.compactor)
+
+    def _open_or_copy(
+        self,
+        files: Callable[[Path, contextlib.ExitStack], Files],
+        remote: Remote | None,
+        memory: MemoryShares,
+        *,
+        keeps_reserve: bool,
+    ) -> None:
+        """Open the journal's files, or on a full disk a copy of them in memory; raises FatalError."""
+        path = self._path
 
         def open_with(opener: Callable[[Path, contextlib.ExitStack], Files]) -> None:
             with contextlib.ExitStack() as stack, suspecting_damage():
-                self._open(opener(path, stack), cluster_name)
+                self._open(opener(path, stack), self.cluster_name)
                 self.segments.remote = remote
                 self.segments.cache_budget.limit_bytes = memory.caches
                 self._stack = stack.pop_all()
 
+        # On a full disk, the opening is repeated with the space of the reserve. If that fails too, it uses a copy.
         try:
             try:
                 self._reserve.cover(partial(open_with, files))
             except (OSError, sqlite3.Error) as error:
+                can_use_copy = is_full(error) and keeps_reserve and path.exists()
                 # A copy must not adopt the file of the embedded engine, because that puts the file aside.
-                if not (is_full(error) and keeps_reserve and path.exists()) or path.with_name(EMBEDDED).exists():
+                if not can_use_copy or path.with_name(EMBEDDED).exists():
                     raise
                 logger.warning(f"{DISK_FULL}: serving reads from a copy in memory until there is room", path=str(path))
                 self.is_in_memory = True
@@ -164,15 +185,21 @@ class StorageEngine:
                 self.segments.reserve = self._reserve
             self._reserve.refill()
         except (OSError, sqlite3.Error, UnusableError) as error:
-            advice = f"; {ADVICE}" if is_damage(error) else f"; {DISK_FULL}: free some space" if is_full(error) else ""
+            advice = ""
+            if is_damage(error):
+                advice = f"; {ADVICE}"
+            elif is_full(error):
+                advice = f"; {DISK_FULL}: free some space"
             raise FatalError(f"cannot use {path} as a journal: {reason_of(error)}{advice}") from error
-        self.sealer = Sealer(self)
-        self.compactor = Compactor(self, self.sealer)
-        self.repairs = Repairs(self, self.compactor)
 
     def _open(self, files: Files, cluster_name: str) -> None:
-        self.files, self._path, self._wal = files, files.path, files.log
-        self._writer, self._readers, self._scanners = files.writer, files.readers, files.scanners
+        """Create or upgrade the tables, load the journal's state, and make the checks that take little time."""
+        self.files = files
+        self._path = files.path
+        self._wal = files.log
+        self._writer = files.writer
+        self._readers = files.readers
+        self._scanners = files.scanners
         writer = self._writer.connection
         with left_by_embedded(self._path.parent, cluster_name) as left:
             self.name, self.segments, self.cache, self.opened = in_transaction(
@@ -182,21 +209,25 @@ class StorageEngine:
         # large index, and it drops the temporary triggers.
         writer.execute("PRAGMA temp_store = MEMORY")
         checksums.maintain(writer)
-        self.meta_at_opening = meta = tables.meta(writer)
-        self.cluster_id, self._had_sealed = tables.cluster_id(meta), meta["format"] >= schema.SEGMENT_FORMAT
-        if files.is_outdated():
+        meta = tables.meta(writer)
+        self.meta_at_opening = meta
+        self.cluster_id = tables.cluster_id(meta)
+        self._had_sealed = meta["format"] >= schema.SEGMENT_FORMAT
+        if files.is_outdated():  # A later in-sync set had no room, so the stored members must not be relied on.
             last = self.opened.in_sync or InSyncSet(1, ())
             self.opened = replace(self.opened, in_sync=last._replace(members=()))
         self.needs_scrub = bool(self.cache.erased or self.cache.expired)
         if not self.is_in_memory:
             self._wal.checkpoint(writer)
+
         if catalog.count(writer) <= START_SEGMENTS:
             integrity.check_catalog(writer)
             self._is_catalog_checked = True
-        check, ends_s = MessageCheck(), time.perf_counter() + START_S
+        check = MessageCheck()
+        ends_s = time.perf_counter() + START_S
         while check.step(self._scanners.connection):
             if check.messages > START_MESSAGES or time.perf_counter() > ends_s:
-                return
+                return  # The check in the background does the rest.
         if files.size_bytes() <= START_BYTES:
             integrity.check_structure(self._scanners.connection)
 
@@ -372,17 +403,19 @@ class StorageEngine:
         in_sync: InSyncSet | None,
         suspects: screening.Suspects,
     ) -> None:
+        """Commit ranges and an in-sync set. If a set without records finds no room, mark the journal as outdated."""
         limits = self.sizes if self.sealing else None
+        reserve_share = 1.0 if _only_removals(new) else MESSAGES_SHARE
+
+        def store(log: LogWriter) -> Change:
+            return commit.store(log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects)
+
         try:
-            self._change(
-                connection,
-                lambda log: commit.store(
-                    log, self.cache, new, in_sync, self._clock(), limits=limits, suspects=suspects
-                ),
-                share=1.0 if _only_removals(new) else MESSAGES_SHARE,
-            )
+            self._change(connection, store, share=reserve_share)
         except (OSError, sqlite3.Error) as error:
-            if new or not in_sync or not is_full(error) or not self.files.mark_outdated():
+            # The mark is an empty file, so it needs no room. It tells the next start to distrust the stored set.
+            is_only_in_sync_set = in_sync and not new
+            if not (is_only_in_sync_set and is_full(error) and self.files.mark_outdated()):
                 raise
             logger.warning(
                 "there is no room for the in-sync set: the journal is marked as outdated", path=str(self._path)
@@ -439,7 +472,8 @@ class StorageEngine:
             raise UnusableError("the file is gone or was replaced")
         if self._wal.error:
             self._reserve.cover(partial(self._wal.require, connection))
-        began_s, self._commit_s = time.perf_counter(), math.inf
+        began_s = time.perf_counter()
+        self._commit_s = math.inf  # It stays so if the transaction fails.
         result = self._with_room(connection, partial(in_transaction, work=work), share)
         self._commit_s = time.perf_counter() - began_s
         self._slow_commits = 0 if self._commit_s <= self._short_s else self._slow_commits + 1

@@ -130,14 +130,19 @@ class SqliteJournal:
             files=files,
             keeps_reserve=keeps_reserve,
         )
-        self.name, self.opened, self.changes = engine.name, engine.opened, engine.changes
-        self.memory, self.scan_s, self.shares_machine = memory, SCAN_S, False
+        self.name = engine.name
+        self.opened = engine.opened
+        self.changes = engine.changes
+        self.memory = memory
+        self.scan_s = SCAN_S
+        self.shares_machine = False
         self.cluster = ClusterNotes(engine, address)
         self.health = JournalHealth(engine)
         self.maintenance = JournalMaintenance(engine)
         self.repairs = engine.repairs
         self._retention = retention
-        self._erasure_size = (0, 0, 0), 0  # the counts of erasures when their size was last measured, and that size
+        # The counts of erasures when their size was last measured, and that size. Threads replace both at once.
+        self._erasure_size = (0, 0, 0), 0
 
     def close(self) -> None:
         """Finish the work that was started, and close the file."""
@@ -282,40 +287,50 @@ class SqliteJournal:
     # Records that remove messages; they take effect when they are numbered and committed
 
     async def find_excess(self, topic: str, limit_bytes: int, tolerance_bytes: int = 0, *, seals: bool) -> str:
-        """The id up to which the messages of a topic exceed a size limit, or ""; see `excess.ExcessSearch`."""
+        """Return the id up to which the oldest messages of a topic exceed a size limit; "" if none do.
+
+        Up to `tolerance_bytes` of the excess may be missed. With `seals`, unsealed messages count with the size that
+        they will have in a segment. It also returns "" if new cut-offs keep arriving.
+        """
 
         def begin(log: Log) -> excess.ExcessSearch | None:
-            if any(cutoff.topic == topic for cutoff in log.pending.cutoffs):  # expired rows would count
+            if any(cutoff.topic == topic for cutoff in log.pending.cutoffs):  # Expired rows would be counted.
                 return None
             return excess.ExcessSearch(log, self.engine, topic, limit_bytes, tolerance_bytes, seals=seals)
 
         await self.engine.require_checked_catalog()
         for _ in range(PLANS):
             await settling.expire_rows(self.engine)
-            async with self.engine.sealer.filling:
+            async with self.engine.sealer.filling:  # A half-filled segment would be counted beside its rows.
                 search = await self.engine.in_background(begin)
-            if search:
-                if (until := await search.bound()) and not topic:
-                    return await self.engine.in_background(
-                        partial(excess.sparing_newest, until=until, limits=self.engine.sizes)
-                    )
-                return until
+            if not search:
+                continue
+            until = await search.bound()
+            if until and not topic:  # In `default`, the newest messages are spared for followers.
+                spare = partial(excess.sparing_newest, until=until, limits=self.engine.sizes)
+                return await self.engine.in_background(spare)
+            return until
         return ""
 
     async def plan_cutoffs(self, until: str, *, topic: str = "") -> list[Record]:
         """Cut-offs for the next batch of the oldest messages of a topic up to the id `until`; [] if there is none."""
-        failure: StoreError | None = None  # once set, plan past unreadable segments, or they would block retention
+        failure: StoreError | None = None
 
         def plan(log: Log) -> list[Record] | None:
+            """Return None if earlier cut-offs of the topic must be applied first."""
+            if any(cutoff.topic == topic for cutoff in log.pending.cutoffs):
+                return None
+            # After a failure, only the stale segments that can be emptied unread are waited for. An unreadable one
+            # would otherwise block retention.
             stale = (segment for segment in catalog.stale(log.sql) if segment.topic == topic)
-            is_pending = any(cutoff.topic == topic for cutoff in log.pending.cutoffs)
-            if is_pending or any(not failure or log.pending.has_expired(segment) for segment in stale):
+            if any(not failure or log.pending.has_expired(segment) for segment in stale):
                 return None
             return retention.plan(log, until, topic)
 
         await self.engine.require_checked_catalog()
         for _ in range(PLANS):
-            if (cutoffs := await self.engine.in_background(plan)) is not None:
+            cutoffs = await self.engine.in_background(plan)
+            if cutoffs is not None:
                 return cutoffs
             try:
                 await self.engine.compactor.expire()
@@ -368,14 +383,17 @@ class SqliteJournal:
 
     async def size(self) -> DiskUsage:
         """The size of the journal. Sealed messages count until their removal is applied, internal ones never."""
-        counts = len(self.erased), self.engine.cache.erasure_rows, self.engine.segments.erasures.pages
+        erasure_counts = len(self.erased), self.engine.cache.erasure_rows, self.engine.segments.erasures.pages
 
         def measure(log: Log) -> DiskUsage:
-            if self._erasure_size[0] != counts:
-                self._erasure_size = counts, tombstones.size_bytes(log)
-            files, objects = catalog.totals(log.sql, Tier.FILE), catalog.totals(log.sql, Tier.OBJECT)
+            measured_counts, erasure_bytes = self._erasure_size
+            if measured_counts != erasure_counts:  # Measuring them reads all of their rows.
+                erasure_bytes = tombstones.size_bytes(log)
+                self._erasure_size = erasure_counts, erasure_bytes
+            files = catalog.totals(log.sql, Tier.FILE)
+            objects = catalog.totals(log.sql, Tier.OBJECT)
             sealed_bytes = files.size_bytes + self.engine.segments.history_bytes
-            internal = Counter[str]()
+            internal = Counter[str]()  # the messages of internal topics by tier
             for topic, tiers in catalog.topic_totals(log.sql).items():
                 internal.update({tier: sums.messages for tier, sums in tiers.items() if is_internal(topic)})
             archived = objects.messages - internal[Tier.OBJECT]
@@ -389,7 +407,7 @@ class SqliteJournal:
                 sealed_bytes=sealed_bytes,
                 archived_messages=archived,
                 archived_bytes=objects.size_bytes,
-                erasure_bytes=self._erasure_size[1],
+                erasure_bytes=erasure_bytes,
             )
 
         return await self.engine.look_up(measure)

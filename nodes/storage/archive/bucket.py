@@ -83,12 +83,14 @@ class Bucket:
     """
 
     def __init__(self, url: str) -> None:
-        self.url, self.failure = url, ""
+        self.url = url
+        self.failure = ""
         self.requests = self.received_bytes = 0
         self._folder = Path(unquote(url.removeprefix("file://"))) if url.startswith("file://") else None
         self._stores: dict[_ClientOptions, S3Store | LocalStore] = {}
         self._needs_checksum = False
-        self._counting, self._connecting = threading.Lock(), threading.Lock()
+        self._counting = threading.Lock()
+        self._connecting = threading.Lock()
 
     def get(self, name: str, *, timeout_s: float = SHORT_S) -> bytes | None:
         """The content of an object; None if it does not exist. It fails if no data arrives for `timeout_s`."""
@@ -106,9 +108,11 @@ class Bucket:
             try:
                 parts = [bytes(part) for part in store.get_ranges(name, starts=starts, ends=ends, coalesce=0)]
             except BaseError as error:
-                if not (self._folder or _status(error) == "416") or store.head(name)["size"] >= max(ends):
+                # A range beyond the end of a truncated object fails, too: with 416 in S3, with any error in a folder.
+                may_be_truncated = self._folder or _status(error) == "416"
+                if not may_be_truncated or store.head(name)["size"] >= max(ends):
                     raise
-                parts = [b""] * len(ranges)  # the bucket works, so reads of other objects must go on
+                parts = [b""] * len(ranges)  # The bucket works, so reads of other objects must go on.
             self._count(received_bytes=sum(map(len, parts)))
             return parts
         return None
@@ -336,7 +340,9 @@ def _flaw(value: str) -> str:
 
 def _cause(error: BaseException) -> str:
     """Describe an error in one line and without secrets, to continue a sentence that begins with the URL."""
-    text, code, status = _text(error), _code(error), _status(error)
+    text = _text(error)
+    code = _code(error)
+    status = _status(error)
     if code in _CAUSES:
         cause = _CAUSES[code]
     elif "redirect without LOCATION" in text:
@@ -363,10 +369,14 @@ def _unknown_cause(error: BaseException) -> str:
     """The text of an error without secrets, after the names of the variables that may have caused it."""
     text = _text(error)
     variables = {name: value for name, value in os.environ.items() if name.startswith("AWS_") and value}
-    is_header = _is_panic(error) or "header value" in text
+    # A variable is a suspect if the error quotes its value, or if the error is about a header that cannot hold it.
+    is_about_header = _is_panic(error) or "header value" in text
     suspects = [
-        name for name, value in variables.items() if f'"{value}"' in text or (is_header and not value.isprintable())
+        name
+        for name, value in variables.items()
+        if f'"{value}"' in text or (is_about_header and not value.isprintable())
     ]
+    # The longest secret is replaced first, because it may contain a shorter one.
     for secret in sorted((variables[name] for name in _SECRETS if name in variables), key=len, reverse=True):
         text = text.replace(secret, "***")
     text = " ".join(text.split())[:CAUSE_CHARACTERS]

@@ -109,23 +109,28 @@ class WriterCache:
     def apply(self, change: Change) -> None:
         """Update the cache after a commit."""
         self.versions.update(change.versions)
-        self.last_arrival, self.expiring, self.swept = change.last_arrival, change.expiring, change.swept
+        self.last_arrival = change.last_arrival
+        self.expiring = change.expiring
+        self.swept = change.swept
         self.last_twin = max(change.last_twin, self.last_twin)
         for origin, upto in change.expired.items():
             self.expired[origin] = max(upto, self.expired.get(origin, 0))
         if change.erased:
-            self.unannounced = (self.unannounced | self.erased.add(change.erased)) - change.announced
+            newly_erased = self.erased.add(change.erased)
+            self.unannounced = (self.unannounced | newly_erased) - change.announced
         if change.packed:
             self.erased.note_packed(change.packed)
         self.erasure_rows += change.erasure_rows
 
 
 def read_cache(connection: sqlite3.Connection, packed: ErasureIndex) -> WriterCache:
+    """Read the writer's cache from the tables of a journal that is being opened, and load the `packed` erasures."""
     rows = connection.execute("SELECT incarnation, number, upto FROM incarnations")
     packed.load(connection)
     announced = [row[0] for row in connection.execute(f"SELECT id FROM {erasure_rows(connection)}")]  # noqa: S608
     erased = ErasedIds(packed)
     erased.add(announced)
+    # `add` returns the ids that are new. Here those were erased by their key, and no erasure record names them.
     unannounced = erased.add(row[0] for row in connection.execute("SELECT id FROM erased_keys"))
     return WriterCache(
         versions={incarnation: Version(number, upto) for incarnation, number, upto in rows},

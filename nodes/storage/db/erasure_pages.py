@@ -6,7 +6,6 @@ them: with the first page, `erasures` becomes a view of rows and pages.
 
 import bisect
 import itertools
-import operator
 import sqlite3
 import threading
 import zlib
@@ -23,12 +22,18 @@ from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.sorted_bytes import SortedBytes, split
 from nodes.storage.db.tables import meta_number, raise_format, set_meta
 
-ID_BYTES, HASH_BYTES, NUMBER_BYTES = 16, 4, 4  # an index entry is an id or the hash of a key, then a page's number
-LOADED_PAGES = 100  # the fewest that the start sorts into the index at once
+# An index entry is an id or the hash of a key, followed by the number of its page.
+ID_BYTES = 16
+HASH_BYTES = 4
+NUMBER_BYTES = 4
+LOADED_PAGES = 100  # The start sorts at least this many pages into the index at once.
 
 
 class Tombstone(NamedTuple):
-    """What is kept of an erased message. For the last three attributes, see nodes.storage.write.erasures.Trace."""
+    """What is kept of an erased message.
+
+    If it had an idempotency key, `made_ms` is when that arrived, and `fingerprint` is 8 bits of the hash of its text.
+    """
 
     id: str
     topic: str = ""
@@ -72,7 +77,8 @@ class ErasureIndex:
     """
 
     def __init__(self) -> None:
-        self._ids, self._keys = SortedBytes(ID_BYTES + NUMBER_BYTES), SortedBytes(HASH_BYTES + NUMBER_BYTES)
+        self._ids = SortedBytes(ID_BYTES + NUMBER_BYTES)
+        self._keys = SortedBytes(HASH_BYTES + NUMBER_BYTES)
         self._loading = threading.Lock()
         self.pages = self.distinct_ids = self.size_bytes = 0
         self.last_id = self._last_key = ""
@@ -89,26 +95,30 @@ class ErasureIndex:
 
     def load(self, connection: sqlite3.Connection) -> int:
         """Index the new pages of a snapshot; returns the number of all its pages."""
-        if (count := meta_number(connection, schema.ERASURE_PAGES)) > self.pages:
+        count = meta_number(connection, schema.ERASURE_PAGES)
+        if count > self.pages:
             with self._loading:
                 while self.pages < count:  # in growing steps, because each may copy the whole index
                     self._index(connection, min(self.pages + max(LOADED_PAGES, self.pages // 4), count))
         return count
 
     def add(self, connection: sqlite3.Connection, origin: int, erasures: Sequence[tuple[int, Tombstone]]) -> None:
-        """Store a page with erasures by ascending sequence number.
+        """Store a new page with (sequence number, tombstone) pairs of one origin, which must be in ascending order.
 
         The transaction must not use the index afterwards, which would load a page that may be rolled back.
         """
-        if (number := self.load(connection) + 1) == 1:
+        number = self.load(connection) + 1
+        if number == 1:  # The first page changes the schema, which earlier versions can then no longer read.
             for statement in schema.PACK_ERASURES:
                 connection.execute(statement)
             checksums.replace_definitions(connection)
             raise_format(connection, schema.PACKED_FORMAT)
-        sequences, tombstones = [sequence for sequence, _ in erasures], [tombstone for _, tombstone in erasures]
+        sequences = [sequence for sequence, _ in erasures]
+        tombstones = [tombstone for _, tombstone in erasures]
+        # Numbers and times are stored as differences, which are small and compress well.
         details = _Details(
             new_ids=len({tombstone.id for tombstone in tombstones if tombstone.id not in self}),
-            steps=list(map(operator.sub, sequences, [0, *sequences])),
+            steps=[later - earlier for earlier, later in itertools.pairwise([0, *sequences])],
             topics=[tombstone.topic for tombstone in tombstones],
             keys=[tombstone.key for tombstone in tombstones],
             delays_ms=[tombstone.made_ms - time_ms(tombstone.id) if tombstone.key else 0 for tombstone in tombstones],
@@ -126,13 +136,17 @@ class ErasureIndex:
 
     def with_ids(self, connection: sqlite3.Connection, message_ids: Iterable[str]) -> Iterator[Tombstone]:
         """The tombstones of some ids, the oldest first."""
-        count, by_page = self.load(connection), defaultdict[int, list[str]](list)
-        for message_id in filter(self.last_id.__ge__, message_ids) if count else ():
+        page_count = self.load(connection)
+        if not page_count:
+            return
+        ids_by_page = defaultdict[int, list[str]](list)
+        for message_id in filter(self.last_id.__ge__, message_ids):  # An id above `last_id` is in no page.
             for suffix in self._ids.suffixes(_raw(message_id)):
-                by_page[int.from_bytes(suffix)].append(message_id)
-        for number in sorted(filter(count.__ge__, by_page)):
-            raw_ids, details = _read(connection, number)
-            yield from (details.tombstone(_place(raw_ids, wanted), wanted) for wanted in by_page[number])
+                ids_by_page[int.from_bytes(suffix)].append(message_id)
+        for number in sorted(ids_by_page):
+            if number <= page_count:  # The index may already have pages that this snapshot lacks.
+                raw_ids, details = _read(connection, number)
+                yield from (details.tombstone(_place(raw_ids, wanted), wanted) for wanted in ids_by_page[number])
 
     def with_keys(self, connection: sqlite3.Connection, keys: Collection[str]) -> Iterator[Tombstone]:
         """The tombstones with any of these idempotency keys."""
@@ -150,9 +164,13 @@ class ErasureIndex:
         return (_text(raw) for raw, _ in itertools.groupby(raw_ids))
 
     def _index(self, connection: sqlite3.Connection, upto: int) -> None:
-        id_entries, key_entries, new_ids = list[bytes](), list[bytes](), 0
+        """Add the pages after those that the index has, up to the number `upto`. The caller holds `_loading`."""
+        id_entries: list[bytes] = []
+        key_entries: list[bytes] = []
+        new_ids = 0
         for number in range(self.pages + 1, upto + 1):
-            (raw_ids, details), suffix = _read(connection, number), number.to_bytes(NUMBER_BYTES)
+            raw_ids, details = _read(connection, number)
+            suffix = number.to_bytes(NUMBER_BYTES)
             keys = list(filter(None, details.keys))
             id_entries += [raw + suffix for raw in split(raw_ids, ID_BYTES)]
             key_entries += [_hash(key) + suffix for key in keys]
@@ -164,7 +182,7 @@ class ErasureIndex:
         self._keys.add(key_entries)
         self.last_id = max(self.last_id, _text(max(id_entries)[:ID_BYTES]))
         self.distinct_ids += new_ids
-        self.pages = upto  # last, because other threads then skip the lock
+        self.pages = upto  # This comes last, because other threads then skip the lock.
 
 
 def of_origin(connection: sqlite3.Connection, origin: int, after: int, upto: int) -> Iterator[tuple[int, str]]:
@@ -175,9 +193,10 @@ def of_origin(connection: sqlite3.Connection, origin: int, after: int, upto: int
     if not meta_number(connection, schema.ERASURE_PAGES):
         return
     query = "SELECT lowest, number FROM erasure_pages WHERE origin = ? AND upto > ? AND lowest <= ? ORDER BY 1"
-    waiting: list[tuple[int, str]] = []
+    waiting: list[tuple[int, str]] = []  # sorted erasures, which one of a later page may still precede
     for lowest, number in connection.execute(query, (origin, after, upto)):
-        yield from waiting[: (due := bisect.bisect_left(waiting, (lowest, "")))]
+        due = bisect.bisect_left(waiting, (lowest, ""))  # No later page has a sequence number below `lowest`.
+        yield from waiting[:due]
         raw_ids, details = _read(connection, number)
         pairs = zip(itertools.accumulate(details.steps), split(raw_ids, ID_BYTES), strict=True)
         wanted = [(sequence, _text(raw)) for sequence, raw in pairs if after < sequence <= upto]

@@ -255,7 +255,8 @@ def format_of(connection: sqlite3.Connection) -> tuple[str, dict[str, str]]:
     """The format of a journal, and its table `meta`."""
     tables = {row[0] for row in connection.execute("SELECT name FROM sqlite_master WHERE type = 'table'")}
     settings = meta(connection) if "meta" in tables else {}
-    return settings.get("format") or (FORMAT_1 if "messages" in tables else FORMAT), settings
+    implied_format = FORMAT_1 if "messages" in tables else FORMAT  # Without that table, the journal is new.
+    return settings.get("format") or implied_format, settings
 
 
 def columns(connection: sqlite3.Connection, table: str) -> list[str]:

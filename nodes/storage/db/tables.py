@@ -166,14 +166,20 @@ def insert_many(connection: sqlite3.Connection, insert: str, rows: Sequence[Sequ
 
     Each statement takes many rows, because Python has to regain the interpreter lock after it.
     """
-    inserted = start = last_rowid = 0
-    while left := len(rows) - start:
-        most = min(_MANY_ROWS, _PARAMETERS // len(rows[0]))
-        count = most if left >= most else min(left, _FEW_ROWS)
+    inserted = 0
+    last_rowid = 0
+    start = 0
+    while start < len(rows):
+        width = len(rows[0])
+        remaining = len(rows) - start
+        most_rows = min(_MANY_ROWS, _PARAMETERS // width)
+        # Each count makes a statement of its own, which must be prepared. So the rest goes in small ones.
+        count = most_rows if remaining >= most_rows else min(remaining, _FEW_ROWS)
         values = list(itertools.chain.from_iterable(rows[start : start + count]))
-        cursor = connection.execute(_with_values(insert, len(rows[0]), count), values)
+        cursor = connection.execute(_with_values(insert, width, count), values)
         if cursor.rowcount:
-            inserted, last_rowid = inserted + cursor.rowcount, cursor.lastrowid or 0
+            inserted += cursor.rowcount
+            last_rowid = cursor.lastrowid or 0
         start += count
     return inserted, last_rowid
 

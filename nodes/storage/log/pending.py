@@ -74,7 +74,9 @@ class PendingRemovals:
         """The visible rows whose records are covered by cut-offs: those that expire, and those that an alias keeps."""
         covered = {row for cutoff in self.cutoffs_of(reader.segment) for row in reader.covered(cutoff)}
         kept_ids = self.kept_ids(reader.segment) if covered else []
-        kept = covered.intersection(row for _, row in reader.find("id", Probe(kept_ids))) if kept_ids else set()
+        if not kept_ids:
+            return covered, set()
+        kept = covered.intersection(row for _, row in reader.find("id", Probe(kept_ids)))
         return covered - kept, kept
 
 

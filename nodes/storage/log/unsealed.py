@@ -70,23 +70,31 @@ def count_default(log: Log, topics: Mapping[str, Mapping[str, Totals]]) -> int:
 
 
 def row_bytes(log: Log, topic: str) -> int:
-    """The size of the rows of a topic. No table has it for `default`, so each changed hour is summed again."""
+    """The size of the rows of a topic in bytes.
+
+    No table has it for `default`, which is "". So its rows are summed hour by hour, and each hour's sum is cached.
+    """
     topics = catalog.topic_totals(log.sql)
     if topic or not count_default(log, topics):
         return sum(sums.size_bytes for tier, sums in topics.get(topic, {}).items() if tier == ROWS)
-    rows, size, after = "FROM messages WHERE id > ? AND id <= ? AND +topic = ''", 0, ""
-    state = """SELECT messages, digest, (SELECT total(messages) FROM segment_hours WHERE hour = :hour)
+    rows = "FROM messages WHERE id > ? AND id <= ? AND +topic = ''"
+    # This changes whenever an hour gains or loses a message, or one of its messages is sealed.
+    hour_state = """SELECT messages, digest, (SELECT total(messages) FROM segment_hours WHERE hour = :hour)
         FROM hours WHERE hour = :hour"""
 
     def measure(after: str, until: str) -> tuple[int, int]:
-        return int(log.sql.execute(f"SELECT total({_BYTES}) {rows}", (after, until)).fetchone()[0]), 300
+        """Return the size of the rows in (after, until], and the memory that the cache counts for this number."""
+        (hour_bytes,) = log.sql.execute(f"SELECT total({_BYTES}) {rows}", (after, until)).fetchone()
+        return int(hour_bytes), 300
 
-    while lowest := log.sql.execute(f"SELECT min(id) {rows}", (after, ABOVE_ALL)).fetchone()[0]:
-        hour = hour_of(lowest)
-        key = "row bytes", hour, log.sql.execute(state, {"hour": hour}).fetchone()
-        size += log.segments.footers.get(key, partial(measure, after, last_id_of(hour)))
+    size_bytes = 0
+    after = ""
+    while lowest_id := log.sql.execute(f"SELECT min(id) {rows}", (after, ABOVE_ALL)).fetchone()[0]:
+        hour = hour_of(lowest_id)
+        cache_key = "row bytes", hour, log.sql.execute(hour_state, {"hour": hour}).fetchone()
+        size_bytes += log.segments.footers.get(cache_key, partial(measure, after, last_id_of(hour)))
         after = last_id_of(hour)
-    return size
+    return size_bytes
 
 
 def oldest_id(log: Log, topic: str) -> str:
@@ -130,9 +138,8 @@ def read(log: Log, topic: str, after: int, upto: int) -> tuple[dict[str, list[An
     selection = (topic, after, upto)
     with suspecting_damage():
         query = f"SELECT {_COLUMNS} FROM messages WHERE {step_condition(log)}"  # noqa: S608
-        lists = dict(
-            zip(_SELECTED, map(msgspec.json.decode, log.sql.execute(query, selection).fetchone()), strict=True)
-        )
+        json_arrays = log.sql.execute(query, selection).fetchone()
+        lists = dict(zip(_SELECTED, map(msgspec.json.decode, json_arrays), strict=True))
         is_intact = lists["crc"] == list(map(checksum_of, lists["id"], lists["msg"], lists["fields"]))
         if not (is_intact and _are_indexed(log, topic, lists["id"])):
             raise UnusableError(f"a message with an arrival number from {after + 1} to {upto} is damaged")
@@ -170,18 +177,23 @@ def unresolved_rows_fit_segment(log: Log, limits: SegmentLimits) -> bool:
 
 
 def first_sequences(log: Log, after: Mapping[int, int], *, only_resolved: bool = False) -> dict[int, int]:
-    """For each origin, its lowest sequence number above a version vector that is in a row or a block."""
+    """For each origin, the lowest sequence number that is in a block, or in a row beyond the version vector `after`.
+
+    With `only_resolved`, the rows that may not be sealed yet do not count.
+    """
     query = f"SELECT min(sequence) FROM messages WHERE origin = ? AND sequence > ? AND {log.row_condition}"  # noqa: S608
-    query += f" AND {_RESOLVED}" if only_resolved else ""
-    firsts = [
-        (origin, sequence)
-        for origin, upto in log.vector.items()
-        if upto > after.get(origin, 0)
-        and (sequence := log.sql.execute(query, (log.number(origin), after.get(origin, 0))).fetchone()[0])
-    ]
-    for block in filter(lambda block: block.messages and log.shows(block.topic), catalog.in_tier(log.sql, Tier.BLOCK)):
-        firsts += [(span.origin, span.after + 1) for span in catalog.spans(log.sql, block.name)]
-    return dict(sorted(firsts, reverse=True))
+    if only_resolved:
+        query += f" AND {_RESOLVED}"
+    firsts = []
+    for origin, upto in log.vector.items():
+        if upto > after.get(origin, 0):
+            (sequence,) = log.sql.execute(query, (log.number(origin), after.get(origin, 0))).fetchone()
+            if sequence:
+                firsts.append((origin, sequence))
+    for block in catalog.in_tier(log.sql, Tier.BLOCK):
+        if block.messages and log.shows(block.topic):
+            firsts += [(span.origin, span.after + 1) for span in catalog.spans(log.sql, block.name)]
+    return dict(sorted(firsts, reverse=True))  # In descending order, the lowest number of each origin wins.
 
 
 def ids_between(log: Log, first: str, last: str) -> list[str]:

@@ -39,14 +39,15 @@ from nodes.storage.values import (
 Numbered = tuple[int, Record]  # a record with the number of its origin in the table `incarnations`
 
 
+# A row is inserted as a tuple of _COLUMNS. The getters below take values out of such a tuple.
 _COLUMNS = ("crc", "origin", *RECORD_COLUMNS)
-_PLAIN_COLUMNS = ("crc", "origin", *CONTENT_COLUMNS)  # binding the defaults of the others costs a tenth
-_INSERT, _INSERT_PLAIN = (
-    f"INSERT OR IGNORE INTO messages ({', '.join(names)})" for names in (_COLUMNS, _PLAIN_COLUMNS)
-)
-_OPTIONAL, _ID_AND_CRC, _PLAIN, _TOPIC = (
-    itemgetter(*map(_COLUMNS.index, names)) for names in (OPTIONAL_COLUMNS, ["id", "crc"], _PLAIN_COLUMNS, ["topic"])
-)
+_PLAIN_COLUMNS = ("crc", "origin", *CONTENT_COLUMNS)  # Binding the defaults of the others would cost a tenth more.
+_INSERT = f"INSERT OR IGNORE INTO messages ({', '.join(_COLUMNS)})"
+_INSERT_PLAIN = f"INSERT OR IGNORE INTO messages ({', '.join(_PLAIN_COLUMNS)})"
+_OPTIONAL = itemgetter(*map(_COLUMNS.index, OPTIONAL_COLUMNS))
+_PLAIN = itemgetter(*map(_COLUMNS.index, _PLAIN_COLUMNS))
+_ID_AND_CRC = itemgetter(_COLUMNS.index("id"), _COLUMNS.index("crc"))
+_TOPIC = itemgetter(_COLUMNS.index("topic"))
 _DEFAULTS = tuple(RECORD_COLUMNS[name].default for name in OPTIONAL_COLUMNS)
 _INSERTED = "SELECT id, origin, sequence, crc FROM messages ORDER BY arrival DESC LIMIT ?"
 # A repair guesses arrival numbers. If one is taken, NULL draws a new one.
@@ -91,21 +92,31 @@ class LogWriter(Log):
     # Rows and blocks
 
     def insert_rows(self, new: Sequence[Numbered]) -> tuple[list[Numbered], int]:
-        """Insert records as rows; returns those whose ids a row or a block has, and the last arrival number or 0."""
+        """Insert records as rows, unless a row or a block already has their ids.
+
+        Returns: the records that were not inserted, and the arrival number of the last one that was; 0 if none was.
+        """
         in_blocks = self.places([record.id for _, record in new])
-        fresh = [pair for pair in new if pair[1].id not in in_blocks] if in_blocks else new
+        fresh = new
+        if in_blocks:
+            fresh = [(number, record) for number, record in new if record.id not in in_blocks]
         rows = [(checksum_of(record.id, record.msg, record.fields), number, *record) for number, record in fresh]
-        if all(map(_DEFAULTS.__eq__, map(_OPTIONAL, rows))):
+        # Every commit passes here, so the rows are examined with `map` and getters, which run no Python code.
+        have_only_defaults = all(map(_DEFAULTS.__eq__, map(_OPTIONAL, rows)))
+        if have_only_defaults:
             count, last_arrival = insert_many(self.sql, _INSERT_PLAIN, list(map(_PLAIN, rows)))
         else:
             count, last_arrival = insert_many(self.sql, _INSERT, rows)
         if any(map(_TOPIC, rows)):
             self.require_topics()
-            if not all(map(is_internal, filter(None, map(_TOPIC, rows)))):
+            named_topics = filter(None, map(_TOPIC, rows))
+            if not all(map(is_internal, named_topics)):
                 self._index_default_rows()
         if count == len(new):
             self._add_hours(sums_of(map(_ID_AND_CRC, rows)))
             return [], last_arrival
+
+        # Some ids were taken. SQLite does not say which rows it has ignored, so the newest `count` are read back.
         inserted = self.sql.execute(_INSERTED, (count,)).fetchall()
         self._add_hours(sums_of((message_id, crc) for message_id, _, _, crc in inserted))
         stored = {(origin, sequence) for _, origin, sequence, _ in inserted}
@@ -137,11 +148,15 @@ class LogWriter(Log):
 
     def restore_rows(self, messages: Iterable[Stored]) -> list[Stored]:
         """Insert hidden messages as rows with their arrival numbers; returns those whose ids other rows have."""
-        restored, taken = list[Stored](), list[Stored]()
+        restored: list[Stored] = []
+        taken: list[Stored] = []
         for stored in messages:
             record, origin, arrival = stored
             cursor = self.sql.execute(_RESTORE, (arrival, arrival, *record, self.number(origin), checksum(record)))
-            (restored if cursor.rowcount else taken).append(stored)
+            if cursor.rowcount:
+                restored.append(stored)
+            else:
+                taken.append(stored)
         self._add_hours(sums_of((record.id, checksum(record)) for record, *_ in restored))
         return taken
 
@@ -173,12 +188,13 @@ class LogWriter(Log):
     def release_blocks(self, sealed: Sequence[Segment]) -> bool:
         """Delete blocks that a new segment has; False, with nothing done, if one has changed since it was read."""
         names = [block.name for block in sealed]
-        if is_unchanged := catalog.find_all(self.sql, names) == sorted(sealed):
-            self._add_hours(negated(catalog.total_hours(self.sql, names)))
-            catalog.drop(self.sql, *names)
-            for name in names:
-                blocks.uncache(self.segments, name)
-        return is_unchanged
+        if catalog.find_all(self.sql, names) != sorted(sealed):
+            return False
+        self._add_hours(negated(catalog.total_hours(self.sql, names)))
+        catalog.drop(self.sql, *names)
+        for name in names:
+            blocks.uncache(self.segments, name)
+        return True
 
     # The catalog
 
@@ -229,8 +245,9 @@ class LogWriter(Log):
         """The present entries of segments that a job has read; raises ChangedError if one shows other rows now."""
         entries = []
         for segment in segments:
-            entries.append(now := self._entry(segment.name))
-            if (now.messages, now.mask) != (segment.messages, segment.mask):
+            present = self._entry(segment.name)
+            entries.append(present)
+            if (present.messages, present.mask) != (segment.messages, segment.mask):
                 raise ChangedError(f"the segment {segment.name} has changed during a job")
         return entries
 

@@ -32,10 +32,10 @@ from nodes.storage.values import covers
 
 DATABASE = "journal.sqlite"  # the name of the database in the folder of a snapshot
 EMBEDDED_FILES = (EMBEDDED, EMBEDDED + ADOPTED)  # the names of the database of 0.0.1, which a node adopts at its start
-LATE_SEGMENTS = 8  # may be copied inside the read transaction, during which the node's write-ahead log grows
-ATTEMPTS = 50  # to get all listed segments before the node merges or rewrites one of them
-VERIFIED_BYTES = 500_000_000  # of the segments that a backup already has, each update reads this much again
-VERIFIED = "verified"  # a file in the folder of a larger backup, with the name of the last segment that was read
+LATE_SEGMENTS = 8  # This many may be copied inside the read transaction, during which the write-ahead log grows.
+ATTEMPTS = 50  # A copy tries this often to get all listed segments before the node merges or rewrites one of them.
+VERIFIED_BYTES = 500_000_000  # Each update verifies this much of the segments that a backup already has.
+VERIFIED = "verified"  # In a larger backup, this file has the name of the last segment that was verified.
 SUFFIXES = ("", "-wal", "-shm", ".lock", ".outdated", ".draft", ".segments", ".snapshots")  # of a journal's files
 
 
@@ -74,8 +74,12 @@ def cluster_id_of(database: Path) -> ClusterId:
 def nodes_of(database: Path) -> set[str]:
     """The host:port of the node that held the cluster id of a journal, and of those in its last in-sync set."""
     with _connected(database) as connection:
-        in_sync, holder = tables.in_sync_set(connection), tables.meta(connection).get(tables.HOLDER)
-        return {*([holder] if holder else ()), *(member.address for member in (in_sync.members if in_sync else ()))}
+        in_sync = tables.in_sync_set(connection)
+        holder = tables.meta(connection).get(tables.HOLDER)
+    addresses = {member.address for member in in_sync.members} if in_sync else set()
+    if holder:
+        addresses.add(holder)
+    return addresses
 
 
 def must_be_converted(path: Path) -> bool:
@@ -98,12 +102,17 @@ def make_cluster_id_provisional(journal: Path) -> None:
 
 
 def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
-    """Create or update the backup in a folder while the journal may be in use; return it, and the new segments."""
+    """Create or update the backup in a folder, while the journal may be in use.
+
+    Returns: what the backup holds, and the number of segments that were copied.
+    """
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    target, copied = folder / DATABASE, list[bool]()
+    target = folder / DATABASE
+    copied: list[str] = []
 
     def copy_segment(name: str) -> None:
-        copied.append(name not in trusted and _copy_segment(journal, target, name))
+        if name not in trusted and _copy_segment(journal, target, name):
+            copied.append(name)
 
     with drafted(target) as draft:
         if target.exists():
@@ -116,7 +125,7 @@ def back_up(journal: Path, folder: Path) -> tuple[Manifest, int]:
         if last_verified:
             (folder / VERIFIED).touch(mode=0o600)
             (folder / VERIFIED).write_text(last_verified)
-    return manifest, sum(copied)
+    return manifest, len(copied)
 
 
 def restore(folder: Path, journal: Path) -> Manifest:
@@ -170,18 +179,21 @@ def install(draft: Path, journal: Path) -> None:
     The journal gets a new name, because followers remember arrival numbers by name. If it exists, it keeps its own
     in-sync set: founders of the next set rely on what each replica remembers.
     """
-    own: dict[str, str] = {}
+    old_meta: dict[str, str] = {}
     if journal.exists():
         if not manifest_of(draft).includes(manifest_of(journal)):
             raise StoreError("the copy lacks records that this journal has")
         with _connected(journal, "rw") as connection:
-            connection.execute("PRAGMA journal_mode = DELETE").fetchone()  # empties and removes the write-ahead log
-            own = tables.meta(connection)
+            connection.execute("PRAGMA journal_mode = DELETE").fetchone()  # This empties and removes the log.
+            old_meta = tables.meta(connection)
     with _connected(draft, "rw") as connection:
         connection.execute("DELETE FROM meta WHERE name IN ('journal', 'address', 'in_sync')")
-        tables.set_meta(connection, {name: own[name] for name in own.keys() & {"in_sync"}})
-        if tables.HOLDER in own and tables.cluster_id(own).text == tables.cluster_id(tables.meta(connection)).text:
-            tables.set_meta(connection, {tables.HOLDER: own[tables.HOLDER]})
+        if "in_sync" in old_meta:
+            tables.set_meta(connection, {"in_sync": old_meta["in_sync"]})
+        if tables.HOLDER in old_meta:
+            has_same_cluster_id = tables.cluster_id(old_meta).text == tables.cluster_id(tables.meta(connection)).text
+            if has_same_cluster_id:
+                tables.set_meta(connection, {tables.HOLDER: old_meta[tables.HOLDER]})
     for suffix in ("-wal", "-shm"):  # SQLite would apply the log of a deleted database to the new one
         Path(f"{journal}{suffix}").unlink(missing_ok=True)
     _put_in_place(draft, journal)
@@ -213,36 +225,50 @@ def _check_replaces(new: Manifest, old: Manifest, folder: Path) -> None:
 
 
 def _trusted(backup: Path) -> tuple[set[str], str]:
-    """The segments of a backup that this update may skip, and the cursor for the next one; "" if it reads all.
+    """Choose the segments of an existing backup that this update need not verify.
 
-    Successive updates take turns through the segments. A file whose size or time has changed is always read.
+    Each update verifies VERIFIED_BYTES, and goes on where the last one ended. A file whose size or time has changed is
+    always verified.
+
+    Returns: the names of the segments to skip, and that of the last one to verify in turn; "" if none is skipped.
     """
     if not backup.exists():
         return set(), ""
     with _connected(backup) as connection:
         sizes = catalog.file_sizes(connection)
-    cursor, folder, made_ns = backup.with_name(VERIFIED), segments_of(backup), backup.stat().st_mtime_ns
-    after = cursor.read_text(errors="replace") if cursor.exists() else ""
-    trusted, last, budget = set(), "", VERIFIED_BYTES
-    for name in sorted(sizes, key=lambda name: (name <= after, name)):
-        if budget > 0:
-            last, budget = name, budget - sizes[name]
+    folder = segments_of(backup)
+    backed_up_ns = backup.stat().st_mtime_ns
+    cursor_file = backup.with_name(VERIFIED)
+    cursor = cursor_file.read_text(errors="replace") if cursor_file.exists() else ""
+    names = sorted(sizes)
+    in_turn = [name for name in names if name > cursor] + [name for name in names if name <= cursor]
+
+    trusted = set()
+    last_verified = ""
+    budget_bytes = VERIFIED_BYTES
+    for name in in_turn:
+        if budget_bytes > 0:
+            last_verified = name
+            budget_bytes -= sizes[name]
             continue
         with contextlib.suppress(FileNotFoundError):
             status = (folder / name).stat()
-            if status.st_size == sizes[name] and status.st_mtime_ns <= made_ns:
+            if status.st_size == sizes[name] and status.st_mtime_ns <= backed_up_ns:
                 trusted.add(name)
-    return trusted, last if trusted else ""
+    return trusted, last_verified if trusted else ""
 
 
 def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> Manifest:
-    """Copy one state of a database, after `copy_segment` has been called for each segment of that state."""
+    """Copy one state of a database to `draft`, after `copy_segment` has been called for each segment of that state.
+
+    The node may merge segments meanwhile, so this repeats until a snapshot lists only a few that are not copied yet.
+    """
     copied: set[str] = set()
     vanished: set[str] = set()
 
     def copy_all(names: list[str]) -> bool:
         for name in names:
-            if name in vanished:  # a node deletes a file only after it has ceased to list it
+            if name in vanished:  # It is still listed, although a node deletes only files that it no longer lists.
                 raise StoreError(f"the segment {segments_of(source) / name} is missing")
             try:
                 copy_segment(name)
@@ -261,7 +287,7 @@ def _copy(source: Path, draft: Path, copy_segment: Callable[[str], object]) -> M
                         connection.backup(copy)
                         copy.execute("PRAGMA journal_mode = DELETE").fetchone()  # one file, readable on any medium
                     return manifest
-            if len(missing) > LATE_SEGMENTS:
+            if len(missing) > LATE_SEGMENTS:  # So many are copied outside the read transaction.
                 copy_all(missing)
     raise StoreError("the segments change faster than they can be copied")
 

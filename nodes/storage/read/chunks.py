@@ -1,7 +1,9 @@
 """Reads the messages that follow a version vector as batches, in no particular order.
 
-They are the messages of `records`. Whole columns of blocks and files are taken where each message has one record.
-Around aliases and unresolved rows, and in the bucket, the records are read one by one.
+They are the same messages that the module `records` reads in order. Where each message has one record, whole columns of
+blocks and files are taken. Around aliases and unresolved rows, and in the bucket, the records are read one by one.
+
+`got` is the reader's version vector, and `stored` has the journal's numbers for the origins in which `got` is behind.
 """
 
 import itertools
@@ -24,9 +26,9 @@ from nodes.storage.segments.file_reader import FileReader
 from nodes.storage.values import MERGED_ORIGINS
 from nodes.storage.write import aliases
 
-CHUNK_BYTES = 8_000_000  # of texts and fields, roughly
-FILE_FACTOR = 4  # a chunk of files is so much longer: it cuts fewer of them, and reads one batch at a time
-SINGLE_RECORDS = 8_192  # limit on a chunk that is read record by record
+CHUNK_BYTES = 8_000_000  # The texts and fields of a chunk have roughly this size at most.
+FILE_FACTOR = 4  # A chunk of files is this much longer: it then cuts fewer of them, and reads one batch at a time.
+SINGLE_RECORDS = 8_192  # A chunk that is read record by record has at most this many.
 _COLUMNS = ("id", "msg", "fields")
 
 
@@ -44,20 +46,24 @@ def read(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: i
 
 
 def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> RecordChunk | None:
-    """None if the chunk must be read record by record."""
+    """Read a chunk of about `records` as whole columns; None if it has aliases, or needs the bucket."""
     behind = sum(upto - got.get(origin, 0) for origin, upto in stored.items())
-    spans, segments, unsealed = list[Span](), dict[str, Segment](), _Unsealed()
+    spans: list[Span] = []
+    segments: dict[str, Segment] = {}  # by name, because a segment may have records of several origins
+    unsealed = _Unsealed()
     has_aliases = aliases.exist(log)
     for origin, upto in stored.items():
         after = got.get(origin, 0)
-        share = (upto - after) / behind  # so the origins stay at about the same time, and share row groups
+        # Each origin advances by its share of the lag. So all stay at about the same time, and share row groups.
+        share = (upto - after) / behind
         span, reached, rows = _extent(log, Span(origin, after, upto), share * records, share * CHUNK_BYTES)
         if any(map(log.segments.is_remote, reached)) or (has_aliases and aliases.exist_within(log, span)):
             return None
         spans.append(span)
         segments |= {segment.name: segment for segment in reached}
         unsealed.add_messages(rows)
-    batches = list[tuple[str, Batch]]()
+
+    batches: list[tuple[str, Batch]] = []  # each with its topic
     for segment in segments.values():
         reader = log.reader(segment, with_duplicates=True)
         if isinstance(reader, BlockReader):
@@ -65,23 +71,30 @@ def _by_columns(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
         elif isinstance(reader, FileReader):
             batches += ((segment.topic, batch) for batch in _file_batches(log, reader, spans))
     batches += unsealed.batches()
+    # An alias outside the spans may mean that the reader has already got one of these messages.
     if has_aliases and any(_has_aliases(log, batch) for _, batch in batches):
         return None
     return RecordChunk({span.origin: span.upto for span in spans}, _released(batches))
 
 
 def _extent(log: Log, span: Span, records: float, size_bytes: float) -> tuple[Span, list[Segment], list[Message]]:
-    """Truncate a span to about `records` and `size_bytes`, and return it with its segments and its rows."""
+    """Truncate a span to about `records` and `size_bytes`.
+
+    Returns: the shorter span, the blocks and segments that have records in it, and its messages that are rows.
+    """
     origin, after, upto = span
     reached = []
-    for first, segment in catalog.of_origin(log.sql, span, log.topic_filter):
-        if first > upto:
+    for first_sequence, segment in catalog.of_origin(log.sql, span, log.topic_filter):
+        if first_sequence > upto:
             break
         if not log.pending.has_expired(segment):
-            reached.append((first, segment))
+            reached.append((first_sequence, segment))
+            # The average size of this segment's records says how many of them fit.
             fitting = min(records, size_bytes * segment.length / (1 + segment.content_bytes))
-            fitting *= 1 if segment.is_block else FILE_FACTOR
-            upto = min(upto, max(after, first - 1) + 1 + int(fitting))
+            if not segment.is_block:
+                fitting *= FILE_FACTOR
+            first_unread = max(after + 1, first_sequence)
+            upto = min(upto, first_unread + int(fitting))
     rows = []
     for stored in log.rows_of_origin(origin, after, upto):
         rows.append(log.message(stored))
@@ -89,25 +102,34 @@ def _extent(log: Log, span: Span, records: float, size_bytes: float) -> tuple[Sp
         if len(rows) > records or size_bytes < 0:
             upto = stored.record.sequence
             break
-    return Span(origin, after, upto), [segment for first, segment in reached if first <= upto], rows
+    segments = [segment for first_sequence, segment in reached if first_sequence <= upto]
+    return Span(origin, after, upto), segments, rows
 
 
 def _file_batches(log: Log, reader: FileReader, spans: Sequence[Span]) -> Iterator[Batch]:
-    """The rows of a file within some spans: consecutive row groups of a part form one batch."""
-    if 1 not in (visible := reader.within(spans)):
+    """Yield the rows of a file within some spans. In each part, consecutive row groups with such rows are one batch."""
+    visible = reader.within(spans)  # one byte for each row, which is 1 if the row is wanted
+    if 1 not in visible:
         return
     reader = reader.showing(reader.segment.showing(visible))
     starts = reader.footer.starts
-    parts = [index.rows for index in reader.indexes] or list(map(reader.rows_of, reader.parts))
-    for part, index in itertools.zip_longest(parts, reader.indexes):
-        for is_needed, neighbours in itertools.groupby(
-            reader.groups_of(part), lambda group: visible.find(1, starts[group], starts[group + 1]) >= 0
-        ):
-            if is_needed:
-                groups = list(neighbours)
-                start, stop = max(starts[groups[0]], part.start), min(starts[groups[-1] + 1], part.stop)
-                if (first := visible.find(1, start, stop)) >= 0:
-                    yield FileBatch(reader, range(first, visible.rfind(1, start, stop) + 1), log.message, index)
+
+    def has_wanted_rows(group: int) -> bool:
+        return visible.find(1, starts[group], starts[group + 1]) >= 0
+
+    # In a file without an index, the footer has the rows of each part, and `index` is None.
+    part_rows = [index.rows for index in reader.indexes] or [reader.rows_of(groups) for groups in reader.parts]
+    for rows, index in itertools.zip_longest(part_rows, reader.indexes):
+        for is_needed, neighbours in itertools.groupby(reader.groups_of(rows), has_wanted_rows):
+            if not is_needed:
+                continue
+            groups = list(neighbours)
+            start = max(starts[groups[0]], rows.start)
+            stop = min(starts[groups[-1] + 1], rows.stop)
+            first_row = visible.find(1, start, stop)
+            if first_row >= 0:
+                last_row = visible.rfind(1, start, stop)
+                yield FileBatch(reader, range(first_row, last_row + 1), log.message, index)
 
 
 def _has_aliases(log: Log, batch: Batch) -> bool:
@@ -123,13 +145,18 @@ def _released(batches: list[tuple[str, Batch]]) -> Iterator[tuple[str, Batch]]:
 
 
 def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], records: int) -> RecordChunk:
-    reached, messages, size_bytes = dict(got), list[Message](), 0
-    has_aliases, ahead = aliases.exist(log), min(records, READ_AHEAD)
+    """Read a chunk of at most `records` one by one, in the order of arrival. A message with several is taken once."""
+    reached = dict(got)
+    messages: list[Message] = []
+    size_bytes = 0
+    has_aliases = aliases.exist(log)
+    ahead = min(records, READ_AHEAD)
+    # A read that has fetched much from the bucket leaves this block early, if it has advanced at all.
     with log.ending_early(lambda: reached != got):
         origins, last_arrival = next_origins(log, list(stored), reached, stored)
         for count, record in enumerate(merged(log, origins, reached, stored, ahead), 1):
             arrival, _, origin, sequence, holder = record
-            if arrival > last_arrival:
+            if arrival > last_arrival:  # An origin that is not being merged has its turn.
                 break
             if not is_repeat(log, record, reached, has_aliases=has_aliases):
                 messages.append(log.message(holder))
@@ -138,12 +165,11 @@ def _by_records(log: Log, got: Mapping[int, int], stored: Mapping[int, int], rec
             if count == records or size_bytes > CHUNK_BYTES:
                 break
         else:
-            reached |= {origin: stored[origin] for origin in origins}  # the last numbers may have no messages
+            reached |= {origin: stored[origin] for origin in origins}  # The last numbers may have no messages.
     unsealed = _Unsealed()
     unsealed.add_messages(messages)
-    return RecordChunk(
-        {origin: upto for origin, upto in reached.items() if upto != got.get(origin)}, unsealed.batches()
-    )
+    advanced = {origin: upto for origin, upto in reached.items() if upto != got.get(origin)}
+    return RecordChunk(advanced, unsealed.batches())
 
 
 class _Unsealed:
@@ -166,8 +192,11 @@ class _Unsealed:
 
 def _batch_of(topic: str, columns: Mapping[str, Sequence[str]]) -> Batch:
     length = len(columns["id"])
-    return JsonBatch(
-        length,
-        lambda name: pa.repeat(topic, length) if name == "topic" else pa.array(columns[name], pa.string()),
-        lambda rows: [Message(columns["id"][row], columns["msg"][row], columns["fields"][row]) for row in rows],
-    )
+
+    def strings(name: str) -> pa.Array:
+        return pa.repeat(topic, length) if name == "topic" else pa.array(columns[name], pa.string())
+
+    def messages(rows: Sequence[int]) -> list[Message]:
+        return [Message(columns["id"][row], columns["msg"][row], columns["fields"][row]) for row in rows]
+
+    return JsonBatch(length, strings, messages)

@@ -21,28 +21,34 @@ _CUTOFFS = f"""SELECT sequence, {CUTOFF_COLUMNS} FROM cutoffs WHERE {_IN_RANGE} 
 
 
 def load(log: Log, origin: int, after: int, upto: int, needed: IdRange = ALL_IDS) -> Range:
-    """The first records of an origin in (after, upto], within PAGE_MESSAGES and LOAD_BYTES.
+    """Load the first records of an origin in (after, upto], up to PAGE_MESSAGES and LOAD_BYTES.
 
-    The range ends where the snapshot's version vector does, because the receiver takes a missing record as removed.
-    Messages outside of the `needed` ids may be left out.
+    The result's `upto` says how far it is complete. It never passes the snapshot's version vector, because the receiver
+    takes a missing record as removed. Messages outside of the `needed` ids may be left out.
+
+    Raises:
+        StoreError: the range is not empty, but the journal's vector ends before it.
     """
-    if (stored := log.vector.get(origin, 0)) <= after < upto:
+    stored_upto = log.vector.get(origin, 0)
+    if stored_upto <= after < upto:
         raise StoreError(f"the journal has no records of origin {origin} after number {after}")
-    upto = min(upto, max(stored, after))
+    upto = min(upto, max(stored_upto, after))
     bounds = {"origin": origin, "after": after, "upto": upto}
+    messages = (record for record, _ in aliases.of_origin(log, origin, after, upto, needed=needed))
+    erasure_records = erasures.of_origin(log, origin, after, upto)
+    cutoff_records = (retention.record_of(*row) for row in log.sql.execute(_CUTOFFS, bounds))
+
     records: list[Record] = []
     used_bytes = 0
-    messages = (record for record, _ in aliases.of_origin(log, origin, after, upto, needed=needed))
-    erasing = erasures.of_origin(log, origin, after, upto)
-    cutting = (retention.record_of(*row) for row in log.sql.execute(_CUTOFFS, bounds))
+    # A read that has fetched much from the bucket leaves this block early, with the records that it has.
     with log.ending_early(lambda: bool(records)):
-        for record in heapq.merge(messages, erasing, cutting, key=lambda record: record.sequence):
-            if records and record.sequence == records[-1].sequence:
+        for record in heapq.merge(messages, erasure_records, cutoff_records, key=lambda record: record.sequence):
+            if records and record.sequence == records[-1].sequence:  # Only the first record with a number is sent.
                 continue
             used_bytes += content_bytes(record)
             if records and (used_bytes > LOAD_BYTES or len(records) == PAGE_MESSAGES):
                 break
             records.append(record)
-        else:
+        else:  # Nothing is left, so the range is complete even if its last numbers have no records.
             return Range(origin, after, upto, tuple(records))
     return Range(origin, after, records[-1].sequence, tuple(records))

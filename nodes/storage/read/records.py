@@ -2,6 +2,9 @@
 
 A message that was sent twice has two records. Journals differ in which of them is the alias, and in which comes first.
 So a reader passes over a record if its vector covers another record of the same message.
+
+`got` is the reader's version vector, and `stored` the journal's. The *holder* of a message is the record that is stored
+with its content.
 """
 
 import contextlib
@@ -22,7 +25,7 @@ from nodes.storage.segments.catalog import SEALED
 from nodes.storage.values import MERGED_ORIGINS, ArrivedRecord, Stored
 from nodes.storage.write import aliases
 
-COMPARED = 256  # limit on the origins, the oldest first, among which those of a page are chosen
+COMPARED = 256  # The origins of a page are chosen among at most this many, the oldest first.
 
 
 def merged(
@@ -53,28 +56,33 @@ def gaps_ahead(log: Log, lacking: Sequence[int], got: Mapping[int, int]) -> list
 def next_origins(
     log: Log, lacking: list[int], got: dict[int, int], stored: Mapping[int, int]
 ) -> tuple[list[int], float]:
-    """The origins of a page, and the arrival at which it must end. Like `_earliest`, it may advance `got`."""
+    """Choose the origins whose records a page merges, among those in which the reader is `lacking` records.
+
+    Returns: at most MERGED_ORIGINS origins, and the arrival number after which the page must end. As a side effect,
+        origins without any further message may be entered into `got` as read.
+    """
     if len(lacking) <= MERGED_ORIGINS:
         return lacking, math.inf
     begun = [origin for origin in lacking if got.get(origin)]
     if len(begun) <= MERGED_ORIGINS:
         return _earliest(log, lacking[:COMPARED], got, stored)
-    if log.topic_filter.topics is not None:  # else `more` would be true for the messages of other topics
+    if log.topic_filter.topics is not None:
+        # Only the side effect is needed. Without it, a page would announce more because of messages in other topics.
         _earliest(log, lacking[:COMPARED], got, stored)
-    # A position names each of them, so they are finished before others are begun.
+    # A position names each origin that is begun, so those are finished before others are begun.
     return [origin for origin in begun if got[origin] < stored[origin]][:MERGED_ORIGINS], math.inf
 
 
 def _was_read_as_alias(log: Log, record: Record, got: Mapping[int, int]) -> bool:
     """True if a vector covers an alias of a message. A reader may have passed an expired one without getting it."""
-    return any(
-        sequence <= got.get(origin, 0)
-        and not any(
-            cutoff.covers(record._replace(sequence=sequence))
-            for cutoff in pending.cutoffs_of_origins(log.sql, [origin])
-        )
-        for origin, sequence in aliases.with_id(log, record.id)
-    )
+    for origin, sequence in aliases.with_id(log, record.id):
+        if sequence > got.get(origin, 0):
+            continue
+        alias = record._replace(sequence=sequence)
+        has_expired = any(cutoff.covers(alias) for cutoff in pending.cutoffs_of_origins(log.sql, [origin]))
+        if not has_expired:
+            return True
+    return False
 
 
 def _records(log: Log, origin: int, after: int, upto: int, ahead: int) -> Iterator[ArrivedRecord]:
@@ -99,7 +107,8 @@ def _with_sealed_holders(log: Log, records: Sequence[tuple[Record, Stored]]) -> 
         copies = dict(zip(places, decoded(places.values()), strict=True))
     for record, holder in records:
         copy = copies.get(holder.record.id, holder)
-        yield record, holder if (copy.origin, copy.record.sequence) == (holder.origin, holder.record.sequence) else copy
+        is_same_record = (copy.origin, copy.record.sequence) == (holder.origin, holder.record.sequence)
+        yield record, holder if is_same_record else copy
 
 
 def _earliest(
@@ -111,9 +120,13 @@ def _earliest(
     """
     arrivals = {}
     for origin in origins:
-        if row := next(_records(log, origin, got.get(origin, 0), stored[origin], 1), None):
-            arrivals[origin] = row[0]
+        first_record = next(_records(log, origin, got.get(origin, 0), stored[origin], 1), None)
+        if first_record:
+            arrivals[origin], *_ = first_record
         else:
             got[origin] = stored[origin]
-    ordered = sorted(arrivals, key=arrivals.__getitem__)
-    return ordered[:MERGED_ORIGINS], arrivals[ordered[MERGED_ORIGINS]] if len(ordered) > MERGED_ORIGINS else math.inf
+    ordered = sorted(arrivals, key=lambda origin: arrivals[origin])
+    if len(ordered) <= MERGED_ORIGINS:
+        return ordered, math.inf
+    first_left_out = ordered[MERGED_ORIGINS]
+    return ordered[:MERGED_ORIGINS], arrivals[first_left_out]

@@ -40,10 +40,10 @@ from nodes.storage.values import (
 if TYPE_CHECKING:
     import pyarrow as pa
 
-RECORD_BYTES = 280  # memory for a decoded record, besides its content
+RECORD_BYTES = 280  # A decoded record takes about this much memory besides its content.
 ID_CHARACTERS = 36
-FEW = 50  # up to this many values are found by binary search; for more, one pass over the hashes is quicker
-_HEADER_COLUMNS = tuple(name for name in OPTIONAL_COLUMNS if name != "topic")  # that is in the name of a block
+FEW = 50  # Up to this many values are found by binary search. For more, one pass over the hashes is quicker.
+_HEADER_COLUMNS = tuple(name for name in OPTIONAL_COLUMNS if name != "topic")  # The topic is in the block's name.
 
 
 class Header(NamedTuple):
@@ -88,15 +88,27 @@ def _optional(columns: Mapping[str, Sequence[Any]]) -> dict[str, Sequence[Any]]:
 def write(
     connection: sqlite3.Connection, segments: Segments, origin: int, batches: Iterable[Sequence[Record]], arrival: int
 ) -> list[Entry]:
-    """Store batches of records with new and distinct ids and keys as a block each, from an arrival number on."""
-    entries, rows = [], []
+    """Store batches of records with new and distinct ids and keys as a block each, from an arrival number on.
+
+    Returns: the catalog entries of the blocks, which the caller must list.
+    """
+    entries = []
+    rows = []
     for batch in batches:
         packed, header = split(origin, batch)
-        message_ids, keys, data = packed.columns.ids, header.keys, packed.data
-        encoded = msgspec.msgpack.encode([*header[:3], *map(header.optional.get, _HEADER_COLUMNS)])
-        count, crc = len(message_ids), zlib.crc32(data, zlib.crc32(encoded))
+        message_ids = packed.columns.ids
+        keys = header.keys
+        data = packed.data
+        optional_columns = [header.optional.get(name) for name in _HEADER_COLUMNS]
+        encoded = msgspec.msgpack.encode([header.origin, header.first, header.sequences, *optional_columns])
+        count = len(message_ids)
+        crc = zlib.crc32(data, zlib.crc32(encoded))
+        topic_suffix = f".{packed.topic}.block" if packed.topic else ""
+        last_key_ms = 0
+        if keys:
+            _, last_key_ms = key_time_bounds(with_keys(batch))
         block = Segment(
-            name=f"{catalog.BLOCK}{arrival:012}-{crc:08x}" + (f".{packed.topic}.block" if packed.topic else ""),
+            name=f"{catalog.BLOCK}{arrival:012}-{crc:08x}{topic_suffix}",
             size_bytes=len(data) + len(encoded),
             footer_crc=crc,
             length=count,
@@ -108,14 +120,15 @@ def write(
             first_key=min(keys, default=""),
             last_key=max(keys, default=""),
             keyed=len(keys),
-            last_key_ms=key_time_bounds(with_keys(batch))[1] if keys else 0,
+            last_key_ms=last_key_ms,
             messages=count,
-            has_claims=True,  # they are added when it is sealed
+            has_claims=True,  # A block implies its claims, which are stored when it is sealed.
             has_index=INDEX_VERSION,
         )
         sequences = header.sequences or (header.first, header.first + count - 1)
         checksums = checksums_of(*packed.columns)
-        if (hour := hour_of(block.first_id)) == hour_of(block.last_id):
+        hour = hour_of(block.first_id)
+        if hour == hour_of(block.last_id):  # In this usual case, the hour of each id need not be computed.
             sums = [(hour, count, sum(checksums))]
         else:
             sums = sums_of(zip(message_ids, checksums, strict=True))
@@ -210,7 +223,7 @@ class BlockReader(Reader):
         return iter(sorted(pair for pair in pairs if after < pair[0] <= upto))
 
     def find(self, column: str, wanted: Probe) -> list[tuple[str, int]]:
-        """Decodes the block only if its cached hashes have a wanted one."""
+        """Return (value, row) for the wanted ids or keys. The block is decoded only if it has one of their hashes."""
         values, hashes = wanted.for_blocks
         if len(hashes) > FEW:
             is_absent = hashes.isdisjoint(self._hashes(column))
@@ -262,9 +275,10 @@ class BlockReader(Reader):
     def columns_within(self, spans: Iterable[Span], names: Sequence[str]) -> list[Sequence[Any]]:
         """The named columns of the visible records in `spans`, in the order of arrival. Does not cache the block."""
         origin, columns = _columns(self._connection, self.segment)
+        # A block has one origin. If `spans` lacks that, an empty span selects nothing.
         _, after, upto = next((span for span in spans if span.origin == origin), Span(origin, 0, 0))
         sequences = columns["sequence"]
-        if isinstance(sequences, range) and not self.segment.mask:
+        if isinstance(sequences, range) and not self.segment.mask:  # Then the wanted records are one slice.
             within = slice(bisect.bisect(sequences, after), bisect.bisect(sequences, upto))
             return [columns[name][within] for name in names]
         visible = sorted(itertools.compress(_id_order(columns["id"]), self.visible))
@@ -315,7 +329,8 @@ class BlockReader(Reader):
 def _columns(connection: sqlite3.Connection, block: Segment) -> tuple[int, dict[str, Sequence[Any]]]:
     """The origin of a block, and its RECORD_COLUMNS in the order of arrival."""
     packed, header = read(connection, block)
-    (message_ids, texts, fields), count = packed.columns, block.length
+    message_ids, texts, fields = packed.columns
+    count = block.length
     columns: dict[str, Sequence[Any]] = {
         "sequence": header.sequences or range(header.first, header.first + count),
         "id": message_ids,

@@ -24,10 +24,10 @@ from nodes.storage.segments.sums import Sums
 from nodes.storage.segments.topic_filter import FEW_TOPICS, UNFILTERED, TopicFilter
 from nodes.storage.values import Cutoff
 
-HISTORY = "history"  # the folder of archived segments in the bucket and on the disk; their names begin with it
-BLOCK = "+"  # begins the name of a block; the name of a local file begins with a digit
-IN_SET = "_set"  # in the name of a run, this and the id of its set precede the hash
-STORED_FIELDS = 16  # of Segment are in the table `segments` and in manifests; the others are in `segment_states`
+HISTORY = "history"  # This folder has the archived segments, in the bucket and on the disk. Their names begin with it.
+BLOCK = "+"  # The name of a block begins with this, and that of a local file with a digit.
+IN_SET = "_set"  # In the name of a run, this and the id of its set precede the hash.
+STORED_FIELDS = 16  # So many fields of Segment are in `segments` and in manifests. The others are in `segment_states`.
 
 
 class Tier(enum.StrEnum):
@@ -153,12 +153,11 @@ class Totals(NamedTuple):
     content_bytes: int
 
 
+# In these queries, CROSS JOIN makes SQLite use an index of the first table, and a unary plus keeps it from using one.
 _SELECT = f"SELECT {', '.join(Segment._fields)} FROM"
-_BY_ENTRY, _BY_STATE = (
-    f"{_SELECT} {first} CROSS JOIN {second} USING (name) WHERE"  # CROSS JOIN: use an index of the first table
-    for first, second in (("segments", "segment_states"), ("segment_states", "segments"))
-)
-# The segments whose bounds may include an id; the values are those of `_stems`.
+_BY_ENTRY = f"{_SELECT} segments CROSS JOIN segment_states USING (name) WHERE"
+_BY_STATE = f"{_SELECT} segment_states CROSS JOIN segments USING (name) WHERE"
+# A segment's stem is the common prefix of its bounds. So it can include an id only if its stem is in `_stems` of that.
 _AROUND = f"stem IN ({', '.join('?' * (schema.STEM_CHARACTERS + 1))})"
 _BY_STEM, _BY_FIRST_ID, _BY_LAST_ID, _BY_WASTE, _BY_TIER, _TOPIC_BY_FIRST_ID, _TOPIC_BY_LAST_ID = (
     f"{_SELECT} segments INDEXED BY {index} CROSS JOIN segment_states USING (name) WHERE"
@@ -259,22 +258,29 @@ def overlapping(
 
     With a `topic`, it returns only the segments of that topic, and does not step through those of the others.
     """
-    in_topic, topics = ("", ()) if topic is None else ("AND topic = ?", (topic,))
-    by_first_id, by_last_id = (_BY_FIRST_ID, _BY_LAST_ID) if topic is None else (_TOPIC_BY_FIRST_ID, _TOPIC_BY_LAST_ID)
+    in_topic = "" if topic is None else "AND topic = ?"
+    topics = () if topic is None else (topic,)
     order = "last_id DESC, first_id DESC" if newest_first else "first_id, last_id"
-    if set(tiers) == {Tier.BLOCK}:  # they are few
+    if set(tiers) == {Tier.BLOCK}:  # Blocks are few, so all of them are examined.
         condition = f"tier = ? AND +last_id > ? AND +first_id < ? AND messages {in_topic} ORDER BY +{order}"
         yield from _select(connection, f"{_BY_TIER} {condition}", Tier.BLOCK, after, before, *topics)
         return
-    # First the segments within which the read begins, then those that it reaches later.
+
+    # Two queries each use an index: one finds the segments within which the read starts, and one those that follow.
     if newest_first:
-        start, begun, later = before, "last_id >= ?", f"{by_last_id} last_id < ? AND last_id > ? AND +first_id < ?"
+        start = before
+        has_begun = "last_id >= ?"
+        by_last_id = _BY_LAST_ID if topic is None else _TOPIC_BY_LAST_ID
+        following = f"{by_last_id} last_id < ? AND last_id > ? AND +first_id < ?"
     else:
-        start, begun, later = after, "first_id <= ?", f"{by_first_id} first_id > ? AND +last_id > ? AND first_id < ?"
-    begun = f"{_BY_STEM} {_AROUND} AND {begun} AND last_id > ? AND first_id < ?"
+        start = after
+        has_begun = "first_id <= ?"
+        by_first_id = _BY_FIRST_ID if topic is None else _TOPIC_BY_FIRST_ID
+        following = f"{by_first_id} first_id > ? AND +last_id > ? AND first_id < ?"
+    around_start = f"{_BY_STEM} {_AROUND} AND {has_begun} AND last_id > ? AND first_id < ?"
     rest = f"AND messages AND +{_in(tiers)} {in_topic} ORDER BY {order}"
-    yield from _select(connection, f"{begun} {rest}", *_stems(start), start, after, before, *topics)
-    yield from _select(connection, f"{later} {rest}", start, after, before, *topics)
+    yield from _select(connection, f"{around_start} {rest}", *_stems(start), start, after, before, *topics)
+    yield from _select(connection, f"{following} {rest}", start, after, before, *topics)
 
 
 def overlapping_within(
@@ -286,11 +292,12 @@ def overlapping_within(
     newest_first: bool = False,
     tiers: Collection[Tier] = tuple(Tier),
 ) -> Iterator[Segment]:
-    """Like `overlapping`, for several topics."""
+    """Like `overlapping`, for the topics that a filter shows."""
     find = partial(overlapping, connection, after, before, newest_first=newest_first, tiers=tiers)
-    if (topics := within.topics) is None:
+    topics = within.topics
+    if topics is None:  # The filter shows all topics.
         return find()
-    if len(topics) > FEW_TOPICS:
+    if len(topics) > FEW_TOPICS:  # A query for each would cost more than to step over the other topics.
         return (segment for segment in find() if segment.topic in topics)
     key = attrgetter("last_id", "first_id") if newest_first else attrgetter("first_id", "last_id")
     return iter(heapq.merge(*(find(topic=topic) for topic in topics), key=key, reverse=newest_first))
@@ -310,19 +317,24 @@ def containing(
     tiers: Collection[Tier],
     within: TopicFilter = UNFILTERED,
 ) -> list[Segment]:
-    """The segments of `tiers` whose bounds contain any of the ascending ids. Segments in between are skipped."""
-    segments, start = dict[str, Segment](), 0
+    """The segments of `tiers` whose bounds contain any of the ascending ids.
+
+    The ids may be far apart. So at a segment that lies between two of them, it begins a new query at the next id.
+    """
+    segments: dict[str, Segment] = {}
+    start = 0
     while start < len(ordered_ids):
-        for segment in overlapping_within(
-            connection, within, ordered_ids[start][:-1], f"{ordered_ids[-1]}~", tiers=tiers
-        ):
+        # These exclusive bounds are just below the first id, and just above the last.
+        after = ordered_ids[start][:-1]
+        before = f"{ordered_ids[-1]}~"
+        for segment in overlapping_within(connection, within, after, before, tiers=tiers):
             index = bisect.bisect_left(ordered_ids, segment.first_id)
             if index < len(ordered_ids) and ordered_ids[index] <= segment.last_id:
                 segments[segment.name] = segment
             elif index > start:
                 start = index
                 break
-        else:
+        else:  # The query has reached the last id.
             break
     return list(segments.values())
 
@@ -337,7 +349,8 @@ def of_origin(
     connection: sqlite3.Connection, span: Span, within: TopicFilter = UNFILTERED
 ) -> Iterator[tuple[int, Segment]]:
     """The segments with records in a span, each with a lower bound of its sequence numbers, in that order."""
-    seen, condition = set[str](), within.unindexed(schema.TOPIC_OF.format("segment"))
+    seen = set[str]()  # A segment may have several spans of one origin.
+    condition = within.unindexed(schema.TOPIC_OF.format("segment"))
     queries = (connection.execute(query.format(condition), span._asdict()) for query in (_SPANS_AROUND, _SPANS_BEYOND))
     for after, name in itertools.chain.from_iterable(queries):
         if name not in seen and (segment := find(connection, name)) and segment.messages:
@@ -484,16 +497,15 @@ def complete_states(connection: sqlite3.Connection) -> None:
 def add(connection: sqlite3.Connection, entries: Sequence[Entry]) -> None:
     """List blocks, or segments whose files are durable."""
     segments = [entry.segment for entry in entries]
-    raise_format(
-        connection, schema.BLOCK_FORMAT if any(segment.is_block for segment in segments) else schema.SEGMENT_FORMAT
-    )
-    for table, rows in (
-        ("segment_states", [(segment.name, *segment[STORED_FIELDS:]) for segment in segments]),
-        ("segments", [segment[:STORED_FIELDS] for segment in segments]),
-        ("spans", [(*span, entry.segment.name) for entry in entries for span in entry.spans]),
-        ("segment_hours", [(entry.segment.name, *hour) for entry in entries for hour in entry.sums]),
-    ):
-        insert_many(connection, f"INSERT INTO {table}", rows)
+    has_block = any(segment.is_block for segment in segments)
+    raise_format(connection, schema.BLOCK_FORMAT if has_block else schema.SEGMENT_FORMAT)
+    states = [(segment.name, *segment[STORED_FIELDS:]) for segment in segments]
+    insert_many(connection, "INSERT INTO segment_states", states)
+    insert_many(connection, "INSERT INTO segments", [segment[:STORED_FIELDS] for segment in segments])
+    span_rows = [(*span, entry.segment.name) for entry in entries for span in entry.spans]
+    insert_many(connection, "INSERT INTO spans", span_rows)
+    hour_rows = [(entry.segment.name, *hour) for entry in entries for hour in entry.sums]
+    insert_many(connection, "INSERT INTO segment_hours", hour_rows)
 
 
 def drop(connection: sqlite3.Connection, *names: str) -> None:

@@ -1,7 +1,8 @@
 """The idempotency keys of messages that have left SQLite, in 12 to 32 bytes each.
 
-Claims are stored in compressed pages of the table `claim_pages`, apart from their messages. So retention and the
-archive need not care about keys, and a look-up reads no segment. An index in memory names the pages of a key.
+A *claim* is a key together with the message that owns it. Claims are stored in compressed pages of the table
+`claim_pages`, apart from their messages. So retention and the archive need not care about keys, and a look-up reads no
+segment. An index in memory names the pages of a key.
 """
 
 import bisect
@@ -21,12 +22,14 @@ from nodes.storage.db.connections import UnusableError
 from nodes.storage.db.tables import meta_number, raise_meta_number
 from nodes.storage.values import Claim
 
-PAGE_CLAIMS = 512  # a retry decodes one page
-SLACK_BYTES = 450  # that SQLite leaves unused for each page, on average
-FORGOTTEN_PAGES = 50  # limit on the pages that one transaction deletes
-SHARD_BITS = 16  # 20 million keys make shards of 2 kB, which take 0.2 us to search
-TAG_BYTES, NUMBER_BYTES = 3, 4  # an entry of the index: more bits of the key's hash, and the number of its page
-PRUNED_SHARE = 1 / 16  # of the index may name deleted pages
+PAGE_CLAIMS = 512  # A page is small, because each retry decodes one.
+SLACK_BYTES = 450  # SQLite leaves this much unused for each page, on average.
+FORGOTTEN_PAGES = 50  # One transaction deletes at most this many pages.
+SHARD_BITS = 16  # These bits of a key's hash choose its shard. 20 million keys make shards of 2 kB, searched in 0.2 us.
+# An entry in a shard is a tag, which has further bits of the key's hash, followed by the number of its page.
+TAG_BYTES = 3
+NUMBER_BYTES = 4
+PRUNED_SHARE = 1 / 16  # The index is pruned when more than this share of it names deleted pages.
 
 _FORGOTTEN_MS = "forgotten_claims_ms"  # in `meta`
 _PAGE = "SELECT crc, data FROM claim_pages WHERE number = ?"
@@ -98,14 +101,17 @@ class ClaimIndex:
         first, last = connection.execute("SELECT min(number), max(number) FROM claim_pages").fetchone()
         if first is None or first - self._first <= PRUNED_SHARE * (last - self._first):
             return
-        self._first, lowest = first, first.to_bytes(NUMBER_BYTES)
-        for shard in list(self._shards.values()):
+        self._first = first
+        lowest = first.to_bytes(NUMBER_BYTES)
+        for shard in list(self._shards.values()):  # The entries of a shard are in the order of their pages.
             starts = range(TAG_BYTES, len(shard), _ENTRY_BYTES)
             count = bisect.bisect_left(starts, lowest, key=lambda start: shard[start : start + NUMBER_BYTES])
             del shard[: count * _ENTRY_BYTES]
 
     def _index(self, number: int, keys: Sequence[str]) -> None:
-        self._last, self._highest, shards = number, max(self._highest, *keys), self._shards
+        self._last = number
+        self._highest = max(self._highest, *keys)
+        shards = self._shards
         for code in map(hash, keys):
             entry = (code >> SHARD_BITS & _TAG_MASK) << 8 * NUMBER_BYTES | number
             shards[code & _SHARD_MASK] += entry.to_bytes(_ENTRY_BYTES)
@@ -177,11 +183,11 @@ def _encode(claims: Sequence[tuple[str, Claim]]) -> ClaimPage:
 
 def _page(columns: Sequence[Sequence[Any]]) -> ClaimPage:
     data = bytes(cramjam.zstd.compress(msgspec.msgpack.encode(columns), level=3))
-    keys, message_ids = columns[:2]
-    topic, has_topic, _ = keys[0].partition(" ")  # see `key_prefix`
+    keys, message_ids, *_, times_ms = columns
+    topic, has_topic, _ = keys[0].partition(" ")  # Outside `default`, a key begins with its topic and a space.
     if has_topic and min(keys).startswith(key_prefix(topic)) and max(keys).startswith(key_prefix(topic)):
-        return ClaimPage(keys, max(columns[-1]), data, topic, max(message_ids))
-    return ClaimPage(keys, max(columns[-1]), data)
+        return ClaimPage(keys, max(times_ms), data, topic, max(message_ids))
+    return ClaimPage(keys, max(times_ms), data)
 
 
 def _write(connection: sqlite3.Connection, number: int, page: ClaimPage) -> None:

@@ -28,12 +28,12 @@ HASH_BYTES = 48_000_000  # 12 million ids and keys
 INDEX_BYTES = 40_000_000  # the shapes and small cubes of about 20 million messages
 CHECKSUM_BYTES = 16_000_000  # for files of earlier versions with about a billion messages
 FETCHED_BYTES = 64_000_000  # of objects and column chunks from the bucket
-SMALL_BYTES = 262_144  # a smaller object is fetched whole, which takes no longer than a round trip
-PART_BYTES = 300  # memory for one of them, besides its content
+SMALL_BYTES = 262_144  # A smaller object is fetched whole, which takes no longer than a round trip.
+PART_BYTES = 300  # A fetched byte range takes about this much memory besides its content.
 
 _SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)  # these say nothing about the file
 
-MOST_RANGES = 256  # of one topic; more are replaced by one that covers them all
+MOST_RANGES = 256  # More changed ranges than this in one topic are replaced by one that covers them all.
 
 
 class ChangedRanges:
@@ -78,7 +78,8 @@ class Segments:
     """
 
     def __init__(self, folder: Folder) -> None:
-        self.folder, self.claims = folder, ClaimIndex()
+        self.folder = folder
+        self.claims = ClaimIndex()
         self.unfinished: frozenset[str] = frozenset()
         self.remote: Remote | None = None
         self.changed = {tier: ChangedRanges() for tier in SEALED}
@@ -86,7 +87,8 @@ class Segments:
         self.reserve = Reserve(None)
         self.lost: dict[str, str] = {}
         self.damaged: dict[str, str] = {}
-        self.last_id, self.history_bytes = "", 0
+        self.last_id = ""
+        self.history_bytes = 0
         self.cache_budget = budget = CacheBudget()
         self._fetched = Cache(FETCHED_BYTES, budget)
         self.footers = Cache(FOOTER_BYTES, budget)
@@ -95,7 +97,7 @@ class Segments:
         self.indexes = Cache(INDEX_BYTES, budget)
         self.checksums = Cache(CHECKSUM_BYTES, budget)
         self.columns = Cache(COLUMN_BYTES, budget)
-        self._pins: set[object] = set()
+        self._pins: set[object] = set()  # a token for each read that is running; see `pinned`
         self._suspects: set[str] = set()  # files that may not be listed
         self._garbage: dict[str, set[object]] = {}  # the pins that may still need each unlisted file
         self._lock = threading.Lock()
@@ -126,14 +128,15 @@ class Segments:
             self._pins.remove(pin)
 
     def sweep(self, is_listed: Callable[[str], object]) -> bool:
-        """Delete the unlisted suspects that no read needs; False if some have to wait. No file may be in the making.
+        """Delete the files that were marked for the sweep and are not listed; False if some must wait for a read.
 
-        `is_listed` must read the present catalog without a pin.
+        No job may be writing a file meanwhile. `is_listed` must read the present catalog without a pin.
         """
         with self._lock:
             suspects = self._suspects.copy()
         unlisted = {name for name in suspects | self._garbage.keys() if not is_listed(name)}
         self.clear_damage(unlisted)
+        # A file is needed only by the reads that were running when it was first found unlisted, and still are.
         pins = self._pins.copy()
         self._garbage = {name: self._garbage.get(name, pins) & pins for name in unlisted}
         with self._lock:
@@ -141,7 +144,7 @@ class Segments:
         for name in [name for name, needed_by in self._garbage.items() if not needed_by]:
             self.folder.remove(name)
             del self._garbage[name]
-        if unlisted:  # they may have erased values
+        if unlisted:  # Their cached columns may have erased values.
             self.columns.discard_if(lambda key: key[0] in unlisted)
         return not self._garbage
 
@@ -226,18 +229,23 @@ class Segments:
         return cast("bytes | None", self._fetched.peek((name, part)))
 
     def fetch(self, segment: Segment, parts: Sequence[ByteRange]) -> Fetched:
-        """Fetch parts of an archived segment, or all of a small one, and cache them. It blocks.
+        """Fetch byte ranges of an archived segment, or all of a small one, and cache them. It blocks.
 
         Raises:
             StoreError: the bucket has failed, or its object is missing or damaged.
         """
-        remote, name, whole = self.require_remote(), segment.name, (0, segment.size_bytes)
+        remote = self.require_remote()
+        name = segment.name
+        whole = (0, segment.size_bytes)
         if segment.size_bytes <= SMALL_BYTES:
             received = fetch(remote, name, [whole])
         elif whole in parts:
-            if sentence := self.lost.get(name):  # the archiver notices when it is back
-                raise DamagedError(sentence)
-            received = {whole: data} if (data := remote.get(name)) is not None else None
+            # A large object that is known to be damaged is not downloaded again. The archiver notices when it is back.
+            known_damage = self.lost.get(name)
+            if known_damage:
+                raise DamagedError(known_damage)
+            data = remote.get(name)
+            received = None if data is None else {whole: data}
         else:
             received = fetch(remote, name, parts)
         if not received:

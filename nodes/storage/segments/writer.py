@@ -29,12 +29,13 @@ from nodes.storage.segments.parquet import chunks, columns, field_columns, foote
 from nodes.storage.segments.parquet.columns import FIELD, FIELD_COLUMNS, FOOTER_KEY, SIZE, UNCHANGED, FilePart, Footer
 from nodes.storage.values import SegmentLimits
 
-GROUP_BYTES = 3_000_000  # limit on the texts and fields of a row group, which a read of one message decodes
-RECORD_BYTES = 96  # memory for a decoded record, besides its text, its fields and its key
-RARE = 200  # a field gets no column if fewer than one in so many messages of a part have it
-SPAN_GAP = 10_000  # sequence numbers further apart begin a new span, so that a repair fetches little in vain
-# Levels of zstd. On log lines, 3 to 5 are larger than 2. The other columns have level 1, which is smallest for ids.
-TEXT_LEVEL, RUN_TEXT_LEVEL = 2, 9  # the second saves a tenth of the texts, and takes five times as long
+GROUP_BYTES = 3_000_000  # A row group has at most this much content, because a read of one message decodes all of it.
+RECORD_BYTES = 96  # A decoded record takes about this much memory besides its text, its fields and its key.
+RARE = 200  # A field gets no column if fewer than one in so many messages of a part have it.
+SPAN_GAP = 10_000  # Sequence numbers further apart begin a new span, so that a repair fetches little in vain.
+# These are levels of zstd. On log lines, 3 to 5 are larger than 2. Other columns have level 1, the smallest for ids.
+TEXT_LEVEL = 2
+RUN_TEXT_LEVEL = 9  # This saves a tenth of the texts, and takes five times as long.
 
 _ENCODINGS = {
     **dict.fromkeys(("id", "key"), "DELTA_BYTE_ARRAY"),
@@ -173,8 +174,9 @@ class FileWriter:
             self._open(groups)
 
         group_count = len(groups)
-        index_inputs, numbered = [], []
-        while groups:  # each is freed when it is written
+        index_inputs = []
+        numbered = []
+        while groups:  # Popping each group frees its memory once it is written.
             self._rest()
             group = groups.pop(0)
             self._add_group(group)
@@ -183,17 +185,21 @@ class FileWriter:
         if self._is_indexed:
             self._indexes.append(building.build(index_inputs, self._footer.fields, self._rest))
 
+        # The footer gets the part's bounds, by which reads in the order of records skip it.
         numbers = pa.concat_batches(numbered)
-        spans, sequences = list(_spans(numbers)), dict[int, tuple[int, int]]()
-        for origin, after, upto in spans:
-            sequences[origin] = sequences.get(origin, (after + 1,))[0], upto
+        spans = list(_spans(numbers))
+        sequences: dict[int, tuple[int, int]] = {}  # the lowest and the highest number of each origin
+        for origin, after, upto in spans:  # The spans of an origin ascend.
+            lowest, _ = sequences.get(origin, (after + 1, upto))
+            sequences[origin] = lowest, upto
         first_arrival, last_arrival = pc.min_max(numbers["arrival"]).as_py().values()
         self._parts.append(FilePart(group_count, (first_arrival, last_arrival), sequences))
         self._spans += spans
 
     def finish(self) -> Encoded:
         """The file, after at least one part."""
-        footer, (topic,) = self._footer, self._topics  # a segment never mixes topics
+        footer = self._footer
+        (topic,) = self._topics  # A segment never mixes topics.
         data = self._close()
         first_arrival = min(part.arrivals[0] for part in self._parts)
         last_arrival = max(part.arrivals[1] for part in self._parts)
@@ -227,7 +233,9 @@ class FileWriter:
         return pa.record_batch({name: field_columns.without_dictionary(column) for name, column in stored.items()})
 
     def _add_group(self, rows: pa.RecordBatch) -> None:
-        footer, length = self._footer, len(rows)
+        """Write one row group, and add its bounds and sizes to the footer."""
+        footer = self._footer
+        length = len(rows)
         hashes = self._key_hashes.slice(footer.starts[-1], length)
         self._parquet.write_batch(rows.append_column("key_hashes", hashes).select(self._parquet.schema.names))
 
@@ -239,7 +247,8 @@ class FileWriter:
         footer.last_ids.append(rows["id"][-1].as_py())
         footer.row_bytes.append(RECORD_BYTES + content_bytes // length)
         self._topics.update(pc.unique(rows["topic"]).to_pylist())
-        if keyed := length - rows["key"].null_count:
+        keyed = length - rows["key"].null_count
+        if keyed:
             self._keyed += keyed
             self._keys += pc.min_max(rows["key"]).as_py().values()
             self._last_key_ms = max(self._last_key_ms, _last_key_ms(rows))
@@ -248,11 +257,12 @@ class FileWriter:
         """Begin the file. Its first part decides which fields get a dictionary."""
         first = first_part[0]
         field_names = [FIELD + name for name in self._footer.fields]
-        distinct = [name for name in field_names if not _is_repetitive(group[name] for group in first_part)]
-        self._footer.dictionaries += [name for name in field_names if name not in distinct]
+        unrepetitive = [name for name in field_names if not _is_repetitive(group[name] for group in first_part)]
+        self._footer.dictionaries += [name for name in field_names if name not in unrepetitive]
 
         names = ["time", "level", *UNCHANGED, "key_hashes", *field_names, "layout", "verbatim", "overflow"]
-        if not first["topic"][0].as_py():  # files of `default` stay as earlier versions write them
+        topic = first["topic"][0].as_py()
+        if not topic:  # Files of `default` stay as earlier versions write them.
             names.remove("topic")
         types = dict(zip(first.schema.names, first.schema.types, strict=True)) | {"key_hashes": pa.uint32()}
         self._parquet = pq.ParquetWriter(
@@ -261,7 +271,7 @@ class FileWriter:
             compression="zstd",
             compression_level=dict.fromkeys(names, 1) | {"msg": RUN_TEXT_LEVEL if self._run_set else TEXT_LEVEL},
             use_dictionary=[*self._footer.dictionaries, "origin", "term", "topic", "overflow.list.element.name"],
-            column_encoding=_ENCODINGS | dict.fromkeys(distinct, "DELTA_LENGTH_BYTE_ARRAY"),
+            column_encoding=_ENCODINGS | dict.fromkeys(unrepetitive, "DELTA_LENGTH_BYTE_ARRAY"),
             data_page_size=2 * self._group_bytes,  # one page for each column, because each is compressed on its own
             write_statistics=["time", "id", "level", "origin", "sequence"],  # no text or field is copied to the footer
             write_page_checksum=True,
@@ -269,20 +279,25 @@ class FileWriter:
         )
 
     def _close(self) -> bytes:
+        """Finish the file, and return its bytes: the row groups, the search index if it has one, and the footer."""
         footer = self._footer
         if footer.starts[-1] != len(self._key_hashes):
             raise ValueError(f"a file has {footer.starts[-1]} rows, but hashes for {len(self._key_hashes)}")
         self._parquet.add_key_value_metadata({FOOTER_KEY: msgspec.json.encode(footer)})
         self._parquet.close()
-        end = columns.footer_bytes(pa.BufferReader(self._sink.getvalue()))
-        footer.checksums, footer.has_index = chunks.checksums_of(self._sink.getvalue()), self._is_indexed
-        self._sink.seek(-len(end), io.SEEK_END)
+
+        # The checksums and offsets are known only now. So Parquet's footer is cut off, completed and written again.
+        parquet_footer = columns.footer_bytes(pa.BufferReader(self._sink.getvalue()))
+        footer.checksums = chunks.checksums_of(self._sink.getvalue())
+        footer.has_index = self._is_indexed
+        self._sink.seek(-len(parquet_footer), io.SEEK_END)
         if len(self._parts) > 1:
-            footer.parts, footer.offsets = self._parts, footers.row_group_offsets(end)
-        end = footers.with_description(end, msgspec.json.encode(footer))
-        if self._is_indexed:  # the footer has no offset that the index would move
+            footer.parts = self._parts
+            footer.offsets = footers.row_group_offsets(parquet_footer)
+        parquet_footer = footers.with_description(parquet_footer, msgspec.json.encode(footer))
+        if self._is_indexed:  # The index goes before the footer, which has no offset that this would move.
             self._sink.writelines(layout.serialised(self._indexes))
-        self._sink.write(end)
+        self._sink.write(parquet_footer)
         self._sink.truncate()
         return self._sink.getvalue()
 

@@ -32,11 +32,13 @@ if TYPE_CHECKING:
 
 logger = structlog.get_logger()
 
-TICK_S = 1.0  # pause between two looks at the rows, while writes go on
-RETRY_S = 10.0  # pause after a failure
-SHRINK_S = 30.0  # interval in which SQLite returns free pages while writes go on, which would reuse them
-RETRIES_S = 30.0  # for which a fresh id is recognised; clients send it as fresh for a third of this time
-WAIT_S, LONGEST_WAIT_S = 1.0, 20.0  # a batch waits for the sealer as long as its last segment took, within these
+TICK_S = 1.0  # While writes go on, the backlog is measured at this interval.
+RETRY_S = 10.0  # The sealer pauses this long after a failure.
+SHRINK_S = 30.0  # While writes go on, which would reuse free pages, SQLite returns those only at this interval.
+RETRIES_S = 30.0  # A repeated fresh id is recognised for this long. Clients send it as fresh for a third of this time.
+# A batch waits for the sealer as long as its last segment took, but within these two limits.
+WAIT_S = 1.0
+LONGEST_WAIT_S = 20.0
 
 
 class Sealer:
@@ -52,13 +54,16 @@ class Sealer:
         self._journal = journal
         # All nodes seal at once after a flood, just when clients start to read it.
         self._pace = Pace(journal.last_arrival, journal.sleep, pages=lambda: journal.client_pages)
-        self._hurrying = self._awaiting = 0
+        self._hurrying = 0  # the number of running calls that seal without rests
+        self._awaiting = 0  # the number of running calls that do not yield to readers
         self._has_freed = bool(journal.segments.last_id)  # SQLite may have free pages
         self._schedule = SealingSchedule()
         self._keeps_up = asyncio.Event()
         self._keeps_up.set()
         self._sealed_s = 0.0  # how long the last segment that was due took
-        self.lock, self.filling, self.error = asyncio.Lock(), asyncio.Lock(), ""
+        self.lock = asyncio.Lock()
+        self.filling = asyncio.Lock()
+        self.error = ""
 
     async def wait_if_behind(self) -> None:
         """Wait for a while if sealing is far behind. Called before each batch, this slows their senders down.
@@ -71,34 +76,44 @@ class Sealer:
                     await self._keeps_up.wait()
 
     async def run(self, retries_s: float = RETRIES_S) -> None:
-        """Seal while the journal's `sealing` is set, until cancelled; a request may be repeated for `retries_s`."""
-        clock, arrival = asyncio.get_running_loop().time, self._journal.last_arrival()
+        """Until cancelled, seal the topics that are due while `sealing` is set, and give free space back.
+
+        It also notes which messages arrived more than `retries_s` ago. No request repeats those any more, so commits
+        need not compare new ids with their segments.
+        """
+        clock = asyncio.get_running_loop().time
+        arrival = self._journal.last_arrival()
         written_s = shrunk_s = sampled_s = clock()
-        samples = deque[int]()  # of the last arrival. They are counted, not timed, because the process may stand still.
-        ended: int | None = None  # the arrival number up to which retries have ended
+        # The last arrival number at each tick. Ticks are counted, not timed, because the process may stand still.
+        samples = deque[int]()
+        retries_ended_at: int | None = None  # an arrival number
         while True:
-            seen = self._journal.changes.count
+            seen_changes = self._journal.changes.count
             if arrival != self._journal.last_arrival():
-                arrival, written_s = self._journal.last_arrival(), clock()
+                arrival = self._journal.last_arrival()
+                written_s = clock()
             try:
                 if clock() - sampled_s >= TICK_S:
                     sampled_s = clock()
                     samples.append(arrival)
                     if len(samples) > retries_s / TICK_S:
-                        await self._end_retries(ended := samples.popleft())
+                        retries_ended_at = samples.popleft()
+                        await self._end_retries(retries_ended_at)
                 else:
-                    ended = None
+                    retries_ended_at = None
                 due_in_s = await self._seal_if_due(written_s) if self._journal.sealing else math.inf
                 if self._has_freed and (clock() - written_s >= PAUSE_S or clock() - shrunk_s >= SHRINK_S):
-                    self._has_freed, shrunk_s = not await self._journal.scrub(), clock()
+                    self._has_freed = not await self._journal.scrub()
+                    shrunk_s = clock()
                 self.error = ""
                 await asyncio.sleep(TICK_S if due_in_s else 0)
-                if ended == arrival and not self._has_freed and due_in_s > TICK_S:
-                    await self._journal.changes.wait(seen, due_in_s - TICK_S)
+                # With nothing left to note or to free, it stops ticking until the journal changes or a topic is due.
+                if retries_ended_at == arrival and not self._has_freed and due_in_s > TICK_S:
+                    await self._journal.changes.wait(seen_changes, due_in_s - TICK_S)
             except StoreError as error:
                 logger.warning("segments could not be written", reason=str(error))
                 self.error = str(error)
-                self._keeps_up.set()  # waiting would not help
+                self._keeps_up.set()  # It would not help if batches waited.
                 await asyncio.sleep(RETRY_S)
 
     async def seal_all(self, topics: Collection[str] | None = None) -> None:
@@ -145,6 +160,7 @@ class Sealer:
         wasteful = partial(_wasteful_blocks, waste=waste)
 
         def weight(block: Segment) -> int:
+            """The size of a block in rows: its messages, or the share of a segment that its bytes take, if more."""
             return max(block.messages, block.content_bytes * limits.segment_rows // limits.segment_bytes)
 
         if not await journal.in_background(wasteful):
@@ -153,8 +169,9 @@ class Sealer:
             await self.load_pyarrow()
             from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
 
-            due = await journal.in_background(wasteful)
-            if empty := [block for block in due if not block.messages]:
+            due = await journal.in_background(wasteful)  # They may have changed during the wait for the lock.
+            empty = [block for block in due if not block.messages]
+            if empty:
                 await journal.in_transaction(partial(_drop, blocks=empty))
                 journal.needs_scrub = True
             by_topic = sorted((block for block in due if block.messages), key=attrgetter("topic"))
@@ -169,13 +186,16 @@ class Sealer:
         await self._journal.in_thread(partial(importlib.import_module, "pyarrow.acero"))  # or the first count would
 
     async def _seal(self, read: "Callable[[Log], list[SealInput]]") -> bool:
+        """Write the rows and blocks that `read` returns into files, and hand them over; False if there are none."""
         import pyarrow as pa  # noqa: PLC0415
 
         from nodes.storage.maintenance.seal import sealing  # noqa: PLC0415
 
         journal, segments = self._journal, self._journal.segments
-        if not (sources := await journal.in_background(read)):
+        sources = await journal.in_background(read)
+        if not sources:
             return False
+        # A source's place is a list if it consists of blocks. A block with hidden rows is always a source of its own.
         had_hidden_rows = any(isinstance(source.place, list) and source.place[0].mask for source in sources)
         arrival = journal.last_arrival()
         try:
@@ -189,8 +209,9 @@ class Sealer:
                     await journal.in_transaction(partial(sealing.hand_over, moves=moves))
                     await journal.in_thread(self._rest)
         finally:
-            segments.unfinished, self._has_freed = frozenset(), True
-            journal.needs_scrub |= had_hidden_rows  # the write-ahead log may still contain them
+            segments.unfinished = frozenset()
+            self._has_freed = True
+            journal.needs_scrub |= had_hidden_rows  # The write-ahead log may still contain them.
             journal.changes.note()
         return True
 
@@ -230,7 +251,8 @@ class Sealer:
             self._keeps_up.clear()
         else:
             self._keeps_up.set()
-        due_s, topic = self._schedule.next(backlogs, now_s := clock(), written_s, has_topics=has_topics)
+        now_s = clock()
+        due_s, topic = self._schedule.next(backlogs, now_s, written_s, has_topics=has_topics)
         if due_s > now_s:
             return due_s - now_s
         has_sealed = await self.seal(topic)

@@ -69,13 +69,15 @@ def encode(texts: pa.Array, parsed: FieldArrays, inexact: list[int], names: Sequ
 
 def rearranged(rows: pa.RecordBatch, names: Sequence[str]) -> dict[str, pa.Array]:
     """The field columns, `layout` and `overflow` of some rows, for a file in which other fields have columns."""
-    old_names, count = names_of(rows), len(rows)
+    old_names = names_of(rows)
+    count = len(rows)
     loses_column = any(rows[FIELD + name].null_count < count for name in old_names if name not in names)
     overflow_names = rows["overflow"].flatten().field("name")
     gains_column = len(overflow_names) and pc.is_in(overflow_names, pa.array(names, pa.string())).true_count
-    if loses_column or gains_column:
+    if loses_column or gains_column:  # Values move between the overflow and the columns.
         return _from_long_form(long_form(rows, old_names), count, names)
 
+    # No value moves, so the columns are kept, and only their numbers in `layout` change.
     absent = pa.nulls(count, pa.string())
     columns = {FIELD + name: rows[FIELD + name] if name in old_names else absent for name in names}
     new_numbers = {number: names.index(name) for number, name in enumerate(old_names) if name in names}
@@ -101,22 +103,29 @@ def as_json(rows: pa.RecordBatch, names: Sequence[str]) -> pa.Array:
 
 
 def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
-    """All fields of some rows. The dictionaries of the result may have a value several times."""
-    count, layout = len(rows), rows["layout"].cast(pa.binary())
+    """Convert the field columns of some rows to the long form, which has one entry for each field of each row.
+
+    `names` are the fields that have a column. The dictionaries of the result may have a value several times.
+    """
+    count = len(rows)
+    # Each byte of `layout` stands for one field. Its buffers are read as a list of bytes for each row, without a copy.
+    layout = rows["layout"].cast(pa.binary())
     _, offsets, data = layout.buffers()
     all_codes = pa.Array.from_buffers(pa.uint8(), data.size, [None, data])
     lists = pa.Array.from_buffers(pa.list_(pa.uint8()), count, [None, offsets], 0, layout.offset, [all_codes])
-    codes, parents = lists.flatten(), lists.value_parent_indices()
-    numbers = pc.shift_right(codes, 1)
+    codes = lists.flatten()
+    parents = lists.value_parent_indices()  # the row of each field
+    numbers = pc.shift_right(codes, 1)  # its column number
     is_overflow = pc.equal(numbers, OVERFLOW)
     overflow = rows["overflow"].flatten()
-    overflow_indices = pc.cumulative_sum(is_overflow.cast(pa.int64()), start=-1)
+    overflow_indices = pc.cumulative_sum(is_overflow.cast(pa.int64()), start=-1)  # The overflow has the same order.
 
     def gather(in_columns: list[pa.Array], indices: pa.Array, member: str) -> pa.Array:
         """The name or value of each field: from `in_columns` if the field has a column, else from the overflow."""
         indices = pc.if_else(is_overflow, overflow_indices, pc.add(indices, len(overflow)))
         return pa.DictionaryArray.from_arrays(indices, pa.concat_arrays([overflow.field(member), *in_columns]))
 
+    # With the columns laid end to end, the value of a field is at its column number times `count`, plus its row.
     grid = [rows[FIELD + name].cast(pa.string()) for name in names]
     return FieldArrays(
         parents,
@@ -127,8 +136,9 @@ def long_form(rows: pa.RecordBatch, names: Sequence[str]) -> FieldArrays:
 
 
 def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> dict[str, pa.Array]:
-    """The field columns, `layout` and `overflow` of `count` messages."""
-    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string()))  # of the distinct names
+    """Make the field columns, `layout` and `overflow` of `count` messages from their long form."""
+    numbers = pc.index_in(parsed.names.dictionary, pa.array(names, pa.string()))  # null for a name without a column
+    # The grid has all columns end to end. A field's cell there is its column number times `count`, plus its row.
     cells = pc.add(pc.multiply(numbers, count).take(parsed.names.indices), parsed.rows)
     grid = pc.scatter(parsed.values.indices, cells, max_index=len(names) * count)
     columns = {
@@ -136,12 +146,13 @@ def _from_long_form(parsed: FieldArrays, count: int, names: Sequence[str]) -> di
         for number, name in enumerate(names)
     }
 
+    # `layout` has one code for each field. A row's codes are consecutive, so they only need offsets.
     doubled = pc.multiply(numbers.fill_null(OVERFLOW), 2).cast(pa.uint8())
     codes = pc.add(doubled.take(parsed.names.indices), parsed.is_text.cast(pa.uint8()))
     buffers = [None, field_arrays.offsets(parsed.rows, count).buffers()[1], codes.buffers()[1]]
     columns["layout"] = pa.Array.from_buffers(pa.binary(), count, buffers)
 
-    others = parsed.filter(cells.is_null())
+    others = parsed.filter(cells.is_null())  # the fields without a column
     members = [others.names.dictionary_decode(), others.values.dictionary_decode(), others.is_text]
     entries = pa.StructArray.from_arrays(members, type=OVERFLOW_TYPE.value_type)
     columns["overflow"] = pa.ListArray.from_arrays(field_arrays.offsets(others.rows, count), entries)

@@ -2,6 +2,9 @@
 
 A footer is a struct in Thrift's compact protocol. Its field 4 lists the row groups, and is nearly all of it. With a
 slice of that list, it is a valid footer for those row groups, because their offsets count from the start of the file.
+
+In that protocol, each field of a struct begins with a header byte. Its high four bits are the increase of the field's
+number, or 0 if the number follows. Its low four bits are the type. A byte 0 ends the struct.
 """
 
 from collections.abc import Sequence
@@ -17,10 +20,13 @@ _ENTRY = bytes([len(FOOTER_KEY), *FOOTER_KEY, 0x10 | _BINARY])  # our key, and t
 
 def row_group_offsets(footer: bytes) -> list[int]:
     """Where the list of row groups begins, where each of them begins, and where the last one ends."""
-    position = number = 0
+    position = 0
+    field_number = 0
     while True:
-        header, position = footer[position], position + 1
-        if (number := number + (header >> 4)) == _ROW_GROUPS:
+        header = footer[position]
+        position += 1
+        field_number += header >> 4
+        if field_number == _ROW_GROUPS:
             break
         position = _skip(footer, position, header & 15)
     count, first = _list_header(footer, position)
@@ -52,14 +58,17 @@ def with_description(footer: bytes, value: bytes) -> bytes:
 
 def decode_struct(data: memoryview, position: int) -> tuple[dict[int, Any], int]:
     """The booleans, non-negative integers and structs of a page header by field number, and the position after it."""
-    fields, number = dict[int, Any](), 0
+    fields: dict[int, Any] = {}
+    number = 0
     while header := data[position]:
-        number, kind, position = number + (header >> 4), header & 15, position + 1
+        number += header >> 4
+        kind = header & 15
+        position += 1
         if kind == _STRUCT:
             fields[number], position = decode_struct(data, position)
         elif kind == _I32:
             zigzag, position = _decode_number(data, position)
-            fields[number] = zigzag >> 1
+            fields[number] = zigzag >> 1  # The lowest bit is the sign.
         elif kind in (_TRUE, _FALSE):
             fields[number] = kind == _TRUE
         else:
@@ -72,10 +81,12 @@ def _closed(struct: bytes) -> bytes:
 
 
 def _skip(data: bytes | memoryview, position: int, kind: int) -> int:
-    """The position after a value. Parquet has no maps, and no lists of booleans in its footer."""
+    """Return the position after a value of the type `kind`. A footer has no maps, and no lists of booleans."""
     if kind == _STRUCT:
         while header := data[position]:
-            position = position + 1 if header >> 4 else _decode_number(data, position + 1)[1]
+            position += 1
+            if not header >> 4:  # The field's number follows its header.
+                _, position = _decode_number(data, position)
             position = _skip(data, position, header & 15)
         return position + 1
     if kind in (_LIST, _SET):
@@ -86,8 +97,8 @@ def _skip(data: bytes | memoryview, position: int, kind: int) -> int:
         return position
     if kind in (_I16, _I32, _I64, _BINARY):
         number, position = _decode_number(data, position)
-        return position + number if kind == _BINARY else position
-    return position + {_TRUE: 0, _FALSE: 0, _BYTE: 1, _DOUBLE: 8}[kind]
+        return position + number if kind == _BINARY else position  # The number of a binary value is its length.
+    return position + {_TRUE: 0, _FALSE: 0, _BYTE: 1, _DOUBLE: 8}[kind]  # A boolean is part of its field's header.
 
 
 def _list_header(data: bytes | memoryview, position: int) -> tuple[int, int]:
@@ -99,7 +110,9 @@ def _decode_number(data: bytes | memoryview, position: int) -> tuple[int, int]:
     """A number with 7 bits in each byte, and the position after it."""
     number = shift = 0
     while data[position] & 0x80:
-        number, shift, position = number | (data[position] & 0x7F) << shift, shift + 7, position + 1
+        number |= (data[position] & 0x7F) << shift
+        shift += 7
+        position += 1
     return number | data[position] << shift, position + 1
 
 
