@@ -385,7 +385,7 @@ class StorageEngine:
         except (UnusableError, OSError, sqlite3.Error) as error:
             raise self._failure(error) from error
         if done:
-            if self._commit_s > STALL_FACTOR * self._short_s:
+            if self._commit_s > STALL_FACTOR * self._short_s:  # This commit has stalled the event loop.
                 self._stalled_s = time.perf_counter()
             self._checkpoint_if_due()
             self.changes.note()

@@ -335,7 +335,11 @@ class Archiver:
             self._next_trim_s = self._clock() + estimated_copies * COPY_S
 
     async def _do_next_job(self, settled: Mapping[int, int], *, is_flush: bool) -> bool:
-        """Run the uploader's jobs in turn, so that none holds up the others; True as soon as one has done something."""
+        """Run the uploader's jobs until one has done something; False if none has.
+
+        Each call goes on with the job after the last one that ran, so a busy job cannot hold up the others. The
+        DamagedError of a job is raised only if no other job had work.
+        """
         jobs: list[Callable[[], Awaitable[bool]]] = [
             self._uploader.sweep,
             partial(self._upload, settled, is_flush=is_flush),
@@ -345,8 +349,9 @@ class Archiver:
         ]
         failure = None
         for _ in jobs:
+            job = jobs[next(self._turns) % len(jobs)]
             try:
-                if await jobs[next(self._turns) % len(jobs)]():
+                if await job():
                     return True
             except DamagedError as error:
                 failure = error

@@ -142,7 +142,10 @@ class Bucket:
             self._check_folder()
 
     def create(self, name: str, data: bytes, *, draft: str = "") -> bool:
-        """Store an object durably, unless its name is taken. In a folder, a crash may leave `draft`.*.
+        """Store an object durably, unless its name is taken.
+
+        If the bucket is a folder, the bytes are first written under a name that begins with `draft`, which a crash may
+        leave behind.
 
         Returns:
             True if the object now has these bytes, whichever call stored them; False if it has others.
@@ -162,10 +165,12 @@ class Bucket:
                 except AlreadyExistsError:
                     # After a 412 the object may be ours, from an attempt whose response was lost. After a 409 another
                     # put is in flight, and may still fail.
-                    if (stored := self._download(name, LONG_S)) is not None:
+                    stored = self._download(name, LONG_S)
+                    if stored is not None:
                         return stored == data
                 except BaseError:
-                    with contextlib.suppress(BaseError, OSError):  # the error of the put is the one to report
+                    # The put may have succeeded although it failed. If not, its own error is the one to report.
+                    with contextlib.suppress(BaseError, OSError):
                         if self._download(name, SHORT_S) == data:
                             return True
                     raise

@@ -491,6 +491,6 @@ class Uploader:
             self.head = new_head
             self._sent_twins = content.twins
         self._unlisted.difference_update([new.head.spool, *(slot.name for slot in changed)])
-        if logs.shows_writes():  # If this line is shipped to Threefold, it causes the next upload.
+        if logs.shows_writes():  # If this line is shipped to Threefold, it must be archived, too.
             logger.info("archived", manifest=new.head.number, objects=[slot.name for slot in changed if slot.name])
         return True

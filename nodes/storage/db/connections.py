@@ -69,14 +69,16 @@ class Database:
 
     def __init__(self, path: Path, *, read_only: bool = False, uri: str = "") -> None:
         self._path = str(path)
-        uri = uri or f"{path.absolute().as_uri()}?mode={'ro' if read_only else 'rwc'}"
+        mode = "ro" if read_only else "rwc"
+        uri = uri or f"{path.absolute().as_uri()}?mode={mode}"
         self.connection = sqlite3.connect(
             uri, isolation_level=None, check_same_thread=False, uri=True, cached_statements=STATEMENTS
         )
         try:
             set_busy_ms(self.connection, BUSY_MS)
-            for setting in () if read_only else _SETTINGS:
-                self.connection.execute(f"PRAGMA {setting}").fetchone()
+            if not read_only:
+                for setting in _SETTINGS:
+                    self.connection.execute(f"PRAGMA {setting}").fetchone()
         except BaseException:
             self.connection.close()
             raise
@@ -254,9 +256,10 @@ def exclusive(path: Path) -> Iterator[None]:
     """
     with Path(f"{path}.lock").open("w") as file:
         for suffix in ("", "-wal", "-shm", ".lock"):
-            with contextlib.suppress(OSError):  # it is missing, or belongs to somebody else
-                if (part := Path(f"{path}{suffix}")).is_file():  # a folder would become inaccessible
-                    part.chmod(0o600)  # files of earlier versions were readable by everybody
+            part = Path(f"{path}{suffix}")
+            with contextlib.suppress(OSError):  # It may be missing, or belong to somebody else.
+                if part.is_file():  # A folder would become inaccessible.
+                    part.chmod(0o600)  # Files of earlier versions were readable by everybody.
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:

@@ -278,19 +278,28 @@ def is_current(connection: sqlite3.Connection) -> bool:
 
 def upgrade(connection: sqlite3.Connection) -> None:
     """Add what a new journal, or that of an earlier version, lacks. That version can still open it afterwards."""
-    added = [("messages", name, _definition(column)) for name, column in RECORD_COLUMNS.items()]
-    added += [("incarnations", "guard", "INTEGER"), ("segments", "tier", _TIER), ("segments", "stem", _STEM)]
-    added += [("segment_states", "has_index", "INTEGER NOT NULL DEFAULT 0"), ("segments", "topic", _TOPIC)]
-    added += [("cutoffs", "topic", _CUTOFF_TOPIC)]
-    added += [("claim_pages", name, "TEXT NOT NULL DEFAULT ''") for name in ("topic", "last_id")]
-    is_packed = bool(columns(connection, "erasure_pages"))
-    for statements in (SCHEMA, _DERIVED_INDEXES + _TRIGGERS):  # these need the added columns, which need their tables
-        for table, name, definition in added:
-            if (present := columns(connection, table)) and name not in present:
+    # Each column that an existing table may lack is given by its table, its name and its definition.
+    added_columns = [
+        *(("messages", name, _definition(column)) for name, column in RECORD_COLUMNS.items()),
+        ("incarnations", "guard", "INTEGER"),
+        ("segments", "tier", _TIER),
+        ("segments", "stem", _STEM),
+        ("segment_states", "has_index", "INTEGER NOT NULL DEFAULT 0"),
+        ("segments", "topic", _TOPIC),
+        ("cutoffs", "topic", _CUTOFF_TOPIC),
+        ("claim_pages", "topic", "TEXT NOT NULL DEFAULT ''"),
+        ("claim_pages", "last_id", "TEXT NOT NULL DEFAULT ''"),
+    ]
+    is_packed = bool(columns(connection, "erasure_pages"))  # Then `erasures` is a view, and `erasure_rows` the table.
+    # Columns are added twice: to the old tables before SCHEMA, and to the new ones before the indexes and triggers.
+    for statements in (SCHEMA, _DERIVED_INDEXES + _TRIGGERS):
+        for table, name, definition in added_columns:
+            present = columns(connection, table)
+            if present and name not in present:
                 connection.execute(f"ALTER TABLE {table} ADD COLUMN {name} {definition}")
         for statement in statements:
             connection.execute(statement.replace(" ON erasures ", " ON erasure_rows ") if is_packed else statement)
-    if not is_packed:  # else the pages have these traces, with their fingerprints
+    if not is_packed:  # Otherwise the pages have these traces, with their fingerprints.
         connection.execute(_TRACE_ERASED)
     connection.execute(f"INSERT OR REPLACE INTO totals {TOTALS}")
     connection.execute("DELETE FROM topic_totals")

@@ -18,7 +18,7 @@ from nodes.storage.segments.catalog import Segment
 from nodes.storage.segments.file_reader import INDEX_SHARE, FileReader, fetch_for
 from nodes.storage.segments.remote import Fetch, NotFetchedError
 
-MOST_SEGMENTS = 16  # One plan has fetches for at most this many segments or parts.
+MOST_SEGMENTS = 16  # A plan looks up to this many segments or parts ahead.
 MOST_BYTES = 24_000_000  # A scan plans about this much at most, which is well below the cache of fetched parts.
 GROWTH = 4  # A page mostly needs one segment, so it looks further ahead only with each one that it has missed.
 

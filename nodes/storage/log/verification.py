@@ -40,6 +40,7 @@ class MessageCheck:
             return self._step(sql)
 
     def _step(self, connection: sqlite3.Connection) -> bool:
+        """Go on verifying for STEP_S: first the blocks, then the rows, the newest first. False when all are done."""
         ends_s = time.perf_counter() + STEP_S
         for block in catalog.blocks_before(connection, self._before_block):
             blocks.read(connection, block)
@@ -48,8 +49,10 @@ class MessageCheck:
                 return True
         self._query = self._query or _newest_rows(connection)
         for row in connection.execute(self._query, (self._before,)):
-            record, self._before = checked(Record(*row[:-2]), row[-2]), row[-1]
-            if record.key is None and (record.term, record.arrived_ms) != (0, 0):  # with a key, an index has both
+            record = checked(Record(*row[:-2]), row[-2])  # A row ends with its checksum and its arrival number.
+            self._before = row[-1]
+            # The checksum leaves these two out. Without a key they must be 0, and with one, an index has copies.
+            if record.key is None and (record.term, record.arrived_ms) != (0, 0):
                 raise UnusableError(f"the message {record.id} is damaged")
             self.messages += 1
             if time.perf_counter() > ends_s:

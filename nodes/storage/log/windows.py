@@ -126,7 +126,10 @@ class _Listing:
         self._reached: list[Segment] = []  # taken from `_unread`, and kept because the next window may need them, too
 
     def overlapping(self, after: str, before: str) -> Iterator[Segment]:
-        """Like `Log.overlapping`. The start of the range must not move against the direction of the scan."""
+        """Iterate over the segments that may have messages between two exclusive ids, in the order of the scan.
+
+        From one call to the next, the start of the range must not move against the direction of the scan.
+        """
 
         def is_passed(segment: Segment) -> bool:
             return segment.first_id >= before if self.newest_first else segment.last_id <= after
@@ -353,7 +356,6 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
     """Combine blocks into one batch, because a scan has a fixed cost for each batch."""
     parts = [(reader, reader.visible_between(after, before)) for reader in readers]
     starts = list(itertools.accumulate((len(rows) for _, rows in parts), initial=0))
-    # An index counts the rows of all blocks, one block after the other. `order` has those indices in id order.
 
     def unsorted(name: str) -> pa.Array:
         values = itertools.chain.from_iterable(reader.values(name, rows) for reader, rows in parts if rows)
@@ -368,5 +370,6 @@ def _block_batch(log: Log, readers: Sequence[BlockReader], after: str, before: s
         indices = order.take(pa.array(rows, pa.int64())).to_pylist()
         return [log.message(stored) for stored in decoded(map(place, indices))]
 
+    # An index counts the rows of all blocks, one block after the other. `order` has those indices in id order.
     order = pc.sort_indices(unsorted("id"))
     return JsonBatch(len(order), lambda name: unsorted(name).take(order), messages)

@@ -46,14 +46,20 @@ def left_by_embedded(folder: Path, cluster_name: str) -> Iterator[Path | None]:
     lock = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not file.exists() or (found := _cluster_of(file)) != cluster_name:
+        if not file.exists():  # Another node has adopted it while this one waited for the lock.
+            yield None
+            return
+        its_cluster = _cluster_of(file)
+        if its_cluster != cluster_name:
             if file.exists():
-                logger.warning("a file with no messages of this cluster is not adopted", path=str(file), cluster=found)
+                logger.warning(
+                    "a file with no messages of this cluster is not adopted", path=str(file), cluster=its_cluster
+                )
             yield None
             return
         yield file
         file.rename(f"{file}{ADOPTED}")
-        os.fsync(lock)
+        os.fsync(lock)  # This flushes the folder, which makes the new name durable.
     finally:
         os.close(lock)
 
@@ -91,13 +97,16 @@ def adopt(target: LogWriter, file: Path) -> None:
 
 
 def _left_records(file: Path) -> Iterator[Range]:
-    """The messages of a file of format 1, as records; an error in it is not one of the journal."""
+    """Read the messages of a file of format 1 as ranges of records, numbered from 1 under one derived origin.
+
+    An error is reported as a failure to adopt that file, so that it is not taken for damage of the journal.
+    """
     count = 0
     try:
-        with contextlib.closing(sqlite3.connect(file)) as left:
-            incarnation = schema.derived_incarnation(left, meta(left).get("journal", ""))
-            keys = dict(left.execute("SELECT id, key FROM keys"))
-            rows = schema.messages_of_format_1(left)
+        with contextlib.closing(sqlite3.connect(file)) as connection:
+            incarnation = schema.derived_incarnation(connection, meta(connection).get("journal", ""))
+            keys = dict(connection.execute("SELECT id, key FROM keys"))
+            rows = schema.messages_of_format_1(connection)
             while part := rows.fetchmany(PAGE_MESSAGES):
                 records = tuple(
                     checked(Record(number, message_id, text, key or keys.get(message_id)), crc)

@@ -42,9 +42,12 @@ def open_tables(
     *,
     left: Path | None = None,
 ) -> tuple[str, Segments, WriterCache, Opened]:
-    """Create, check or convert the tables; returns the journal's name, segments, and content.
+    """Create, check or convert the tables, and start a new incarnation. The caller provides the transaction.
 
-    The caller runs this in a transaction. `left` is a file whose messages are adopted; see `left_by_embedded`.
+    `left` is a file of release 0.0.1 whose messages are adopted. `draw` returns an incarnation that is not among the
+    known ones.
+
+    Returns: the journal's name, its segment files, the writer's cache, and its state at the opening.
 
     Raises:
         FatalError: the tables are damaged or lost, belong to another cluster, or have another format.
@@ -76,34 +79,40 @@ def open_tables(
 
 
 def _identify(connection: sqlite3.Connection, path: Path, cluster_name: str, address: str) -> str:
-    """Create missing tables and store whose journal this is; return the name of the journal."""
-    found_format, found = schema.format_of(connection)
-    if found_format not in (FORMAT_1, *FORMATS):
-        raise FatalError(f"{path} is a journal of format {found_format!r}, not {FORMATS[0]!r} to {FORMATS[-1]!r}")
-    if found.get("cluster", cluster_name) != cluster_name:
-        raise FatalError(f"{path} is a journal of cluster {found['cluster']!r}, not {cluster_name!r}")
-    if "damage" in found:
-        raise FatalError(f"{path}: {found['damage']}; {ADVICE}")
-    name = found.get("journal") or str(uuid.uuid4())
-    has_checksums, is_new = checksums.has_checksums(connection), not schema.columns(connection, "messages")
-    if found_format == FORMAT_1:
-        log.info("the journal was converted", messages=schema.convert(connection, name), format=FORMAT)
-        found_format = FORMAT
+    """Bring the tables up to date, and store whose journal this is. Returns the name of the journal."""
+    journal_format, old_meta = schema.format_of(connection)
+    if journal_format not in (FORMAT_1, *FORMATS):
+        raise FatalError(f"{path} is a journal of format {journal_format!r}, not {FORMATS[0]!r} to {FORMATS[-1]!r}")
+    if old_meta.get("cluster", cluster_name) != cluster_name:
+        raise FatalError(f"{path} is a journal of cluster {old_meta['cluster']!r}, not {cluster_name!r}")
+    if "damage" in old_meta:
+        raise FatalError(f"{path}: {old_meta['damage']}; {ADVICE}")
+
+    name = old_meta.get("journal") or str(uuid.uuid4())
+    has_checksums = checksums.has_checksums(connection)
+    is_new = not schema.columns(connection, "messages")
+    if journal_format == FORMAT_1:
+        converted = schema.convert(connection, name)
+        log.info("the journal was converted", messages=converted, format=FORMAT)
+        journal_format = FORMAT
     is_current = has_checksums and schema.is_current(connection)
-    if has_checksums:  # an upgrade computes all checksums again, which would hide damage
+    if has_checksums:
+        # An upgrade computes all checksums again, which would hide damage. So before one, all tables are checked.
         checksums.check_tables(connection, checksums.REMOVING if is_current else checksums.SUMMED)
     if not is_current:
         schema.upgrade(connection)
         checksums.compute_checksums(connection)
     set_meta(connection, {schema.NO_ROLLBACK: "1"})
-    if not (is_new or has_checksums):
+    if not is_new and not has_checksums:  # An earlier version has written it.
         set_meta(connection, {INHERITED: "1"})
     checksums.maintain(connection)
-    if found.get("address", address) != address:
-        log.warning("the journal was made by another node", path=str(path), node=found["address"])
+
+    # A copy from another node gets a new name, because followers remember arrival numbers by the journal's name.
+    if old_meta.get("address", address) != address:
+        log.warning("the journal was made by another node", path=str(path), node=old_meta["address"])
         name = str(uuid.uuid4())
-        set_meta(connection, {HOLDER: found.get(HOLDER, found["address"])})  # earlier versions stored no holder
-    set_meta(connection, {"format": found_format, "cluster": cluster_name, "journal": name, "address": address})
+        set_meta(connection, {HOLDER: old_meta.get(HOLDER, old_meta["address"])})  # Earlier versions stored no holder.
+    set_meta(connection, {"format": journal_format, "cluster": cluster_name, "journal": name, "address": address})
     return name
 
 

@@ -27,7 +27,8 @@ def arrivals(log: Log, after: int, upto: int) -> tuple[list[Message], int]:
 
     # After a repair, two messages in overlapping segments may have one number. The next page would skip the second,
     # so this page then ends before that number.
-    if (following := next(arrived, None)) and following.arrival == last.arrival:
+    following = next(arrived, None)
+    if following and following.arrival == last.arrival:
         earlier, _ = _fill(log, log.arrivals(after, last.arrival - 1), PAGE_MESSAGES)
         if earlier:
             return earlier, last.arrival - 1

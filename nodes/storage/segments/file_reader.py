@@ -565,15 +565,17 @@ class FileReader(Reader):
         return self._cached(group, lambda: self._read_group(group, {"id": self._ids(group)}))
 
     def _read_group(self, group: int, known: dict[str, pa.Array], further: Sequence[str] = ()) -> pa.RecordBatch:
-        """The columns that `field_columns.decode` needs, and some `further` ones. The caller has those in `known`.
+        """Read one row group, with the columns that `field_columns.decode` needs and some `further` ones.
 
-        Even an empty column takes time to read, so those that the footer shows to be empty are made here.
+        `known` has the columns that the caller already has, and is added to. Even an empty column takes time to read,
+        so those that the footer shows to be empty are made here instead.
         """
         length = self.footer.starts[group + 1] - self.footer.starts[group]
         if self._is_cached(("msg", group)):
             known["msg"] = next(self.texts([group]))
         for name in OPTIONAL_COLUMNS:
-            if name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed):
+            has_only_defaults = name not in self._metadata.leaves or (name in _KEY_COLUMNS and not self.segment.keyed)
+            if has_only_defaults:
                 known[name] = pa.repeat(pa.scalar(RECORD_COLUMNS[name].default, RECORDS.field(name).type), length)
         if not self.footer.has_overflow:
             known["overflow"] = pa.nulls(length, columns.OVERFLOW_TYPE)

@@ -320,18 +320,19 @@ def encode_rows(
 
 
 def rows_of(records: pa.RecordBatch, limits: SegmentLimits, rest: Callable[[], None]) -> list[pa.RecordBatch]:
-    """The RECORDS of one part as rows, in a batch for each row group."""
+    """Convert the RECORDS of one part to rows, in a batch for each row group."""
     sized = records.append_column(SIZE, content_sizes(records["msg"], records["fields"]))
+    # All fields are parsed and counted first, because the counts decide which of them get columns.
     groups: list[_ParsedRecords] = []
     counts = Counter[str]()
-    for some in ordering.in_groups([sized], limits.group_rows, GROUP_BYTES):
+    for group in ordering.in_groups([sized], limits.group_rows, GROUP_BYTES):
         rest()
-        groups.append(_ParsedRecords(some))
+        groups.append(_ParsedRecords(group))
         counts += field_columns.frequent_names(groups[-1].overflow().names)
 
     names = frequent_fields(counts, len(records))
     batches = []
-    while groups:  # each is freed when it is converted
+    while groups:  # Popping each group frees its memory once it is converted.
         rest()
         batches.append(groups.pop(0).as_rows(names))
     return batches

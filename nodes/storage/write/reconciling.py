@@ -1,7 +1,9 @@
 """Resolves the ids and keys that commits have deferred: it looks up their sealed copies, and applies the result.
 
 A sealed message that must change becomes a row again. The rules for rows then erase it, or merge it with its twin.
-The package's docstring defines holder, alias, twin and trace.
+
+An *alias* is a further record of a message. A *twin* is a message with the same idempotency key and content under
+another id. A *trace* is what is kept of an erased message with a key, by which its twins are recognised.
 """
 
 from collections import defaultdict

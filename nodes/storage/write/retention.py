@@ -134,10 +134,14 @@ def _first_batch(messages: Iterable[tuple[str, int]]) -> tuple[list[str], bool]:
 
 
 def store(log: LogWriter, change: Change, number: int, record: Record) -> None:
-    """Store a cut-off as pending, and drop earlier ones of the same origin and topic that it includes."""
+    """Store a cut-off record as pending, and drop the earlier ones that it includes.
+
+    `number` stands for the origin that has made the decision. The cut-off's own `origin`, in the column `target`, is
+    the one whose records it removes. Only cut-offs that agree in both, and in their topic, replace each other.
+    """
     try:
         extent = _EXTENT.decode(record.msg)
-    except (msgspec.DecodeError, RecursionError):  # from a broken peer; every replica ignores it
+    except (msgspec.DecodeError, RecursionError):  # It comes from a broken peer, and every replica ignores it.
         return
     cutoff = Cutoff(extent.origin, extent.upto, record.id, record.topic)
     included = "origin = ? AND target = ? AND upto <= ? AND bound <= ? AND topic = ?"

@@ -2,8 +2,7 @@
 
 A segment file never changes. A message is removed from it in two steps. *Settling* hides its row in the segment's
 *mask*, which is in SQLite. A *rewrite* later replaces the file by one without the hidden rows. The `compactor` runs
-these jobs and the merges, one at a time. `merge_planner` tracks where a merge may be due, and `merge_policy` chooses
-it.
+these jobs and the merges, one at a time. `merge_planner` tracks where a merge may be due; `merge_policy` picks it.
 
 - A segment is *stale* while a cut-off of retention has not been applied to its mask.
 - It is *urgent* if a hidden row may be erased, and *wasteful* if it has hidden rows.

@@ -187,7 +187,7 @@ class Compactor:
             await self.expire()
 
     async def expire(self) -> None:
-        """Apply the pending cut-offs."""
+        """Apply the pending cut-offs to rows and blocks, and then to the masks of the stale segments."""
 
         async def stale() -> list[Segment]:
             return await self._journal.in_background(lambda log: list(catalog.stale(log.sql)))
@@ -196,12 +196,12 @@ class Compactor:
         if await stale():
             await self._journal.require_checked_catalog()
             async with self.lock:
-                async with self._sealer.filling:  # so that none of them is half filled
+                async with self._sealer.filling:  # With this lock, none of them is half filled.
                     segments = await stale()
                 await settling.expire_segments(self._journal, segments)
             self._is_trimmed = True
             self.wake()
-            await settling.expire_rows(self._journal)
+            await settling.expire_rows(self._journal)  # Sealed messages that an alias keeps have become rows.
 
     async def rewrite(self, waste: float = 0, *, is_background: bool = False) -> None:
         """Rewrite each file that has erased rows, or more than the share `waste` of hidden ones.
@@ -229,15 +229,17 @@ class Compactor:
             raise failure
 
     async def merge(self, *, eager: bool = False) -> bool:
-        """Do one merge, or one part of a large one; False if none is worth it. See `merge_policy`.
+        """Do one merge, or one step of a large one. Returns whether it is worth calling this again at once.
 
-        While heavy ingestion holds a large merge back, it does other merges, or waits briefly.
+        While heavy ingestion holds a large merge back, it does other merges, or waits briefly. `eager` merges whatever
+        can be merged, and is never held back.
         """
         is_held_back = not eager and self._large.must_wait()
         try:
             async with self.lock:
                 has_merged = await self._merge_next(eager=eager, allows_large=not is_held_back)
-        except (ChangedError, DamagedError):  # the sealer has just finished an input, or the next plan leaves one out
+        except (ChangedError, DamagedError):
+            # The sealer has just finished an input, or one is damaged. The next plan allows for that.
             has_merged = True
         if not has_merged:
             await asyncio.sleep(HELD_BACK_S if is_held_back else 0)

@@ -128,11 +128,10 @@ class MergePlanner:
             # A set is merged only whole, so one skipped run holds back the others.
             held_sets = {segment.run_set for segment in self._skipped.values() if segment.run_set}
             mergeable = [file for file in window if file.name not in self._skipped and file.run_set not in held_sets]
-            merge = await journal.in_thread(
-                partial(
-                    merge_policy.choose, mergeable, journal.sizes, recent_after, ids_for_large, eager=self._is_eager
-                )
+            choose = partial(
+                merge_policy.choose, mergeable, journal.sizes, recent_after, ids_for_large, eager=self._is_eager
             )
+            merge = await journal.in_thread(choose)
             if merge:
                 return merge
             ranges.due.pop()

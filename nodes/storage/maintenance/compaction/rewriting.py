@@ -119,9 +119,10 @@ def _encode_large(
     rest: Rest,
     change: Callable[[pa.RecordBatch], pa.RecordBatch],
 ) -> Iterator[NewSegment | None]:
-    """The two passes of a large merge.
+    """Encode a large merge, in two passes. It yields None at each pause, and then the new files.
 
-    It yields the files only after its last pause, because a sweep would delete one that is written but not yet listed.
+    The first pass deals the rows out to runs, which keep them in memory. The second writes each run as one file. The
+    files come only after the last pause, because a sweep would delete one that is written but not yet listed.
     """
     plan = RunPlan.single() if merge.run_set else RunPlan.for_files(readers, limits, rest)
     runs = [_PendingRun() for _ in range(plan.run_count)]
