@@ -108,9 +108,9 @@ def status(cluster: Cluster) -> None:
 def _warnings(cluster: Cluster) -> list[str]:
     """The warnings of the cluster's status; empty if no registry answers."""
     with connected(cluster.settings, cluster.path.parent) as client:
-        own = cluster.settings.facade.address  # it runs on this machine, and has its clock
+        server_address = cluster.settings.facade.address  # it runs on this machine, and has its clock
         command_of = partial(cluster_command, cluster.settings, cluster.path)
-        return StatusCollector(client, own=own, command_of=command_of, answer_s=ANSWER_S).collect().warnings
+        return StatusCollector(client, own=server_address, command_of=command_of, answer_s=ANSWER_S).collect().warnings
 
 
 @main.command()

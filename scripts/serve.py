@@ -132,13 +132,13 @@ def main(
     forks = click.get_current_context().with_resource(closing(Forks(PROCESSES)))
 
     # Check the options.
-    own, others = _addresses(host, peers, port)
+    this_host, others = _addresses(host, peers, port)
     old_address = _address("--moved-from", moved_from, port) if moved_from else ""
     given = certificate.with_files(config.load(path, os.environ), path.parent, tls)  # the user's settings
     if given.serve.host:
         raise FatalError(f"{path} was written by `threefold serve`: use --data {path.parent} instead of --config")
     folder = (expanded(data) if data else data_folder.default_folder(path, os.environ)).resolve()
-    _check_reachable(own, others, folder, moved_from=old_address)
+    _check_reachable(this_host, others, folder, moved_from=old_address)
     secrets = expanded(secrets).resolve() if secrets else None
     key = secret.read_secret(secrets) if secrets else None  # The keys of all hosts are derived from this secret.
 
@@ -146,17 +146,17 @@ def main(
         signal.signal(number, lambda *_: sys.exit(0))
     with host_files.locked(folder):
         # Make the settings of this host. They are checked first, because joining changes the other hosts.
-        stored = _stored_roster(folder, own, old_address)
+        stored = _stored_roster(folder, this_host, old_address)
         if old_address and not stored and not others:  # It would found a new cluster instead of moving.
             raise FatalError(f"{folder} has no {FILE}: use the data folder of {old_address} as --data, or add --peers")
         admin = AdminToken(given, path, folder, _token_file(given, path, secrets), require=require_token)
         remembered_hosts = stored.active if stored else ()
-        if {*others, *remembered_hosts} - {own, old_address}:
+        if {*others, *remembered_hosts} - {this_host, old_address}:
             admin.check_for_several_hosts()
         if engine is None and config.is_set(path, os.environ, "storage", "engine"):
             engine = given.storage.engine
-        engine = choose_engine(engine, given, folder, own, prepare_java=partial(prepare, log.info))
-        settings = _settings(given, path, own, folder, engine=engine, secrets=secrets, tokens=admin.file)
+        engine = choose_engine(engine, given, folder, this_host, prepare_java=partial(prepare, log.info))
+        settings = _settings(given, path, this_host, folder, engine=engine, secrets=secrets, tokens=admin.file)
         _check_listeners(settings)
         if stored:
             host_files.keep_earlier_limits(folder, stored)
@@ -279,19 +279,20 @@ def _addresses(host: str | None, peers: str, port: int) -> tuple[str, list[str]]
     """The host:port of this host and of its peers; raises click.UsageError if one is invalid."""
     if peers and host is None:
         raise click.UsageError("--peers needs the address of this host, as in --host 10.0.0.4 --peers 10.0.0.1")
-    own = _address("--host", LOOPBACK if host is None else host, port)
+    this_host = _address("--host", LOOPBACK if host is None else host, port)
     others = [*dict.fromkeys(_address("--peers", peer, port) for peer in peers.split(",") if peer.strip())]
-    return own, others
+    return this_host, others
 
 
-def _check_reachable(own: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
+def _check_reachable(this_host: str, peers: Sequence[str], folder: Path, *, moved_from: str) -> None:
     """Raise click.UsageError if loopback addresses keep this host apart from its peers, given or remembered."""
     # If this user may not enter the folder, `Path.exists` would raise. Locking the folder reports that.
     stored = read_roster(folder) if os.path.exists(folder / FILE) else None  # noqa: PTH110
     known = []
-    if stored and stored.own in (own, moved_from):  # for another host's folder, `_stored_roster` has better advice
+    # For another host's folder, `_stored_roster` has better advice.
+    if stored and stored.own in (this_host, moved_from):
         known = [host for host in stored.active if host != stored.own]
-    resolved_own, *resolved_peers = reachability.resolve([*dict.fromkeys([own, *peers, *known])])
+    resolved_own, *resolved_peers = reachability.resolve([*dict.fromkeys([this_host, *peers, *known])])
     if reason := reachability.why_unreachable(resolved_own, resolved_peers, known):
         raise click.UsageError(reason)
     reachability.warn_of_loopback_names(resolved_own, resolved_peers)
@@ -328,18 +329,18 @@ def _enter(
     settings: config.Config, folder: Path, peers: Sequence[str], stored: Roster | None, key: bytes | None
 ) -> Roster:
     """Ask the other hosts, and return the roster with which this one starts; raises FatalError if it must not."""
-    own = settings.serve.host
+    this_host = settings.serve.host
     shared = shared_settings(settings)
-    journal = folder / journal_name(ports_of(own).node)
+    journal = folder / journal_name(ports_of(this_host).node)
     journal_id, journal_hosts = _origin_of(journal)
     if key:  # The requests below need the keys of every host that they may go to.
         stored_hosts = [entry.address for entry in stored.entries] if stored else []
-        secret.write_keys(folder / secret.KEYS, key, own, [*peers, *stored_hosts, *journal_hosts])
+        secret.write_keys(folder / secret.KEYS, key, this_host, [*peers, *stored_hosts, *journal_hosts])
     with closing(SingleTransport(process.keyring_of(settings, folder, keyring.OPERATOR))) as transport:
         client = HostsClient(transport, settings.hazelcast.cluster_name)
-        if stored and stored.own != own:  # --moved-from
-            stored = client.move(stored, own)
-        roster = client.enter(own, peers, stored, journal_id=journal_id, settings=shared)
+        if stored and stored.own != this_host:  # --moved-from
+            stored = client.move(stored, this_host)
+        roster = client.enter(this_host, peers, stored, journal_id=journal_id, settings=shared)
         if settings.archive.url and roster.cluster_id != journal_id.text:
             # The journal may be a copy from a cluster that still runs. The two must not write to the same archive.
             check_own_archive(journal_id.text, shared, client.profiles(journal_hosts - set(roster.active)))
@@ -376,9 +377,9 @@ def _origin_of(journal: Path) -> tuple[ClusterId, set[str]]:
     return cluster_id, {host_of_node(node) for node in nodes}
 
 
-def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | None:
-    """The roster of the last start, at `own` or at `moved_from`; raises FatalError if the folder is another host's."""
-    journal = journal_name(ports_of(own).node)
+def _stored_roster(folder: Path, this_host: str, moved_from: str = "") -> Roster | None:
+    """The roster of the last start, at `this_host` or `moved_from`. Raises FatalError for another host's folder."""
+    journal = journal_name(ports_of(this_host).node)
     if foreign := sorted(file.name for file in folder.glob("journal-*.sqlite") if file.name != journal):
         raise FatalError(
             f"{folder} has {foreign[0]}, which belongs to another --port or to `threefold cluster up`: "
@@ -391,10 +392,10 @@ def _stored_roster(folder: Path, own: str, moved_from: str = "") -> Roster | Non
         raise FatalError(
             f"this host was removed from its cluster: to join again, delete {folder / FILE} and start with --peers"
         )
-    if roster.own in (own, moved_from):
+    if roster.own in (this_host, moved_from):
         return roster
     if roster.active == (roster.own,):  # a single host may change its address
-        return Roster(own).joined()
+        return Roster(this_host).joined()
     raise FatalError(
         f"{folder} belongs to the host {roster.own} of a cluster: start with --host {roster.own}, "
         f"or add --moved-from {roster.own} if its address has changed"
@@ -413,16 +414,25 @@ def _store_roster(folder: Path, roster: Roster) -> None:
 
 
 def _settings(
-    given: config.Config, path: Path, own: str, folder: Path, *, engine: str, secrets: Path | None, tokens: Path | None
+    given: config.Config,
+    path: Path,
+    this_host: str,
+    folder: Path,
+    *,
+    engine: str,
+    secrets: Path | None,
+    tokens: Path | None,
 ) -> config.Config:
     """The configuration of the processes of this host: the user's settings, its own addresses, and absolute paths."""
-    listeners, tables, defaults = ports_of(own), msgspec.to_builtins(given), msgspec.to_builtins(config.Config())
+    listeners = ports_of(this_host)
+    tables = msgspec.to_builtins(given)
+    defaults = msgspec.to_builtins(config.Config())
     is_of_checkout = config.is_of_checkout(path)
     for table, name in ADDRESS_KEYS:
         is_for_demo = is_of_checkout and all(map(hostport.is_loopback, tables[table][name]))
         if tables[table][name] != defaults[table][name] and not is_for_demo:
             log.warning("a setting is ignored: --host, --port and --peers set the addresses", key=f"[{table}] {name}")
-    tables["serve"]["host"] = own
+    tables["serve"]["host"] = this_host
     tables["service_ips"] = {"messages-service": [listeners.messages], "logging-service": [listeners.node]}
     tables["registry"]["addresses"] = [listeners.registry]
     tables["metrics"]["logging-service"] = [listeners.metrics]
@@ -459,9 +469,16 @@ def _has_member(settings: config.Config) -> bool:
 
 def _check_listeners(settings: config.Config) -> None:
     """Raise FatalError if this host cannot listen at its addresses; it must not join a cluster then."""
-    own = ports_of(settings.serve.host)
-    member = [own.member] if _has_member(settings) else []
-    for address in (own.registry, own.messages, own.node, own.metrics, settings.facade.address, *member):
+    listeners = ports_of(settings.serve.host)
+    member = [listeners.member] if _has_member(settings) else []
+    for address in (
+        listeners.registry,
+        listeners.messages,
+        listeners.node,
+        listeners.metrics,
+        settings.facade.address,
+        *member,
+    ):
         host = hostport.split(address)[0]
         try:
             with socket.socket(hostport.family(host)) as probe:
@@ -479,8 +496,8 @@ def _check_listeners(settings: config.Config) -> None:
 def _warn_if_open(settings: config.Config) -> None:
     """Warn about listeners that other machines can reach without authentication."""
     host, facade = reachability.resolve([settings.serve.host, settings.facade.address])
-    is_exposed = not host.is_loopback
-    open_to_clients = not facade.is_loopback and not settings.authenticates_clients
+    is_exposed = not host.is_loopback  # Other machines can reach the nodes, which only keys protect.
+    open_to_clients = not facade.is_loopback and not settings.authenticates_clients  # The server needs tokens.
     if open_to_clients or (is_exposed and not settings.security.keys):
         missing = "keys" if settings.authenticates_clients else "keys and tokens"
         with_secrets = "run `threefold keys init FOLDER`, copy the folder to each host, and add `--secrets FOLDER`"

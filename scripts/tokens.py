@@ -114,7 +114,8 @@ def list_tokens(folder: Path | None, path: Path, *, data: Path | None = None, cl
     table = Table("name", "scopes", *(["topics"] if any_limited else []))
     for token in known:
         topics = [", ".join(token.topics or ["(all)"])] if any_limited else []
-        table.add_row(token.name, "(revoked)" if token.sha256 in revoked else ", ".join(token.scopes), *topics)
+        scopes = "(revoked)" if token.sha256 in revoked else ", ".join(token.scopes)
+        table.add_row(token.name, scopes, *topics)
     output.PlainConsole().print(table)
 
 

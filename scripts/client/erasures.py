@@ -36,7 +36,8 @@ def erase(
     """Send a confirmed request, and return the number of erased messages if the server says that it is complete."""
     if not confirm:
         raise ValueError("confirm must be True, or the confirmation of a preview; preview_erasure() only counts")
-    body, record = json.dumps(selected | {"confirm": confirm}).encode(), dict[str, Any]()
+    body = json.dumps(selected | {"confirm": confirm}).encode()
+    record: dict[str, Any] = {}  # The server streams the erasure's record as it changes. The last line counts.
     reason = "the response has ended early"
     try:
         for line in connection.lines(PATH, _HEADERS | {"Accept": LINES}, body=body, timeout_s=COUNT_S):

@@ -21,24 +21,28 @@ _STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", (), None))) | {"m
 
 def line_of(record: logging.LogRecord, text: str, fields: Mapping[str, object]) -> bytes:
     """A record with its formatted text and a new idempotency key. Its `extra` overrides `fields`."""
-    own = {
+    standard = {
         MSG: text if text.strip("\r\n") else "-",  # a server skips empty lines
         TIME: record.created,
         KEY: new_key(),
         "level": text_of(record.levelname).lower(),
         "logger": record.name,
     }
+    # The attributes that `logging` does not set are the caller's `extra`. One with a standard name gets a prefix.
     extra = {
-        f"extra.{name}" if name in own else name: value
+        f"extra.{name}" if name in standard else name: value
         for name, value in vars(record).copy().items()
         if name not in _STANDARD and value is not None
     }
-    members = itertools.islice({**own, **fields, **extra}.items(), FIELDS)
-    line, room = {}, 4 * LONGEST  # a line stays far below the limit on a request
+    members = itertools.islice({**standard, **fields, **extra}.items(), FIELDS)
+    line = {}
+    room = 4 * LONGEST  # The characters left for all values. A line thus stays far below the limit on a request.
     for name, value in members:
-        converter = _Converter(share := max(min(room, LONGEST), NAME_CHARACTERS))
+        # One value gets at most LONGEST of them, and a few even when the room is used up.
+        share = max(min(room, LONGEST), NAME_CHARACTERS)
+        converter = _Converter(share)
         line[text_of(name)[:NAME_CHARACTERS]] = converter.convert(value, ())
-        room -= share - converter.room
+        room -= share - converter.room  # what the value has used
     return json.dumps(line).encode() + b"\n"
 
 
@@ -61,18 +65,19 @@ class _Converter:
         self.room -= VALUE_COST
         kind = type(value)  # isinstance would evaluate lazy proxies, and believe mocks
         if issubclass(kind, int) and isinstance(value, int):
-            self.room -= value.bit_length() // 3
+            self.room -= value.bit_length() // 3  # about its decimal digits
             return value if value.bit_length() < INTEGER_BITS else hex(value)[:LONGEST]
         if value is None or issubclass(kind, float):
             return value
         if not issubclass(kind, dict | list | tuple):
             text = str.__str__(value) if issubclass(kind, str) else text_of(value)
-            if len(text) > (room := max(self.room, VALUE_COST)):  # a stack trace has its cause at either end
+            room = max(self.room, VALUE_COST)
+            if len(text) > room:  # The middle is cut out, because a stack trace may have its cause at either end.
                 half = (room - len(GAP)) // 2
                 text = f"{text[:half]}{GAP}{text[-half:]}"
             self.room -= len(text)
             return text
-        if id(value) in parents or len(parents) == DEPTH:
+        if id(value) in parents or len(parents) == DEPTH:  # It contains itself, or is nested too deeply.
             return "..."
         try:
             return self._container(value, (*parents, id(value)))

@@ -188,18 +188,23 @@ def count_parameters(
 
 
 def read_counts(connection: Connection, parameters: Parameters, on_progress: OnProgress | None) -> dict[str, Any]:
-    """All parts of a response of `GET /v1/counts`, added up."""
-    steps: dict[str, dict[str, Any]] = {}
+    """Request all parts of a count from `GET /v1/counts`, and add them up to one response.
+
+    A server answers a long count in parts, each with a cursor to the next. A step of time may span several parts.
+    """
+    steps: dict[str, dict[str, Any]] = {}  # by their start time
     top = int(str(parameters.get("top", GROUPS)))
-    remaining: Parameters | None = parameters
-    notes: dict[str, Any] = {}
+    remaining: Parameters | None = parameters  # those of the next request
+    notes: dict[str, Any] = {}  # `hint`, `unmatched` and `skipped` of all parts
     while remaining is not None:
         part, headers = connection.answer("GET", path_of("counts", remaining), timeout_s=COUNT_TIMEOUT_S)
         for step in part["counts"]:
-            steps[step["time"]] = _added(steps[step["time"]], step, top) if step["time"] in steps else step
-        # A later part may lack numbers or matches that an earlier one had, and then its hint may be about that.
+            earlier = steps.get(step["time"])
+            steps[step["time"]] = _added(earlier, step, top) if earlier else step
+        # A later part may have no matches or no numbers although an earlier one had. Its hint would then mislead.
+        is_first_part = remaining is parameters
         has_results = any("stats" in step or "of" not in parameters for step in part["counts"])
-        if "hint" in part and (remaining is parameters or has_results):
+        if "hint" in part and (is_first_part or has_results):
             notes.setdefault("hint", part["hint"])
         if "unmatched" in part:
             notes["unmatched"] = notes.get("unmatched", 0) + part["unmatched"]
@@ -208,7 +213,7 @@ def read_counts(connection: Connection, parameters: Parameters, on_progress: OnP
         remaining = following(remaining, part["next"], headers)
         if remaining and on_progress:
             on_progress(sum(step["messages"] for step in steps.values()), time_of(part["next"]))
-    if steps:
+    if steps:  # If anything has matched, only a hint that was accepted above counts.
         part.pop("hint", None)
     return part | notes | {"counts": list(steps.values())}
 
@@ -226,6 +231,7 @@ def _added(first: dict[str, Any], second: dict[str, Any], top: int) -> dict[str,
         step["groups"] = [{"values": list(values), "messages": count} for values, count in groups.most_common(top)]
     else:
         return step
+    # A part that was cut to `top` groups lacks the messages of the others, so the sums may be too low.
     was_cut = any(part.get("more_values") for part in (first, second))
     step["more_values"] = was_cut or len(groups) > top
     step["approximate"] = was_cut or any(part.get("approximate") for part in (first, second))

@@ -33,26 +33,26 @@ def patterns(terminal: Terminal, /, search: Parameters, top: int, *, queries: bo
     """List the kinds of the messages that match QUERY, with count, level, trend and an example."""
     with SearchProgress():
         document = terminal.client().find_patterns({**search, **query((), top=str(top), **given)})
-    found = Patterns.of(document)
+    summary = Patterns.of(document)
     if terminal.form == "table":
-        _print(found, with_queries=queries)
+        _print(summary, with_queries=queries)
     else:
         output.listing(document, "patterns", terminal.form)
-    notify_about_query(found.hint, found.unmatched)
-    if given["new_since"] and found.messages and not found.patterns:
-        notify("note", f"none of {found.messages:,} messages is of a new kind; numbers and paths are not compared")
-    elif given["new_since"] and not found.messages:
+    notify_about_query(summary.hint, summary.unmatched)
+    if given["new_since"] and summary.messages and not summary.patterns:
+        notify("note", f"none of {summary.messages:,} messages is of a new kind; numbers and paths are not compared")
+    elif given["new_since"] and not summary.messages:
         notify("note", f"no message matches since {given['new_since']}")
-    if found.more_patterns:
+    if summary.more_patterns:
         notify("note", f"only {top} patterns are listed; --top raises the limit")
-    if found.approximate:
-        notify("note", f"the answer is partial. {found.note}")
+    if summary.approximate:
+        notify("note", f"the answer is partial. {summary.note}")
 
 
-def _print(found: Patterns, *, with_queries: bool) -> None:
+def _print(summary: Patterns, *, with_queries: bool) -> None:
     """A row for each pattern. On a terminal, its example and its query stand below it."""
     rows = []
-    for kind in found.patterns:
+    for kind in summary.patterns:
         example = kind.example[:EXAMPLE_CHARACTERS] + "…" * (len(kind.example) > EXAMPLE_CHARACTERS)
         texts = [kind.pattern, " ".join(example.split()), *([kind.query] if with_queries else [])]
         first = f"{kind.first.astimezone():%Y-%m-%d %H:%M:%S}"

@@ -61,7 +61,7 @@ class SearchCommand(QueryCommand):
     """A command that takes a query, `--contains` and `--field`. Its function gets them as `search`, URL parameters."""
 
     def __init__(self, name: str, params: Sequence[click.Parameter], **settings: Any) -> None:
-        own = [
+        search_params = [
             click.Argument(["words"], nargs=-1, metavar="[QUERY]"),
             click.Option(
                 ["--contains"], metavar="TEXT", multiple=True, help="The text contains TEXT; if repeated, all of them."
@@ -74,7 +74,7 @@ class SearchCommand(QueryCommand):
             ),
         ]
         example = "\b\nExample of a QUERY:\n  '\"disk full\" -cron level>=warn (host=web-* OR status>=500)'"
-        super().__init__(name, params=[*own, *params], epilog=example, **settings)
+        super().__init__(name, params=[*search_params, *params], epilog=example, **settings)
 
     def invoke(self, ctx: click.Context) -> Any:
         """Run the command, and point at the position of a syntax error."""

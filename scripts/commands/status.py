@@ -22,13 +22,13 @@ REFRESH_S = 1.0  # between two updates of `top`
 @click.pass_obj
 def status(terminal: Terminal) -> None:
     """Show the cluster as this server sees it. Exit with 3 when it is not safe."""
-    found = terminal.client().cluster()
+    document = terminal.client().cluster()
     with output.while_read():
-        output.cluster(found, terminal.form)
+        output.cluster(document, terminal.form)
     if sys.stderr.isatty():
-        for line in output.catching_up(found["logging_nodes"]):
+        for line in output.catching_up(document["logging_nodes"]):
             click.echo(line, err=True)
-    sys.exit(0 if output.is_healthy(found) else DEGRADED)
+    sys.exit(0 if output.is_healthy(document) else DEGRADED)
 
 
 @click.command()

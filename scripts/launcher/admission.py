@@ -50,9 +50,9 @@ def has_strayed_from(stored: Roster, journal_id: ClusterId, peer: RunningPeer) -
 
 def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer) -> None:
     """Raise FatalError if a restarting host has a peer of another cluster in `named`, its `--peers`."""
-    own = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
+    own_profile = Profile(name="-", cluster_id=stored.cluster_id or journal_id.text, certainty=journal_id.certainty)
     if stored.overlaps(peer.shared.hosts) and not _are_apart(
-        with_hosts(own, replace(stored, invited=tuple(named))), peer.profile
+        with_hosts(own_profile, replace(stored, invited=tuple(named))), peer.profile
     ):
         return
     is_copy = peer.shares_family_with(journal_id)
@@ -61,12 +61,12 @@ def check_same_cluster(stored: Roster, named: Sequence[str], journal_id: Cluster
 
 
 def check_may_join(
-    own: str, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer, first: RunningPeer
+    this_host: str, named: Sequence[str], journal_id: ClusterId, peer: RunningPeer, first: RunningPeer
 ) -> None:
     """Raise FatalError if a new host must not join the cluster of a peer.
 
     Args:
-        own: the host:port of this host.
+        this_host: the host:port of this host.
         named: those in `--peers`.
         journal_id: the cluster id in its journal, if it has one.
         peer: a peer that has answered.
@@ -79,10 +79,10 @@ def check_may_join(
     # none of the others, the peer's address is probably a typo.
     expected = {*peer.roster.active, *peer.shared.invited}
     if set(peer.roster.active) <= set(named):
-        expected.add(own)  # --peers names that whole cluster, so it grows.
+        expected.add(this_host)  # --peers names that whole cluster, so it grows.
     if peer.shares_family_with(journal_id):
-        expected.add(own)  # This host was removed from that cluster, or is a copy of one of its hosts.
-    if own in named and expected.isdisjoint(set(named) - {peer.address}):
+        expected.add(this_host)  # This host was removed from that cluster, or is a copy of one of its hosts.
+    if this_host in named and expected.isdisjoint(set(named) - {peer.address}):
         raise FatalError(
             f"{peer.address} belongs to a running cluster of {', '.join(peer.roster.active)}, which has none of the "
             f"other hosts in --peers: check the list for a typo. To join that cluster, use --peers {peer.address}"
@@ -90,7 +90,7 @@ def check_may_join(
     if not peer.profile or not ids.are_of_different_families(journal_id.family, peer.profile.cluster_id):
         return
     # The founders of a new cluster take the id of a journal that was restored at one of them.
-    if peer.profile.certainty is not Certainty.PROVISIONAL or own not in peer.roster.active:
+    if peer.profile.certainty is not Certainty.PROVISIONAL or this_host not in peer.roster.active:
         raise FatalError(
             f"{peer.address} belongs to another cluster (id {peer.profile.cluster_id}) than the journal in this "
             f"data folder (id {journal_id.text}): {MOVE_MESSAGES}"
@@ -116,7 +116,9 @@ def check_own_archive(cluster_id: str, settings: Mapping[str, str], originals: M
 
 def _are_apart(first: Profile | None, other: Profile | None) -> bool:
     """True if two hosts have different ids, and neither would adopt the other's."""
-    if not (first and other and first.cluster_id and other.cluster_id) or first.cluster_id == other.cluster_id:
+    if not first or not other or not first.cluster_id or not other.cluster_id:
+        return False
+    if first.cluster_id == other.cluster_id:
         return False
     weaker = min(first.certainty, other.certainty)
     is_foreign = weaker is Certainty.COPIED and ids.are_of_different_families(first.cluster_id, other.cluster_id)

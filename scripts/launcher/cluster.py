@@ -281,8 +281,8 @@ class Cluster:
 
     def end(self, specs: Iterable[ProcessSpec] | None = None) -> None:
         """Kill processes with SIGKILL; None: all."""
-        found = self._find_all().values() if specs is None else filter(None, map(self.process, specs))
-        processes.end([child for process in found for child in processes.tree(process)], psutil.Process.kill)
+        running = self._find_all().values() if specs is None else filter(None, map(self.process, specs))
+        processes.end([child for process in running for child in processes.tree(process)], psutil.Process.kill)
 
     def down(self) -> None:
         """Stop all processes with SIGTERM, the facade first and the registry last; kill those that hang.

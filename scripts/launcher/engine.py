@@ -21,7 +21,7 @@ RETRY_MARKER = "hazelcast-wanted"  # in the data folder: the last start was embe
 
 
 def choose_engine(
-    named: str | None, given: config.Config, folder: Path, own: str, *, prepare_java: Callable[[], object]
+    named: str | None, given: config.Config, folder: Path, this_host: str, *, prepare_java: Callable[[], object]
 ) -> str:
     """The named engine; else Hazelcast if it is installed or the host has run it, and a member can start.
 
@@ -29,7 +29,7 @@ def choose_engine(
         named: the engine in `--engine` or the configuration; None if neither has one.
         given: the user's configuration.
         folder: the data folder.
-        own: the host:port of this host.
+        this_host: the host:port of this host.
         prepare_java: finds Java and the jar, and downloads that if necessary; raises FatalError.
 
     Raises:
@@ -39,11 +39,11 @@ def choose_engine(
         _note_failure(folder, has_failed=False)
         return named or HAZELCAST
     if named:
-        _prepare_member(own, prepare_java)
+        _prepare_member(this_host, prepare_java)
         return HAZELCAST
     if not (java.is_installed() or _has_wanted_hazelcast(folder)):
         return EMBEDDED
-    reason = _why_no_member(given, own, prepare_java)
+    reason = _why_no_member(given, this_host, prepare_java)
     _note_failure(folder, has_failed=bool(reason))
     if reason:
         log.warning(WITHOUT_MAP, reason=reason)
@@ -67,21 +67,21 @@ def _note_failure(folder: Path, *, has_failed: bool) -> None:
             (folder / RETRY_MARKER).unlink(missing_ok=True)
 
 
-def _why_no_member(given: config.Config, own: str, prepare_java: Callable[[], object]) -> str:
+def _why_no_member(given: config.Config, this_host: str, prepare_java: Callable[[], object]) -> str:
     """Prepare a member; returns why none can start, or ""."""
-    with_member = replace(given, serve=Serve(host=own), storage=replace(given.storage, engine=HAZELCAST))
+    with_member = replace(given, serve=Serve(host=this_host), storage=replace(given.storage, engine=HAZELCAST))
     if shortage := memory.why_too_small(with_member):
         return shortage
     try:
-        _prepare_member(own, prepare_java)
+        _prepare_member(this_host, prepare_java)
     except FatalError as error:
         return str(error)
     return ""
 
 
-def _prepare_member(own: str, prepare_java: Callable[[], object]) -> None:
+def _prepare_member(this_host: str, prepare_java: Callable[[], object]) -> None:
     """Raise FatalError unless a Hazelcast member can start at this host."""
-    host = hostport.split(own)[0]
+    host = hostport.split(this_host)[0]
     if hostport.is_name(host):
         raise FatalError(f"Hazelcast needs an IP address as --host, not {host}: use one, or `--engine embedded`")
     prepare_java()

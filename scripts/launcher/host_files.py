@@ -79,15 +79,19 @@ def write_config(
     Defaults are left out, so that after a rollback an earlier release finds no unused key that it does not know.
     """
     lines = ["# Written by `threefold serve` at each start. Put your settings into the file of --config instead."]
-    lines += [started_with_line(source)] if source else []
-    lines += [IGNORED_EDIT] if has_invalid_edit else []
+    if source:
+        lines.append(started_with_line(source))
+    if has_invalid_edit:
+        lines.append(IGNORED_EDIT)
+
     defaults = msgspec.to_builtins(config.Config())
     destination = msgspec.to_builtins(config.NotifySettings(kind="webhook")) | {"kind": ""}  # a kind is required
     defaults |= {f"notify.{name}": destination for name in settings.notify}
     for heading, keys in config.by_heading(msgspec.to_builtins(settings)).items():
         # A table such as [topics.web] has no default. Its empty lists are left out, because 0.4.0 refuses those keys.
         unset = defaults.get(heading) or {key: () if value == () else "" for key, value in keys.items()}
-        if changed := {key: value for key, value in keys.items() if value != unset[key]}:
+        changed = {key: value for key, value in keys.items() if value != unset[key]}
+        if changed:
             lines += ["", f"[{heading}]"]
             lines += (f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in changed.items())
     update(folder / CONFIG, "\n".join(lines))

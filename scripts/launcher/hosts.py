@@ -58,7 +58,7 @@ class HostsClient:
 
     def enter(
         self,
-        own: str,
+        this_host: str,
         peers: Sequence[str],
         stored: Roster | None,
         *,
@@ -72,7 +72,7 @@ class HostsClient:
         The roster lists as `invited` the peers that are not in the cluster yet.
 
         Args:
-            own: the host:port of this host.
+            this_host: the host:port of this host.
             peers: the hosts in `--peers`.
             stored: the roster in its data folder; None for a new host.
             journal_id: the cluster id in its journal.
@@ -82,8 +82,8 @@ class HostsClient:
             FatalError: no peer answers a new host, a peer belongs to another cluster, or the settings would harm it.
         """
         remembered = [entry.address for entry in stored.entries] if stored else []
-        new_peers = [peer for peer in peers if peer != own and peer not in remembered]
-        can_start_alone = stored is not None or own in peers or not peers
+        new_peers = [peer for peer in peers if peer != this_host and peer not in remembered]
+        can_start_alone = stored is not None or this_host in peers or not peers
 
         answers: dict[str, HostsShared] = {}
         if new_peers:
@@ -112,9 +112,9 @@ class HostsClient:
             return replace(roster, invited=silent)
 
         if running:  # This host joins their cluster.
-            roster = Roster(own)
+            roster = Roster(this_host)
             for peer in running:
-                check_may_join(own, peers, journal_id, peer, running[0])
+                check_may_join(this_host, peers, journal_id, peer, running[0])
                 roster = roster.merged(peer.shared.hosts)
             if settings and (reason := why_not_join(settings, [profile.settings for profile in profiles.values()])):
                 raise FatalError(f"cannot join {running[0].address}: {reason}")
@@ -127,7 +127,7 @@ class HostsClient:
                 "with that --host and the same --secrets. To found a new cluster, name this host in --peers, too"
             )
         # This host founds a cluster of itself and its peers.
-        return Roster(own).merged(HostEntry(host) for host in (own, *peers))
+        return Roster(this_host).merged(HostEntry(host) for host in (this_host, *peers))
 
     def announce(self, roster: Roster, peers: Sequence[str]) -> None:
         """Have the peers store the entry of this new host, so that the cluster calls it even if they are removed.
@@ -148,8 +148,8 @@ class HostsClient:
         if not has_answered and not self._rosters(others):
             raise FatalError(f"{', '.join(others)} stopped answering before this host had joined: start it again")
 
-    def move(self, stored: Roster, own: str) -> Roster:
-        """The roster of a host whose address is now `own`; raises FatalError if it still runs at the old one."""
+    def move(self, stored: Roster, this_host: str) -> Roster:
+        """The roster of a host whose address is now `this_host`; raises FatalError if it still runs at the old one."""
         old_profile = self.profiles([stored.own]).get(stored.own)
         old_roster = self._rosters([stored.own]).get(stored.own)
         entry = next(entry for entry in stored.entries if entry.address == stored.own)
@@ -161,7 +161,9 @@ class HostsClient:
                 f"{stored.own} still runs, so this data folder is a copy. To add it as a further host, "
                 f"delete {FILE} in it, and start with --peers {stored.own} instead of --moved-from"
             )
-        return replace(stored.without(stored.own).without(own), own=own).joined()  # `own` may be another host's old one
+        return replace(
+            stored.without(stored.own).without(this_host), own=this_host
+        ).joined()  # `this_host` may be another host's old one
 
     def remove(self, roster: Roster, name: str, *, force: bool, min_in_sync: int) -> tuple[str, Roster]:
         """Remove the host that is called `name` (host or host:port); returns its address and the new roster.

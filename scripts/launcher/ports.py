@@ -31,11 +31,11 @@ def free_addresses(count: int, *, clock: Callable[[], float] = time.time) -> lis
     with _reservations(clock()) as reserved:
         ports = (_FREE_PORTS[(first + number) % len(_FREE_PORTS)] for number in range(len(_FREE_PORTS)))
         free = (port for port in ports if port not in reserved and is_free(_loopback(port)))
-        found = list(itertools.islice(free, count))
-        reserved.update(dict.fromkeys(found, clock()))
-    if len(found) < count:
-        raise FatalError(f"only {len(found)} ports from {_FREE_PORTS.start} to {_FREE_PORTS.stop - 1} are free")
-    return [_loopback(port) for port in found]
+        chosen = list(itertools.islice(free, count))
+        reserved.update(dict.fromkeys(chosen, clock()))
+    if len(chosen) < count:
+        raise FatalError(f"only {len(chosen)} ports from {_FREE_PORTS.start} to {_FREE_PORTS.stop - 1} are free")
+    return [_loopback(port) for port in chosen]
 
 
 @contextmanager

@@ -42,17 +42,22 @@ def resolve(addresses: Sequence[str], resolver: Resolver = SYSTEM_RESOLVER) -> l
     """Look up the names in some host:port, all at the same time. A process listens at the first address of a name."""
     hosts = [hostport.split(address)[0] for address in addresses]
     futures.wait([resolver.refresh(host) for host in hosts if hostport.is_name(host)], LOOKUP_S)
-    ips = [next(iter(resolver.known(host)), "") if hostport.is_name(host) else host for host in hosts]
-    return list(map(Resolved, addresses, ips))
+    resolved = []
+    for address, host in zip(addresses, hosts, strict=True):
+        ip = host
+        if hostport.is_name(host):
+            ip = next(iter(resolver.known(host)), "")  # It is "" if the lookup has failed or not finished.
+        resolved.append(Resolved(address, ip))
+    return resolved
 
 
-def why_unreachable(own: Resolved, peers: Sequence[Resolved], known: Collection[str] = ()) -> str:
+def why_unreachable(this_host: Resolved, peers: Sequence[Resolved], known: Collection[str] = ()) -> str:
     """Why a host must not start with these peers; empty if it may.
 
     `known` are the peers with which it has run before. A wrong name of one of them must not keep this host down.
     """
-    hosts = [own, *peers]
-    loopback_hosts = [host for host in hosts if host.is_loopback and (host is own or host.address not in known)]
+    hosts = [this_host, *peers]
+    loopback_hosts = [host for host in hosts if host.is_loopback and (host is this_host or host.address not in known)]
     for loopback in loopback_hosts:
         for other in hosts:
             if not other.is_loopback and not _may_share_machine(loopback, other):
@@ -60,17 +65,17 @@ def why_unreachable(own: Resolved, peers: Sequence[Resolved], known: Collection[
     return ""
 
 
-def warn_of_loopback_names(own: Resolved, peers: Sequence[Resolved]) -> None:
+def warn_of_loopback_names(this_host: Resolved, peers: Sequence[Resolved]) -> None:
     """Say which names mean loopback. That is right for a cluster on one machine, and a surprise for anybody else."""
-    if own.hides_loopback:
+    if this_host.hides_loopback:
         log.warning(
             "the name of this host means a loopback address, so no other machine can reach it",
-            host=own.address,
-            ip=own.ip,
+            host=this_host.address,
+            ip=this_host.ip,
             advice="for other machines, use an address such as --host 10.0.0.1, or correct the name in /etc/hosts",
         )
     for peer in peers:
-        if peer.hides_loopback and not own.is_loopback:
+        if peer.hides_loopback and not this_host.is_loopback:
             log.warning(
                 "the name of another host means a loopback address", peer=peer.address, ip=peer.ip, advice=ADVICE
             )

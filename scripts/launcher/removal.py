@@ -23,11 +23,13 @@ class RemovalWatch:
     """
 
     def __init__(self, file: RosterFile, client_of: Callable[[Roster], HostsClient]) -> None:
-        self._file, self._client_of = file, client_of
+        self._file = file
+        self._client_of = client_of
         self._thread = ThreadPoolExecutor(1)
         self._asking: Future[Roster] | None = None
-        self._answered_s, self._has_doubt = float("-inf"), False
-        self._heard: tuple[HostEntry, ...] = ()
+        self._answered_s = float("-inf")
+        self._has_doubt = False
+        self._heard: tuple[HostEntry, ...] = ()  # the entries that the hosts had in the last round
 
     def doubt(self) -> None:
         """Note that the file may be outdated, so that the hosts are asked soon. A signal handler may call this."""
@@ -39,12 +41,17 @@ class RemovalWatch:
         roster = self._file.roster
         with contextlib.suppress(FatalError):  # too many hosts, which the registry reports
             if self._asking and self._asking.done():
-                asked, self._asking, self._answered_s = self._asking, None, time.monotonic()
+                asked = self._asking
+                self._asking = None  # This comes first, because `result` may raise.
+                self._answered_s = time.monotonic()
                 self._heard = asked.result().entries
-            if (merged := roster.merged(self._heard)).active:  # else the registries are about to keep a host
+            merged = roster.merged(self._heard)
+            if merged.active:  # If all hosts were removed, the registries are about to keep one of them.
                 roster = merged
         pause_s = ASK_EVERY_S if self._has_doubt or roster.is_removed else TRUSTED_S
-        if not self._asking and time.monotonic() >= self._answered_s + pause_s and roster.active != (roster.own,):
+        is_due = not self._asking and time.monotonic() >= self._answered_s + pause_s
+        is_only_host = roster.active == (roster.own,)
+        if is_due and not is_only_host:
             self._has_doubt = False
             self._asking = self._thread.submit(self._client_of(roster).current, roster)
         return roster

@@ -44,19 +44,19 @@ def read_secret(folder: Path) -> bytes:
     return bytes.fromhex(text)
 
 
-def write_keys(folder: Path, secret: bytes, own: str, hosts: Iterable[str]) -> None:
-    """Make `folder` hold the keys of the host at `own`, the public keys of `hosts`, and no other keys.
+def write_keys(folder: Path, secret: bytes, this_host: str, hosts: Iterable[str]) -> None:
+    """Make `folder` hold the keys of the host at `this_host`, the public keys of `hosts`, and no other keys.
 
     Raises:
         FatalError: a file cannot be written.
     """
     wanted = {}
-    for host in (own, *hosts):
+    for host in (this_host, *hosts):
         ports = ports_of(host)
         for name in (OPERATOR, ports.facade, ports.messages, ports.node, ports.registry):
             key = z85(hmac.digest(secret, name.encode(), "sha256"))
             wanted[name + PUBLIC] = public_half(key)
-            if host == own:
+            if host == this_host:
                 wanted[name + SECRET] = key
     for name, key in wanted.items():
         host_files.update(folder / name, key)

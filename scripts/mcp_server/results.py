@@ -75,7 +75,8 @@ class ToolResult:
 
         if data != {**self.details, self.name: items}:
             left_out.append("Long values are shortened where marked. `context` shows more of one message.")
-        if dropped := len(self.items) - count:
+        dropped = len(self.items) - count
+        if dropped:
             left_out.append(f"{dropped} of the {self.name} did not fit into {RESULT_BYTES} bytes.")
         if dropped or self.has_more:
             left_out.append(f"The list of {self.name} ends after {count}. {self.advice}")

@@ -33,9 +33,9 @@ _NODE_COLUMNS = ("address", "state", "in_sync", "term", "served", "errors", "p50
 _TOPIC_COLUMNS = ("topic", "messages", "bytes", "oldest", "retention_days", "retention_gb", "erasable")
 
 
-def messages(found: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> None:
+def messages(items: Iterable[dict[str, Any]], form: Format, *, with_context: bool = False) -> None:
     """Print messages as they arrive, but a JSON array only after the last one. `with_context` marks the matches."""
-    for line in _FORMATTER.lines(found, form, with_context=with_context):
+    for line in _FORMATTER.lines(items, form, with_context=with_context):
         click.echo(line, color=True)  # Without `color`, click would strip a message's escape sequences in a pipe.
 
 
@@ -81,12 +81,12 @@ def listing(document: dict[str, Any], member: str, form: Format) -> None:
         _document(item)
 
 
-def results(found: Iterable[dict[str, Any]], form: Format) -> None:
-    """Print the results of sent messages. `found` is consumed to its end, even if the output pipe is closed."""
+def results(items: Iterable[dict[str, Any]], form: Format) -> None:
+    """Print the results of sent messages. `items` is consumed to its end, even if the output pipe is closed."""
     if form == "json":
-        _document(list(found))
+        _document(list(items))
         return
-    for result in found:
+    for result in items:
         with while_read():
             if form == "ndjson":
                 _document(result)
@@ -147,9 +147,9 @@ def map_summary(status: dict[str, Any]) -> str:
     return f"{summary}: {shares}" if shares else str(summary)
 
 
-def warnings(found: Iterable[str]) -> None:
+def warnings(texts: Iterable[str]) -> None:
     """Print each warning about a cluster as a line on standard error."""
-    for text in found:
+    for text in texts:
         click.secho(f"warning: {printable(text, sys.stderr)}", fg="yellow", err=True)
 
 
@@ -192,11 +192,11 @@ def _cells(node: dict[str, Any], columns: Iterable[str]) -> list[str]:
     return ["" if value is None else str(len(value) if isinstance(value, list) else value) for value in values]
 
 
-def record(found: dict[str, Any], form: Format) -> None:
+def record(values: dict[str, Any], form: Format) -> None:
     if form == "table":
-        rows(("what", "value"), [[name, str(value)] for name, value in found.items()])
+        rows(("what", "value"), [[name, str(value)] for name, value in values.items()])
     else:
-        _document(found)
+        _document(values)
 
 
 def outcome(form: Format, sentence: str, document: dict[str, Any]) -> None:
@@ -234,8 +234,8 @@ def _table(columns: Iterable[str], cells: list[list[str]], title: str | None = N
     return table
 
 
-def _document(found: object) -> None:
-    click.echo(_FORMATTER.document(found))
+def _document(value: object) -> None:
+    click.echo(_FORMATTER.document(value))
 
 
 def _json(value: Any, *, ensure_ascii: bool = True) -> str:
