@@ -61,7 +61,10 @@ def create_app(
         destinations: the kinds of the destinations that alert rules may name, by name.
         loki_labels: the fields that Loki's API shows as labels of records from other routes.
     """
-    access, maker, topics = access or Access(), maker or MessageMaker(), topics or Config().all_topics
+    access = access or Access()
+    maker = maker or MessageMaker()
+    topics = topics or Config().all_topics
+    # An open stream must notice soon that its token was revoked. Without tokens, it wakes only to keep itself alive.
     check_interval_s = responses.CHECK_INTERVAL_S if access.may_be_revoked else responses.KEEP_ALIVE_S
     documents = {**documents, "/openapi.json": lambda _: Document(openapi.description(), headers=REVALIDATE)}
     services = Services(
@@ -79,13 +82,13 @@ def create_app(
         access=access,
         loki_labels=tuple(sorted(set(loki_labels))),
     )
+
     checks = middleware.Middleware(ROUTES, metrics, access, origins or Origins(), cluster_tokens)
     app = falcon.App(middleware=checks, router=_router())
     app.add_middleware(_ProvideServices(services))
     app.req_options.keep_blank_qs_values = True
-    app.set_error_serializer(
-        partial(middleware.on_http_error, [path for path in openapi.OPERATIONS if "{" not in path])
-    )
+    suggested_paths = [path for path in openapi.OPERATIONS if "{" not in path]  # offered after a mistyped path
+    app.set_error_serializer(partial(middleware.on_http_error, suggested_paths))
     app.add_error_handler(Exception, middleware.on_defect)
     app.add_error_handler(ThreefoldError, middleware.on_error)
     return app

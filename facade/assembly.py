@@ -76,6 +76,7 @@ class Assembly:
         hosts: RosterFile | None = None,
         path: Path | None = None,
     ) -> None:
+        # The client, through which all other parts reach the registries and the nodes.
         policy = RetryPolicy(settings.facade.attempt_timeout_s, settings.facade.deadline_s)
         self.pools = pools = PooledTransport(keys, scheduler.loop, in_flight=IN_FLIGHT)
         identity = IdFollower.of(settings, hosts, own or "")
@@ -92,16 +93,22 @@ class Assembly:
         self.look_up_early = client.connection.discovery.look_up_early
         self.subscriptions = subscriptions = Subscriptions(client, max_store_ms=int(2_000 * policy.deadline_s))
         streams = StreamSemaphore(settings.facade.streams)
-        name = hosts.roster.own if hosts else own or ""  # under which the registries list this facade
+
+        # The tokens that were added or revoked for the whole cluster.
         cluster_tokens = None
         if tokens:
             copy = path.parent / settings.storage.directory / token_copy.FILE if path else None
             cluster_tokens = ClusterTokens(client, tokens, copy)
             scheduler.repeat(POLL_S, cluster_tokens.poll, stop)
             scheduler.repeat(POLL_S, OwnerBinder(client, cluster_tokens).poll, stop)
+
+        # The status of the cluster, and the metrics and documents that show it.
+        listed_address = own or ""  # The registries list this facade under this address.
+        if hosts:
+            listed_address = hosts.roster.own
         collector = StatusCollector(
             client,
-            own=name,
+            own=listed_address,
             settings=shared_settings(settings),
             warnings=warnings,
             auth_warnings=cluster_tokens.warnings if cluster_tokens else list,
@@ -110,6 +117,8 @@ class Assembly:
         )
         self.metrics = metrics = FacadeMetrics(collector)
         documents = facade_documents(client, collector, client_limits(settings), draining=stop.is_set)
+
+        # The path of posted messages.
         maker = MessageMaker(
             settings.limits,
             retention_days=settings.storage.retention_days,
@@ -118,6 +127,8 @@ class Assembly:
         )
         filters = Filters(settings.filters, has_topics=bool(settings.topics))
         self.sink = Sink(client, maker, filters)
+
+        # The application itself.
         sso = SingleSignOn(settings.sso, settings.roles.values()) if settings.sso.secret_sha256 else None
         self.app = create_app(
             client,
@@ -136,15 +147,19 @@ class Assembly:
         )
         metrics.add(partial(_open_streams, streams))
         metrics.add(partial(_dropped_records, filters))
+
+        # The background work.
         client.connection.watch(stop)
         scheduler.repeat(INTERVAL_S, collector.watch, stop)
         registration = None
-        if own and hostport.split(name)[0] not in hostport.EVERYWHERE:  # else it has no address to register
+        # A facade that listens on all interfaces, or wherever a WSGI server decides, has no address to register.
+        if own and hostport.split(listed_address)[0] not in hostport.EVERYWHERE:
             registration = Registration(
-                scheduler.loop, Gate(identity, pools), client.registries, name="facade", address=name
+                scheduler.loop, Gate(identity, pools), client.registries, name="facade", address=listed_address
             )
 
         def use_roster(roster: Roster) -> None:
+            """Follow the hosts of the cluster as they are added or removed."""
             identity.use_roster(roster)
             client.connection.discovery.use_roster(roster)
             if registration:
@@ -160,9 +175,10 @@ class Assembly:
 
 def _origins(settings: config.Config, own: str | None) -> Origins:
     """Which pages may use this facade. With authentication any host name may, as other sites have no credentials."""
-    host = hostport.split(own or settings.facade.address)[0]
+    host, _port = hostport.split(own or settings.facade.address)
+    known_hosts = None if settings.authenticates_clients else (host, *settings.facade.hosts)
     return Origins(
-        None if settings.authenticates_clients else (host, *settings.facade.hosts),
+        known_hosts,
         any_address=own is None or host in hostport.EVERYWHERE or hostport.is_name(host),
         allowed=settings.facade.cors_origins,
     )

@@ -25,7 +25,7 @@ from facade.server.waitress_host import WaitressHost
 
 log = structlog.get_logger()
 
-FOLLOW_S = 0.5  # interval at which the facade looks for a host of `threefold serve`, and for its new settings
+FOLLOW_S = 0.5  # This often, the facade looks for a host of `threefold serve`, and for that host's new settings.
 
 
 def create() -> Bridge:
@@ -55,12 +55,13 @@ class _Facade:
     """
 
     def __init__(self, path: Path) -> None:
-        self._given = self._path = path
+        self._given = path
+        self._path = path  # the file in use: the given one, or the serve.toml of a host that runs with it
         self._scheduler = Scheduler()
         self._is_hand_configured = False
         self._state: object = None  # what the present assembly was made from
-        self._retire: Callable[[], object] = lambda: None
-        self._problem = ""
+        self._retire: Callable[[], object] = lambda: None  # stops the present assembly
+        self._problem = ""  # why the configuration could not be used at the last attempt
         self._watched: Mapping[Path, object] = {}  # the versions of the files of a host, when they were last read
         self._app: Callable[..., object] = self._refuse
         self._limits = config.Config().limits
@@ -73,6 +74,7 @@ class _Facade:
         self.bridge = Bridge(self._scheduler, self._app, self._limits, watch_client=self._watch_client)
 
     def _follow(self) -> None:
+        """Assemble the facade anew if a host has appeared or changed its settings. Runs every FOLLOW_S."""
         if self._is_hand_configured:
             self._is_final.set()
             return
@@ -80,16 +82,21 @@ class _Facade:
         if self._watched and is_unchanged and not self._problem:
             return
         try:
-            if self._scheduler.wait(self._scheduler.loop.run_in_executor(None, self._locate)) and self._assemble():
+            # Locating reads files and probes addresses, so it runs in a thread rather than on the loop.
+            is_located = self._scheduler.wait(self._scheduler.loop.run_in_executor(None, self._locate))
+            if is_located and self._assemble():
                 self.bridge.replace(self._app, self._limits, watch_client=self._watch_client)
             self._problem = ""
         except FatalError as error:
             if str(error) != self._problem:
                 log.warning("the configuration cannot be used", reason=str(error))
             self._problem = str(error)
-            if self._path.name == data_folder.CONFIG:  # the host's new settings may ask for tokens
+            if self._path.name == data_folder.CONFIG:
+                # The host's new settings may ask for tokens, so refuse all requests rather than serve with the old.
                 self._retire()
-                self._state, self._retire, self._app = None, lambda: None, self._refuse
+                self._state = None
+                self._retire = lambda: None
+                self._app = self._refuse
                 self.bridge.replace(self._app, self._limits, watch_client=self._watch_client)
 
     def _locate(self) -> bool:
@@ -101,6 +108,8 @@ class _Facade:
             with contextlib.suppress(PermissionError):  # reading it reports that
                 return self._path.exists()
             return True
+
+        # Find the hosts of `threefold serve` that run on this machine with the given file.
         settings = config.load(self._given, os.environ)
         running = filter(data_folder.is_running, data_folder.folders_of(self._given, os.environ))
         hosts = {folder: config.load(folder / data_folder.CONFIG, {}) for folder in running}
@@ -108,7 +117,11 @@ class _Facade:
         listed = [folder for folder in folders if hosts[folder].registry.addresses[0] in settings.registry.addresses]
         if not listed and data_folder.has_registry(settings):
             self._is_hand_configured = True
-        elif len(folders := listed or folders) == 1:
+            return True
+
+        # A host whose registry the file lists goes before the others. Without any host, the given file stays in use.
+        folders = listed or folders
+        if len(folders) == 1:
             self._path = folders[0] / data_folder.CONFIG
         elif folders:
             raise FatalError(
@@ -119,7 +132,8 @@ class _Facade:
 
     def _assemble(self) -> bool:
         """Assemble the facade; False if its settings and its key are the same as before."""
-        folder, scheduler = self._path.parent, self._scheduler
+        folder = self._path.parent
+        scheduler = self._scheduler
         watched = {self._path: version_of(self._path)}  # before the read, so that no change is missed
         settings = config.load(self._path, os.environ)
         if settings.security.keys:
@@ -133,11 +147,13 @@ class _Facade:
             )
         keys = process.keyring_of(settings, folder, settings.serve.host or settings.facade.address)
         state = (self._path, settings, keys and keys.secret)
+        # Only the settings of a host are followed. Any other configuration is used as it was first read.
         if self._state and (state == self._state or not settings.serve.host):
             return False
         tokens = process.tokens_of(settings, folder)
         hosts = RosterFile(folder) if settings.serve.host else None
-        stop, warnings = scheduler.event(), list[str]()
+        stop = scheduler.event()
+        warnings: list[str] = []  # The status shows this list, which is filled once the server's address is known.
 
         def warn_if_open(address: str) -> None:
             for warning in hostport.facade_warnings(address, authenticates=settings.authenticates_clients):
@@ -162,13 +178,18 @@ class _Facade:
             path=self._path,
         )
         server = WaitressHost(settings.facade.streams, settings.limits.stalled_s, on_address=warn_if_open)
-        self._retire()
-        self._state, self._retire = state, retire
-        self._app, self._limits, self._watch_client = facade.app, settings.limits, server.watch_client
+
+        self._retire()  # This stops the previous assembly, now that the new one is complete.
+        self._state = state
+        self._retire = retire
+        self._app = facade.app
+        self._limits = settings.limits
+        self._watch_client = server.watch_client
         log.info("using a configuration", path=str(self._path))
         return True
 
     def _refuse(self, environ: WSGIEnvironment, start_response: StartResponse) -> list[bytes]:
+        """The WSGI application while there is no usable configuration. It answers 503, except to `/livez`."""
         if environ.get("PATH_INFO") == "/livez":  # a restart would not help
             start_response("200 OK", [*problem.SECURITY, ("Content-Length", "0")])
             return []

@@ -67,14 +67,20 @@ def facade_documents(
         draining: returns True when this server is stopping; use another one, or wait for its restart.
     """
     readiness = _readiness(client, draining)
+
+    def cluster(_params: Mapping[str, Any]) -> Document:
+        return Document(msgspec.json.encode(collector.status()), headers=REVALIDATE)
+
+    def history(_params: Mapping[str, Any]) -> Document:
+        samples = collector.request_rate.samples()
+        return Document(msgspec.json.encode(RequestRateHistory(samples=samples)), headers=NO_STORE)
+
     return {
-        "/livez": lambda _: Document(msgspec.json.encode({"status": "alive"}), headers=NO_STORE),
+        "/livez": constant(Document(msgspec.json.encode({"status": "alive"}), headers=NO_STORE)),
         "/readyz": readiness,
-        "/ready": lambda _: readiness({}),
-        "/v1/cluster": lambda _: Document(msgspec.json.encode(collector.status()), headers=REVALIDATE),
-        "/v1/history": lambda _: Document(
-            msgspec.json.encode(RequestRateHistory(samples=collector.request_rate.samples())), headers=NO_STORE
-        ),
+        "/ready": lambda _: readiness({}),  # This path ignores its parameters, and so is never verbose.
+        "/v1/cluster": cluster,
+        "/v1/history": history,
         "/v1/limits": constant(Document(msgspec.json.encode(limits), headers=REVALIDATE)),
     }
 
@@ -102,13 +108,16 @@ def client_limits(settings: config.Config) -> ClientLimits:
 
 def _readiness(client: Client, draining: Callable[[], bool]) -> MakeDocument:
     """The document for readiness: can a message be stored now? With `verbose`, also the state of each logging node."""
+    # A plain probe is answered as soon as one node is ready. A verbose one waits for all nodes.
     until_ready = SingleFlight(client.scheduler, lambda: dict(client.states(until_ready=True)))
     all_states = SingleFlight(client.scheduler, lambda: dict(client.states(until_ready=False)))
 
     def make(params: Mapping[str, Any]) -> Document:
-        states = (all_states if "verbose" in params else until_ready).get(max_age=READINESS_MAX_AGE_S)
+        is_verbose = "verbose" in params
+        inquiry = all_states if is_verbose else until_ready
+        states = inquiry.get(max_age=READINESS_MAX_AGE_S)
         stopping = draining()
-        details = {"draining": stopping, "logging_nodes": states} if "verbose" in params else {}
+        details = {"draining": stopping, "logging_nodes": states} if is_verbose else {}
         if stopping or State.READY not in states.values():
             reason = (
                 "this server is stopping; use another one, or wait for its restart"

@@ -61,10 +61,11 @@ from facade.client.scans import DividedScan
 
 log = structlog.get_logger()
 
-SAMPLE = 5  # messages in a preview
-MOST_MESSAGES = 1_000_000  # limit on one erasure; each node keeps every erased id for ever, also in memory
-ATTEMPTS = 3  # at each step, each with the deadline of a request, so that a busy moment does not end a long erasure
+SAMPLE = 5  # A preview shows this many messages.
+MOST_MESSAGES = 1_000_000  # One erasure has at most this many, because each node keeps every erased id, also in memory.
+ATTEMPTS = 3  # Each step is tried this often, so that a busy moment does not end a long erasure.
 BODY_BYTES = 65_536
+# A confirmation has a version, the bounds of the preview's range, its number of matches, and a digest of the request.
 _CONFIRMATION = re.compile(rf"c1\.(?P<after>{UUID}|)\.(?P<before>{UUID})\.(?P<messages>[0-9]{{1,9}})\.[0-9a-f]{{16}}")
 _EXAMPLE = '{"query": "user=ada"}'
 _IDS_EXAMPLE = '{"ids": ["01a21be3-a40a-7413-b950-8fccfa8ab842"]}'
@@ -96,57 +97,73 @@ def post(services: Services, request: falcon.Request, response: falcon.Response)
     try:
         body = _body(request)
         services = services.within(_topics(services, request, body))
-        wanted, most = _selection(body, services)
+        wanted, allowed = _selection(body, services)
     except RequestError as error:  # `on_error` would log its text, which may quote the query
         position = {"position": error.position} if isinstance(error, QueryError) else {}
         middleware.set_error(request, response, error, **position)
         return
-    client, context = services.client, request.context
+
+    client = services.client
+    context = request.context
     matches = _find(client, wanted, context.timing, context.must_end)
     refusals = _refusals(client, tuple(matches.by_topic), context.timing)
     if body.confirm is False:
         hint = hints.for_search(services, wanted, context.must_end, has_matches=bool(matches))
         response.data = msgspec.json.encode(_preview(body, services, matches, refusals, request, hint=hint))
         return
+
     if refusal := _refusal(body, matches, refusals):
         raise refusal
-    if len(matches) > most:
-        raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {most:,}; {_ASK_AGAIN}")
-    if not services.streams.acquire():
+    if len(matches) > allowed:
+        raise ChangedMatchesError(f"{len(matches):,} messages match now, but the preview had {allowed:,}; {_ASK_AGAIN}")
+    if not services.streams.acquire():  # An erasure may take long, so it counts as a stream in either form.
         raise OverloadError(f"{services.streams.limit} streams are open, which is the limit")
-    most = most if body.at_most is UNSET else min(most, body.at_most)  # late messages may still arrive in the range
-    steps = _erase(client, matches, most, context.client, context.must_end)
+    # The limits are checked again during the erasure, because late messages may still arrive in the range.
+    if body.at_most is not UNSET:
+        allowed = min(allowed, body.at_most)
+    steps = _erase(client, matches, allowed, context.client, context.must_end)
     if request.client_prefers((coding.JSON, coding.NDJSON)) == coding.NDJSON:
         response.stream = responses.Stream(_lines(steps), services.streams.release)
         response.content_type = coding.NDJSON
         response.set_header("X-Accel-Buffering", "no")  # else nginx holds the lines back
         return
-    last = deque[ErasureRecord](maxlen=1)
     try:
-        last.extend(steps)
-    except _FAILURES as error:
-        if not last:
-            raise
-        status, kind = problem.status_of(error), problem.type_of(error)
-        more = {"id": last[0].id, "state": "interrupted", "erased": last[0].erased}
-        middleware.set_problem(request, response, status, _interruption(error), kind=kind, **more)
-    else:
-        response.data = msgspec.json.encode(last[0])
+        _answer_when_done(request, response, steps)
     finally:
         services.streams.release()
+
+
+def _answer_when_done(
+    request: falcon.Request, response: falcon.Response, steps: Generator[ErasureRecord, None, None]
+) -> None:
+    """Run an erasure to its end, and answer with its final record, or with an error that says how far it got."""
+    record = next(steps)  # An error before the first record is an ordinary one, because nothing was erased.
+    try:
+        for step in steps:
+            record = step
+    except _FAILURES as error:
+        progress = {"id": record.id, "state": "interrupted", "erased": record.erased}
+        status = problem.status_of(error)
+        middleware.set_problem(request, response, status, _interruption(error), kind=problem.type_of(error), **progress)
+    else:
+        response.data = msgspec.json.encode(record)
 
 
 def get(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer with a page of the records of erasures, the newest first."""
     query.refuse_unknown(request.params, ("after", "limit", "mode", "topic"))
     given = query.options(request.params)
-    limit, after = query.limit(given), query.message_id(given["after"], "after") if given.get("after") else ""
-    client, timing = services.client, request.context.timing
+    limit = query.limit(given)
+    after = query.message_id(given["after"], "after") if given.get("after") else ""
+    client = services.client
+    timing = request.context.timing
     match request.params.get("mode", "query"):
         case "query":
             records = erasure_records.read_by_query(client, client.topics, timing)
-            records = [record for record in records if not after or record.id < after]
+            if after:
+                records = [record for record in records if record.id < after]
         case "id":
+            # One record more than the limit shows whether there is a next page.
             records = erasure_records.read_by_id(client, after, limit + 1, timing)
         case _:
             raise RequestError("mode must be query or id")
@@ -174,7 +191,8 @@ def erase_by_ids(services: Services, request: falcon.Request, response: falcon.R
     wanted = tuple(dict.fromkeys(query.message_id(text, "each of ids") for text in body.ids))
     unknown = set[str]()
     if wanted:  # a request without ids means something else to a node
-        client, timing = services.client, request.context.timing
+        client = services.client
+        timing = request.context.timing
         erased = client.erase_all(wanted, timing)
         unknown.update(previous_release.unknown_ids(erased, wanted, partial(client.erase, timing=timing)))
         _record_ids(client, request, [message_id for message_id in wanted if message_id not in unknown], erased.node)
@@ -200,7 +218,8 @@ def _body(request: falcon.Request) -> ErasureRequest:
     """The body, whatever its media type is. An unknown property is refused, because it may be meant to narrow."""
     if request.params.keys() - {"topic"}:
         raise RequestError(f"an erasure takes its parameters in the body, such as {_EXAMPLE}")
-    if len(data := request.bounded_stream.read(BODY_BYTES + 1)) > BODY_BYTES:
+    data = request.bounded_stream.read(BODY_BYTES + 1)
+    if len(data) > BODY_BYTES:
         raise TooLargeError(f"the body has over {BODY_BYTES} bytes, which is the limit")
     try:
         return msgspec.json.decode(data, type=ErasureRequest)
@@ -223,14 +242,21 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
     """The messages that a body selects, and how many of them it allows to be erased."""
     if body.query is not UNSET and body.q is not UNSET:
         raise RequestError("q is another name of query: give one of them")
-    times = {name: str(value) for name, value in (("from", body.since), ("to", body.until)) if value is not UNSET}
     client = services.client
-    given = {"q": body.query or body.q or "", **times}
+    given = {"q": body.query or body.q or ""}
+    if body.since is not UNSET:
+        given["from"] = str(body.since)
+    if body.until is not UNSET:
+        given["to"] = str(body.until)
+
+    # Without topics, @topic is a field. Other facades may declare topics, so refuse a query that could mean either.
     wanted = query.parse(given, has_topics=True)
-    if not services.has_topics and wanted.search != query.search(given):  # other facades may declare topics
+    if not services.has_topics and wanted.search != query.search(given):
         raise RequestError('this server has no [topics], so it cannot erase by @topic; for a field, write "@topic"')
     if not wanted.search:
         raise RequestError(f"an erasure needs a query with a condition, such as {_EXAMPLE}")
+
+    # `confirm` is false for a preview, true to erase whatever matches, or the confirmation that a preview has given.
     if isinstance(body.confirm, bool):
         if body.confirm and _is_broad(wanted, client.topics or services.topics):
             raise RequestError(
@@ -238,9 +264,13 @@ def _selection(body: ErasureRequest, services: Services) -> tuple[query.Query, i
                 "to erase those, set confirm to the confirmation of its preview instead of true"
             )
         return wanted, MOST_MESSAGES
-    if not (parts := _CONFIRMATION.fullmatch(body.confirm)):
+
+    parts = _CONFIRMATION.fullmatch(body.confirm)
+    if not parts:
         raise RequestError("confirm must be true, or the confirmation of a preview")
-    wanted, messages = dataclasses.replace(wanted, after=parts["after"], before=parts["before"]), int(parts["messages"])
+    # Use the range of the preview, so that newer messages are spared, and a relative time such as 1h does not move.
+    wanted = dataclasses.replace(wanted, after=parts["after"], before=parts["before"])
+    messages = int(parts["messages"])
     if body.confirm != _confirmation(body, client, wanted, messages):
         raise ChangedMatchesError(f"the confirmation belongs to another query, topic or time range; {_ASK_AGAIN}")
     return wanted, min(messages, MOST_MESSAGES)
@@ -258,15 +288,19 @@ def _confirmation(body: ErasureRequest, client: Client, wanted: query.Query, mes
 
 def _find(client: Client, wanted: query.Query, timing: Timing, must_end: Callable[[], bool]) -> _Matches:
     """Search the newest matches, and count all of them. Unlike other reads, it never ends early."""
-    sample, by_topic = list[Message](), Counter[str]()
+    sample: list[Message] = []
     with DividedScan(client, replace(wanted.request(SAMPLE), newest_first=True), Page, timing, wanted=SAMPLE) as pages:
         for page in pages:
             _require_wanted(must_end)
-            if len(sample := [*sample, *page.entries][:SAMPLE]) == SAMPLE:
+            sample = [*sample, *page.entries][:SAMPLE]
+            if len(sample) == SAMPLE:
                 break
     if not sample:
+        # The range becomes empty, so that confirming this preview cannot erase a message that arrives later.
         return _Matches(dataclasses.replace(wanted, before=ids.first_id(0)), [], {})
-    wanted = dataclasses.replace(wanted, before=ids.following(sample[0].id))
+
+    newest = sample[0]
+    wanted = dataclasses.replace(wanted, before=ids.following(newest.id))
     request = Count(
         step_ms=ALL_MS,
         after=wanted.after,
@@ -275,11 +309,14 @@ def _find(client: Client, wanted: query.Query, timing: Timing, must_end: Callabl
         group=(dimensions.TOPIC,),
         top=PAGE_MESSAGES,
     )
+    by_topic = Counter[str]()
     with DividedScan(client, request, Counted, timing) as replies:
         for reply in replies:
             _require_wanted(must_end)
-            for key, count in (pair for summary in reply.summaries for pair in summary.values):
-                by_topic[stored_name(str(dimensions.values_of(key)[0]))] += count
+            for summary in reply.summaries:
+                for key, count in summary.values:
+                    (topic,) = dimensions.values_of(key)
+                    by_topic[stored_name(str(topic))] += count
     return _Matches(wanted, sample, dict(sorted(by_topic.items())))
 
 
@@ -305,7 +342,7 @@ def _refusals(client: Client, matched: tuple[str, ...], timing: Timing) -> dict[
     refusals = {}
     for topic in filter(None, matched):
         try:
-            client.erase_all((), timing, topics=(topic,))
+            client.erase_all((), timing, topics=(topic,))  # Without ids, the nodes only check the topic.
         except NotErasableError as error:
             refusals[topic] = str(error)
     return refusals
@@ -343,7 +380,9 @@ def _preview(
     *,
     hint: str,
 ) -> ErasurePreview:
-    client, context = services.client, request.context
+    """Describe what the erasure would erase. The preview has a confirmation unless the erasure would be refused."""
+    client = services.client
+    context = request.context
     refusal = _refusal(body, matches, refusals)
     with contextlib.closing(_newest_first(client, matches, context.timing, context.must_end)) as messages:
         fields, examined = matched_fields.count(client.scheduler, matches.wanted.search, messages)
@@ -375,7 +414,7 @@ def _erase(
     record = erasure_records.record_begin(client, token, matches.by_topic or client.topics or (), len(matches))
     erased = 0
     log.info("erasure by query began", id=record.id, client=token, topics=record.topics, messages=record.messages)
-    client = client.within(tuple(matches.by_topic))
+    client = client.within(tuple(matches.by_topic))  # Only these topics were checked for whether they allow erasure.
     try:
         yield record
         with contextlib.closing(_pages(client, matches.wanted)) as pages:
@@ -386,8 +425,9 @@ def _erase(
                 if page.entries:
                     _erase_page(client, page)
                 erased += len(page.entries)
-                yield (record := replace(record, erased=erased))
-    except (*_FAILURES, GeneratorExit):
+                record = replace(record, erased=erased)
+                yield record
+    except (*_FAILURES, GeneratorExit):  # The generator is closed when the client of a stream leaves.
         log.warning("erasure by query was interrupted", id=record.id, erased=erased)
         with contextlib.suppress(ServiceError):  # then the record stays unfinished
             erasure_records.record_end(client, record, is_complete=False)
@@ -404,14 +444,17 @@ def _pages(client: Client, wanted: query.Query) -> Generator[Page, None, None]:
         try:
             with DividedScan(client, replace(wanted.request(), after=after), Page) as pages:
                 for page in pages:
-                    after, failures = page.next, 0
+                    after = page.next
+                    failures = 0
                     yield page
         except UnavailableError:
-            if (failures := failures + 1) == ATTEMPTS:
+            failures += 1
+            if failures == ATTEMPTS:
                 raise
 
 
 def _erase_page(client: Client, page: Page) -> None:
+    """Erase the messages of a page. Only the error of the last of ATTEMPTS is raised."""
     message_ids = tuple(message.id for message in page.entries)
     for _ in range(ATTEMPTS - 1):
         with contextlib.suppress(UnavailableError):

@@ -68,15 +68,19 @@ class Middleware:
         """
         if request.path.startswith("/elastic/") and request.path not in self._routes:
             request.path = request.path.removesuffix("/")  # Elasticsearch allows it, and Fluent Bit sends `_bulk/`
-        request.context.route = route = self._routes.get(request.path, _NO_ROUTE)  # until the request is routed
-        headers = (request.get_header(name) for name in ("X-Request-ID", "traceparent", "tracestate"))
-        request.context.span = tracing.start_request(f"HTTP {request.method}", *headers)
+        # A path with parameters is not found here. `process_resource` sets its route once Falcon has matched it.
+        route = self._routes.get(request.path, _NO_ROUTE)
+        request.context.route = route
+
+        trace_headers = (request.get_header(name) for name in ("X-Request-ID", "traceparent", "tracestate"))
+        request.context.span = tracing.start_request(f"HTTP {request.method}", *trace_headers)
         if context := request_context.current():
             response.set_header("X-Request-ID", context.request_id)
         response.set_headers(problem.SECURITY)
         request.context.timing = Timing()
         request.context.began_s = time.perf_counter()
         self._metrics.request_began()
+
         origin = request.get_header("Origin")
         if self._origins.others_allowed:
             response.append_header("Vary", "Origin")
@@ -89,26 +93,35 @@ class Middleware:
     def process_resource(self, request: falcon.Request, _response: Any, _resource: object, _params: Any) -> None:
         """Check the permission, and describe it in the context of the request.
 
-        `principal` is the token or user, and `client` is its name; an anonymous request has None and "". `topics` are
-        the stored names of its topics, None for all. `seal()` hides its positions. `must_end` tells a stream to end.
+        Handlers then find these attributes in `request.context`:
+
+        - `principal`: the token or user; None for an anonymous request.
+        - `client`: its name; "" for an anonymous request.
+        - `topics`: the stored names of the topics that it may use; None for all.
+        - `seal()`: returns the Seal that encrypts its positions in the log.
+        - `must_end()`: True once the client has left or lost its permission, so that long work can stop.
 
         Raises: see `Access.check`; ForbiddenError if a limited token asks about the whole cluster; CrossSiteError if a
             page of another site posts to an operation of the scope admin.
         """
-        request.context.route = route = self._routes[str(request.uri_template)]
+        route = self._routes[str(request.uri_template)]
+        request.context.route = route
         scope = route.scope(request.method, verbose="verbose" in request.params)
         # The status and anonymous requests do not wait for the tokens, so they are answered while the nodes are down.
         if self._cluster_tokens and scope and not route.unqueued and has_credentials(request.get_header):
             self._cluster_tokens.require_current()
-        # The preflight keeps allowed origins from PUT and DELETE, but has to allow POST.
+        # The CORS preflight already keeps other sites from PUT and DELETE. It has to allow POST, so check that here.
         if scope is Scope.ADMIN and request.method == "POST" and is_cross_site(request.get_header):
             raise CrossSiteError("a page of another site may not erase or manage alerts; use the command line")
+
         principal, topics = self._access.check(scope, request.get_header, request.remote_addr)
-        request.context.principal, request.context.topics = principal, topics
+        request.context.principal = principal
+        request.context.topics = topics
         request.context.client = principal.unique_name if principal else ""
         if topics is not None and scope is Scope.ADMIN and not route.operation(request.method).selects_topics:
             raise ForbiddenError(f"the {principal} is limited to topics, and this request covers all")
         request.context.seal = partial(self._access.seal, topics)
+
         closed = request.env.get(CONNECTION_CLOSED)
         connection_closed.set(closed)
         is_allowed = partial(self._access.is_allowed, scope, request.get_header, topics)
@@ -184,7 +197,9 @@ def on_http_error(
     match error:
         case falcon.HTTPNotFound():
             near = difflib.get_close_matches(request.path, paths, n=1)
-            message = f"there is nothing at {request.path[:100]}{f'; did you mean {near[0]}?' if near else ''}"
+            message = f"there is nothing at {request.path[:100]}"
+            if near:
+                message += f"; did you mean {near[0]}?"
         case falcon.HTTPMethodNotAllowed():
             message = f"{request.method} is not allowed for {request.path}"
         case _:

@@ -44,7 +44,7 @@ def description() -> bytes:
             },
             "paths": paths,
             "components": {
-                "schemas": schemas.found,
+                "schemas": schemas.by_name,
                 "securitySchemes": {
                     "token": {"type": "http", "scheme": "bearer", "description": _BEARER},
                     "basic": {
@@ -59,22 +59,22 @@ def description() -> bytes:
 
 
 class _Schemas:
-    """JSON schemas of types. A named type is collected once in `found`, and referred to from there."""
+    """JSON schemas of types. A named type is collected once in `by_name`, and referred to from there."""
 
     def __init__(self) -> None:
-        self.found: dict[str, Any] = {}
+        self.by_name: dict[str, Any] = {}
         self._tags: dict[str, str] = {}  # the property with the tag of each member of a union
 
     def of(self, kind: Any) -> dict[str, Any]:
         """The schema of a type, or a reference to it."""
         (schema,), more = msgspec.json.schema_components((kind,), ref_template="#/components/schemas/{name}")
-        self.found |= more
+        self.by_name |= more
         if tag := schema.get("discriminator", {}).get("propertyName"):  # a struct cannot describe its tag
             for reference in schema["anyOf"]:
                 name = reference["$ref"].rpartition("/")[2]
                 self._tags[name] = tag
         for name, tag in self._tags.items():
-            self.found[name]["properties"][tag]["description"] = "Tells the kinds of response apart"
+            self.by_name[name]["properties"][tag]["description"] = "Tells the kinds of response apart"
         return schema
 
     def content(self, kinds: Mapping[str, Any]) -> dict[str, Any]:
@@ -83,23 +83,28 @@ class _Schemas:
 
 
 def _operation(path: str, operation: Operation, schemas: _Schemas) -> dict[str, Any]:
+    """The description of one method of one path."""
+    # Schemas are collected in the order in which they are first described, so the body's come first.
+    content = schemas.content(operation.body) if operation.body else None
     in_path = {name: kind for name, kind in IN_PATHS.items() if f"{{{name}}}" in path}
-    body = {"requestBody": {"required": True, "content": schemas.content(operation.body)}} if operation.body else {}
-    return {
+    is_about_messages = ROUTES[path].in_history or operation.scope in (Scope.READ, Scope.WRITE)
+    described: dict[str, Any] = {
         "operationId": operation.id,
         "summary": operation.summary,
-        "tags": [
-            "messages" if ROUTES[path].in_history or operation.scope in (Scope.READ, Scope.WRITE) else "operation"
-        ],
+        "tags": ["messages" if is_about_messages else "operation"],
         "parameters": [
             *_parameters("path", in_path, schemas, required=in_path),
             *_parameters("query", operation.query, schemas, required=operation.required),
             *_parameters("header", operation.headers, schemas),
         ],
-        **body,
-        **({"security": [{}, {"token": []}, {"basic": []}]} if _is_guarded(operation) else {}),
-        "responses": {**_successes(operation, schemas), **_failures(path, operation, schemas)},
     }
+    if content:
+        described["requestBody"] = {"required": True, "content": content}
+    if _is_guarded(operation):
+        # The empty alternative allows a request without credentials, because a server may have no tokens.
+        described["security"] = [{}, {"token": []}, {"basic": []}]
+    described["responses"] = _successes(operation, schemas) | _failures(path, operation, schemas)
+    return described
 
 
 def _is_guarded(operation: Operation) -> bool:
@@ -120,15 +125,13 @@ def _successes(operation: Operation, schemas: _Schemas) -> dict[str, Any]:
         for name, (kind, text) in operation.response_headers.items()
     }
     links = {target: {"operationId": target, "parameters": dict(needs)} for target, needs in operation.links.items()}
-    return {
-        str(status): {
-            "description": HTTPStatus(status).phrase,
-            "headers": headers,
-            "content": schemas.content(kinds),
-            **({"links": links} if links and status == HTTPStatus.CREATED else {}),
-        }
-        for status, kinds in operation.answers.items()
-    }
+    responses = {}
+    for status, kinds in operation.answers.items():
+        response = {"description": HTTPStatus(status).phrase, "headers": headers, "content": schemas.content(kinds)}
+        if links and status == HTTPStatus.CREATED:
+            response["links"] = links
+        responses[str(status)] = response
+    return responses
 
 
 def _failures(path: str, operation: Operation, schemas: _Schemas) -> dict[str, Any]:

@@ -75,15 +75,19 @@ def list_all(services: Services, request: falcon.Request, response: falcon.Respo
     if services.cluster_tokens is None:
         json_body.answer(response, TokenList([], _NO_TOKENS))
     else:
-        tokens, absent = _listed(_refreshed(services, request)), _absent_nodes(services.client)
+        tokens = _listed(_refreshed(services, request))
+        absent = _absent_nodes(services.client)
         json_body.answer(response, TokenList(tokens, missed_revocations(absent) if absent else UNSET))
 
 
 def put(services: Services, request: falcon.Request, response: falcon.Response, token_name: str) -> None:
     """Add a token. A repeated request changes nothing."""
-    token, cluster = _new_token(services, request, token_name), _refreshed(services, request)
-    valid, stored = cluster.tokens.current(), [entry.token for entry in cluster.entries.values()]
-    if token not in valid or token not in stored:
+    token = _new_token(services, request, token_name)
+    cluster = _refreshed(services, request)
+    valid = cluster.tokens.current()  # from the token file and from the cluster
+    stored = [entry.token for entry in cluster.entries.values()]  # in the cluster, including the revoked ones
+    is_repeated = token in valid and token in stored
+    if not is_repeated:
         if any(other.name == token.name for other in valid):
             raise RequestError(f"there is a token {token.name} already: use another name, or remove that token first")
         if any(other.sha256 == token.sha256 for other in (*valid, *stored)):
@@ -100,7 +104,8 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
     """Revoke every token with a name, in the cluster and in this facade's file. A repeated request changes nothing."""
     cluster = _refreshed(services, request)
     known = (*cluster.tokens.current(), *(entry.token for entry in cluster.entries.values()))
-    if not (named := {token for token in known if token.name == token_name}):
+    named = {token for token in known if token.name == token_name}
+    if not named:
         raise MissingError(
             f"there is no token {token_name[:64]} in the cluster or in the token file of this server; "
             "if the file of another host has it, ask that host"
@@ -158,27 +163,36 @@ def _confirm(services: Services, cluster: ClusterTokens, response: falcon.Respon
 
 def _warnings(client: Client, cluster: ClusterTokens, name: str) -> Iterator[str]:
     """What the change of the token `name` leaves to the operator."""
-    if absent := ", ".join(_absent_nodes(client)):
+    absent = ", ".join(_absent_nodes(client))
+    if absent:
         yield f"the change has not reached {absent}: until such a host is in sync again, it uses its earlier tokens"
+
     valid = cluster.tokens.current()
     if any(token.name == name for token in valid):
-        return
+        return  # The token was added. The remaining warnings are about a revocation.
     authored = {entry.token for entry in cluster.entries.values() if entry.author == name}
-    if added := ", ".join(token.name for token in valid if token in authored):
+    added = ", ".join(token.name for token in valid if token in authored)
+    if added:
         yield f"the tokens that {name} has added stay valid: {added}"
     if not any(Scope.ADMIN in token.scopes and token.topics is None for token in valid):
         yield "no admin token is left: run `threefold tokens add NAME --scope admin` on a host, with a new name"
 
 
 def _absent_nodes(client: Client) -> list[str]:
+    """The configured logging nodes that no registry lists now."""
     configured = client.connection.addresses("configured-logging-service")
     return sorted({*configured} - {*client.connection.listed_nodes()})
 
 
 def _listed(cluster: ClusterTokens, name: str | None = None) -> list[ListedToken]:
     """All tokens, or only those called `name`."""
-    valid = [token for token in cluster.tokens.current() if name in (None, token.name)]
-    entries = [entry for entry in cluster.entries.values() if name in (None, entry.token.name)]
+    valid = list(cluster.tokens.current())
+    entries = list(cluster.entries.values())
+    if name is not None:
+        valid = [token for token in valid if token.name == name]
+        entries = [entry for entry in entries if entry.token.name == name]
+
+    # A valid token is from the file unless the cluster has an entry for it. Revocations come last, so that they win.
     by_hash = {token.sha256: ListedToken(token.name, token.scopes, token.topics, "file") for token in valid}
     for entry in sorted(entries, key=lambda entry: entry.is_revoked):
         token = entry.token

@@ -1,1 +1,7 @@
-"""Authentication and authorization of clients."""
+"""Authentication and authorization of clients.
+
+`access` turns the credentials of a request into a *principal*: a token, sent as such or inside a session `cookie`, or
+a user whom a proxy has signed in (`sso`). A principal has *scopes*, such as read or write, and may be limited to some
+topics. The valid tokens are those of the token file, plus those added to the cluster, minus those revoked there
+(`cluster_tokens`). Independently of credentials, `origins` keeps the pages of other sites from using the facade.
+"""

@@ -8,14 +8,14 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from common.errors import ForbiddenError, RateError, UnauthenticatedError
-from common.security.tokens import Scope, Tokens
+from common.security.tokens import Scope, Token, Tokens
 from facade.auth import cookie
 from facade.auth.origins import Header, is_cross_site
 from facade.auth.principal import Principal
 from facade.auth.seal import Seal
 from facade.auth.sso import REQUIRE_HEADER, SECRET_HEADER, SingleSignOn
 
-SIGNED_IN_STREAM_S = 180  # the longest live stream of a browser, whose sign-out shows only in its next request
+SIGNED_IN_STREAM_S = 180  # A browser's live stream lasts at most this long: a sign-out shows only in a new request.
 
 
 class Permit(NamedTuple):
@@ -102,14 +102,17 @@ class Access:
     def sign_in(self, secret: str, address: str) -> str:
         """The value of a session cookie for a token; raises ForbiddenError if it is unknown, or RateError."""
         self._count("address", address)
-        if not (secret and self._tokens and (token := self._tokens.find(secret))):
+        token = self._find_token(secret)
+        if not token:
             raise ForbiddenError("the token is not known")
         return cookie.issue(token, secret, self._clock())
 
     def seal(self, topics: tuple[str, ...] | None) -> Seal:
         """The seal for the positions of a client with these topics."""
-        keys = (source.position_key for source in (self._tokens, self._sso) if source)
-        return Seal(next(filter(None, keys), b""), is_needed=topics is not None)
+        key = self._tokens.position_key if self._tokens else b""
+        if not key and self._sso:
+            key = self._sso.position_key
+        return Seal(key or b"", is_needed=topics is not None)
 
     def is_allowed(self, scope: Scope | None, header: Header, topics: tuple[str, ...] | None = None) -> bool:
         """True if an admitted request is still allowed, with the same `topics`. Does not count the request."""
@@ -132,14 +135,22 @@ class Access:
         An unknown Authorization is skipped, because it may be meant for a proxy.
         """
         secret = _secret(header("Authorization") or "")
-        if secret and self._tokens and (token := self._tokens.find(secret)):
+        if token := self._find_token(secret):
             return Principal.of_token(token, "token")
-        if not is_cross_site(header):  # browsers and proxies add the other credentials to the requests of any page
+
+        # Browsers and proxies add the other credentials to the requests of any page, so only this site may use them.
+        if not is_cross_site(header):
             cookies = header("Cookie")
-            if cookies and self._tokens and (token := cookie.verify(cookies, self._tokens.current(), self._clock())):
-                return Principal.of_token(token, "cookie")
-            if self._sso and (user := self._sso.identify(header)):
-                return user
+            if cookies and self._tokens:
+                token = cookie.verify(cookies, self._tokens.current(), self._clock())
+                if token:
+                    return Principal.of_token(token, "cookie")
+            if self._sso:
+                user = self._sso.identify(header)
+                if user:
+                    return user
+
+        # Nothing was valid. Choose the error that helps most.
         if not self._sso and (header(SECRET_HEADER) or not self._tokens):
             raise UnauthenticatedError(
                 "a proxy signs users in, but this server has no `[sso]`; add it to config.toml, and restart the server"
@@ -149,6 +160,11 @@ class Access:
         raise UnauthenticatedError(
             "a token is needed: Authorization: Bearer TOKEN, or Basic authentication with the token as the password"
         )
+
+    def _find_token(self, secret: str) -> Token | None:
+        if not secret or not self._tokens:
+            return None
+        return self._tokens.find(secret)
 
     def _count(self, kind: str, client: str) -> None:
         """Count a request of a client; raises RateError if it exceeds the rate."""
@@ -169,9 +185,11 @@ def _secret(authorization: str) -> str:
     scheme, _, credentials = authorization.partition(" ")
     if scheme.lower() == "basic":
         with suppress(ValueError):
-            return base64.b64decode(credentials).decode().partition(":")[2].strip()
+            _user, _, password = base64.b64decode(credentials).decode().partition(":")
+            return password.strip()
     if scheme.lower() == "apikey":  # Beats encode `ID:KEY`; Elasticsearch's clients send a single text as it is
         with suppress(ValueError):
             credentials = base64.b64decode(credentials.strip(), validate=True).decode("ascii")
-        return credentials.rpartition(":")[2].strip()
+        _id, _, key = credentials.rpartition(":")
+        return key.strip()
     return credentials.strip() if scheme.lower() == "bearer" else ""

@@ -45,8 +45,11 @@ class ClusterTokens:
     def __init__(
         self, client: Client, tokens: Tokens, copy: Path | None, *, clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self.tokens, self.entries = tokens, _load(copy) if copy else {}
-        self._client, self._copy, self._clock = client, copy, clock
+        self.tokens = tokens
+        self.entries = _load(copy) if copy else {}
+        self._client = client
+        self._copy = copy
+        self._clock = clock
         self._position = BEGINNING
         self._in_log: dict[str, TokenEntry] = {}  # up to the position
         self._read_s = -math.inf  # when the last successful read began
@@ -69,7 +72,8 @@ class ClusterTokens:
         """Read new entries, and append any revocation that the log has lost."""
         with suppress(ServiceError, RequestError):  # the next poll tries again
             self._reads.get(max_age=POLL_S / 2)
-            for entry in [entry for name, entry in self.entries.items() if name not in self._in_log]:
+            lost = [entry for name, entry in self.entries.items() if name not in self._in_log]
+            for entry in lost:
                 self.store(entry)
                 log.warning("the log had lost the revocation of a token; stored it again", name=entry.token.name)
 
@@ -93,20 +97,29 @@ class ClusterTokens:
 
     def _update(self) -> None:
         """Read and apply new entries; raises ServiceError."""
-        began_s, is_incremental = self._clock(), self._position != BEGINNING
+        began_s = self._clock()
+        is_incremental = self._position != BEGINNING
         try:
             position, in_log = self._read()
         except (ServiceError, RequestError):
             self._position = BEGINNING
+            # A failure counts only while a node is ready. Otherwise the cluster is down, and requests keep waiting.
             is_ready = any(state == State.READY for _, state in self._client.connection.states(until_ready=True))
             self._failures = self._failures + 1 if is_ready else 0
             raise
-        if began_s < self._read_s:  # a later read has overtaken this one
+        if began_s < self._read_s:  # A later read has overtaken this one.
             return
+
         if is_incremental and self._clock() - self._read_s > OUTAGE_S:
-            position = BEGINNING
-        self._position, self._in_log, self._read_s, self._failures = position, in_log, began_s, 0
-        entries = {name: entry for name, entry in self.entries.items() if entry.is_revoked} | in_log
+            position = BEGINNING  # The log may have been restored meanwhile, so the next read takes all of it again.
+        self._position = position
+        self._in_log = in_log
+        self._read_s = began_s
+        self._failures = 0
+
+        # A known revocation is kept even if the log has lost it. `poll` then stores it again.
+        revocations = {name: entry for name, entry in self.entries.items() if entry.is_revoked}
+        entries = revocations | in_log
         if entries != self.entries or self._copy_error:
             self.entries = entries
             self.tokens.apply(entries.values())
@@ -114,7 +127,8 @@ class ClusterTokens:
 
     def _read(self) -> tuple[str, dict[str, TokenEntry]]:
         """The end of the topic, and all entries up to there."""
-        position, table = self._position, ObjectTable(TOKENS)
+        position = self._position
+        table = ObjectTable(TOKENS)
         earlier = {} if position == BEGINNING else self._in_log
         while True:
             request = ReadSince(position=position, limit=PAGE_MESSAGES, topics=(TOKENS.topic,))

@@ -159,7 +159,8 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         if range_ms <= 0:
             raise RequestError("a range must be positive, such as [5m]")
         written: tuple[PipelineStage | Unwrap, ...] = (*log.stages, *later)
-        stages, unwrap = [], None
+        stages = []
+        unwrap = None
         for stage in written:
             if unwrap and not isinstance(stage, LabelFilter):
                 raise RequestError('only label filters may follow unwrap, as in | unwrap size | __error__=""')
@@ -170,7 +171,8 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         return _LogRange(LogQuery(log.selector, tuple(stages)), range_ms, offset_ms or 0, unwrap)
 
     def scalar(self, sign: Token | None, text: Token) -> Scalar:
-        if (value := quantities.number(f"{sign or ''}{text}")) is None:
+        value = quantities.number(f"{sign or ''}{text}")
+        if value is None:
             raise RequestError(f"expected a number such as 100 or 0.5, not {text[:100]}")
         return Scalar(value)
 
@@ -225,9 +227,11 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
         operand: MetricQuery | _LogRange,
         after: LabelGrouping | None,
     ) -> MetricQuery:
+        """A call such as `topk by (app) (5, …)`. Its grouping may stand `before` or `after` the parentheses."""
         if before and after:
             raise RequestError(f"{function} has two groupings; write one, as in sum by (app, host) (…)")
-        if (grouping := before or after) and function in _WITHOUT_GROUPING:
+        grouping = before or after
+        if grouping and function in _WITHOUT_GROUPING:
             raise RequestError(f"{function} takes no grouping; write sum by (host) ({function}(…))")
         if parameter and function not in _PARAMETER_EXAMPLES:
             raise RequestError(f"{function} takes only one argument")
@@ -237,8 +241,10 @@ class TreeBuilder(lark.Transformer[Token, syntax.Query]):
             if not isinstance(operand, Scalar):
                 raise RequestError("vector takes a number, as in vector(0)")
             return syntax.Vector(operand.value)
-        build = _vector_aggregation if function in _VECTOR_FUNCTIONS else _range_aggregation
-        return build(function, parameter.value if parameter else None, operand, grouping)
+        number = parameter.value if parameter else None
+        if function in _VECTOR_FUNCTIONS:
+            return _vector_aggregation(function, number, operand, grouping)
+        return _range_aggregation(function, number, operand, grouping)
 
 
 def _vector_aggregation(

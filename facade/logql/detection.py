@@ -83,23 +83,32 @@ class _FoundField(NamedTuple):
 
 def _findings(line: LabelledLine) -> list[_FoundField]:
     """The fields of a line. Its parser is `json` if the line is valid for that, and else `logfmt`."""
+    # Begin with the labels that the pipeline has parsed, and the structured metadata, which is not part of the stream.
     findings = [
         _FoundField(name, value)
         for name, value in line.labels.items()
         if (name in line.parsed or name not in line.stream) and name not in ERROR_LABELS
     ]
-    if isinstance(line, StoredLine):  # no parser adds to its fields
+    if isinstance(line, StoredLine):  # It came by another route, so it was parsed when it was stored.
         return findings
 
-    members, error = parsers.parse_json(line.text)
-    parser = FieldParser("logfmt" if error else "json")
-    paths = {} if error else {parsers.name_of_path(member.path): member.path for member in reversed(members)}
-    sent = {name: value for name, value in line.labels.items() if name not in line.parsed}
-    copy = LabelledLine(line.text, sent, {})
+    members, json_error = parsers.parse_json(line.text)
+    if json_error:
+        parser = FieldParser("logfmt")
+        json_paths = {}
+    else:
+        parser = FieldParser("json")
+        # In reverse, so that the first member wins if two paths give the same name.
+        json_paths = {parsers.name_of_path(member.path): member.path for member in reversed(members)}
+
+    # Run that parser on a copy of the line without its parsed labels, to see which ones it would add.
+    sent_labels = {name: value for name, value in line.labels.items() if name not in line.parsed}
+    copy = LabelledLine(line.text, sent_labels, {})
     copy.apply(parser)
     for name, value in copy.labels.items():
         if name in copy.parsed and name not in ERROR_LABELS:
-            json_path = paths.get(name) or paths.get(name.removesuffix(EXTRACTED), ())
+            # A parsed name that collides with an existing label has the suffix EXTRACTED.
+            json_path = json_paths.get(name) or json_paths.get(name.removesuffix(EXTRACTED), ())
             findings.append(_FoundField(name, value, parser.kind, json_path))
     return findings
 

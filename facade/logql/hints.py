@@ -28,6 +28,7 @@ def explain_empty(source: LogSource, query: LogQuery, after: str, before: str) -
     by_labels = Translation(LogQuery(query.selector, label_filters)).query
     if isinstance(by_labels, StagedQuery) or NEEDS_PARSER in source.hints:
         return
+    # Count the lines that pass the same tests on their fields, but not on their labels.
     by_fields = (
         filters.label_condition(test, lambda name: Label(name).subject) for test in (*query.selector, *label_filters)
     )

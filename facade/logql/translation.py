@@ -47,7 +47,7 @@ from common.query.syntax.conditions import TERMS
 from common.query.text import LAYOUT
 from common.query.tree import EVERYTHING, And, Builtin, Condition, Contains, Not, Or, Subject
 
-MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # after a parser, the text replaces a missing one
+MESSAGE_LABELS = frozenset(("message", "msg", "log"))  # After a parser, the text stands in for these if missing.
 _OTHER_TEXT_LABELS = frozenset(map(label_name, TEXT_NAMES)) - MESSAGE_LABELS  # such as `event`; also ordinary fields
 # No field has this label. Unlike Builtin.TEXT, it gives an Extract the line with its wrapper.
 WHOLE_LINE = Label("whole line", or_text="line").subject
@@ -117,6 +117,8 @@ class Translation:
             raise RequestError(f'a log query is over the limit of {TERMS} filters and stages; join some: |~ "a|b|c"')
         self._select(log.selector)
         self._add_stages(log.stages)
+
+        # The search begins with the first conditions. Each extraction is followed by the conditions that come after it.
         first, *later = (And(tuple(conditions)) for conditions in self._conditions)
         stages: list[RowStage] = []
         for stage_of_search, condition in zip(self._stages, later, strict=True):
@@ -163,7 +165,9 @@ class Translation:
             return Derived.FORMATTED
         if label in self._sources:
             return self._sources[label]
-        return self._subject(label) if self._kept is None or label in self._kept else Derived.ABSENT
+        if self._kept is not None and label not in self._kept:
+            return Derived.ABSENT
+        return self._subject(label)
 
     def _with_reading(self, source: Source, reading: PushReading) -> str | None:
         if source is Derived.FORMATTED:
@@ -194,6 +198,7 @@ class Translation:
             self._conditions[0].append(filters.label_condition(matcher, selected_subject))
 
     def _add_stages(self, stages: tuple[PipelineStage, ...]) -> None:
+        """Translate the stages in order. A filter that differs between the two kinds of records is added for each."""
         needs_pipeline = False
         for index, stage in enumerate(stages):
             if not isinstance(stage, LineFilter | LabelFilter):
@@ -204,14 +209,18 @@ class Translation:
                 self._filter(stage if isinstance(stage, LineFilter) else self._with_text_fallback(stage))
                 needs_pipeline = True
         if needs_pipeline:
+            # For pushed records, one condition has the nodes run the whole pipeline, and tests whether the line passes.
             passes = Contains(either(NO_LABEL, PushReading(Asked.PASSES, stages=stages)), "")
             self._conditions[0].append(Or((Not(IS_PUSHED), passes)))
 
     def _means_the_same(self, matcher: LabelMatcher, earlier: tuple[PipelineStage, ...]) -> bool:
         """True if a filter tests a label as it is stored, and does so alike for both kinds of records."""
         label = matcher.label
-        is_changed = PushReading.after(earlier, Asked.LABEL, label).stages or self.source(label) != Label(label).subject
-        return not is_changed and not filters.has_empty_expression(matcher)
+        if PushReading.after(earlier, Asked.LABEL, label).stages:  # An earlier stage may change it in pushed records.
+            return False
+        if self.source(label) != Label(label).subject:  # An earlier stage has changed it in the other records.
+            return False
+        return not filters.has_empty_expression(matcher)
 
     def _filter_both_kinds(self, matcher: LabelMatcher) -> None:
         """One condition serves all records, so cubes can count its matches."""
@@ -219,28 +228,37 @@ class Translation:
         self._conditions[-1].append(filters.label_condition(matcher, lambda _: subject))
 
     def _filter(self, stage: LineFilter | LabelFilter) -> None:
-        """Filter the records of other routes, on the nodes if they can."""
+        """Filter the records of other routes: on the nodes if they have the tested values, and else in the facade."""
 
         def subject_of(label: str) -> Subject | None:
-            return None if isinstance(source := self.source(label), Derived) else source
+            source = self.source(label)
+            return None if isinstance(source, Derived) else source
 
+        # For a formatted value, a condition is built on a stand-in, only to see whether the filter passes everything.
         if isinstance(stage, LineFilter):
-            subject = Builtin.ANY_TEXT if self._line is Builtin.TEXT else self._line
-            is_formatted = isinstance(subject, Derived)
-            condition = filters.line_condition(
-                stage, Builtin.TEXT if isinstance(subject, Derived) else subject, self.stream_labels
-            )
+            is_formatted = isinstance(self._line, Derived)
+            subject: Subject
+            if isinstance(self._line, Derived):
+                subject = Builtin.TEXT
+            elif self._line is Builtin.TEXT:
+                subject = Builtin.ANY_TEXT
+            else:
+                subject = self._line
+            condition = filters.line_condition(stage, subject, self.stream_labels)
         else:
             is_formatted = any(self.source(test.label) is Derived.FORMATTED for test in filters.tests_in(stage))
             condition = filters.label_condition(stage, str if is_formatted else subject_of)
+
         if condition == EVERYTHING:
             return
         if is_formatted:
             self.remaining.append(stage)
         else:
+            # Pushed records pass here, because `_add_stages` gives them a condition of their own.
             self._conditions[-1].append(Or((IS_PUSHED, condition)))
 
     def _transform(self, stage: PipelineStage) -> None:
+        """Track how a stage that is not a filter changes the line and the labels. The facade applies it too."""
         self.remaining.append(stage)
         match stage:
             case FieldParser():
@@ -261,6 +279,7 @@ class Translation:
                 self._keep(choices)
 
     def _parse_fields(self, parser: FieldParser) -> None:
+        """`json` or `logfmt`. Other routes' records are parsed already, so this only gives names to their fields."""
         reason = "lines that did not come through Loki's API were parsed when they were stored"
         if not self._is_line_ingested:
             self.refusal = f"`{parser.kind}` after `line_format`", f"{reason}; use regexp or pattern"
@@ -304,19 +323,27 @@ class Translation:
             self._line = Derived.FORMATTED
 
     def _assign(self, label: str, value: str | Template) -> None:
+        """One assignment of `label_format`: `value` is a template, or the name of a label that is renamed."""
         if isinstance(value, str):
-            self._sources |= {value: Derived.ABSENT, label: self._first_of(self.source(value), self.source(label))}
+            # In a line without the old label, the new one keeps the value that it had.
+            renamed = self._first_of(self.source(value), self.source(label))
+            self._sources[value] = Derived.ABSENT
+            self._sources[label] = renamed
         else:
             self._sources[label] = self._source_of_template(value)
         self._named.append(label)
 
     def _first_of(self, preferred: Source, other: Source) -> Source:
         """The source of a value that comes from `other` in the lines where `preferred` has none."""
-        if Derived.ABSENT in (preferred, other):
-            return other if preferred is Derived.ABSENT else preferred
-        first, second = (label_of(source) if isinstance(source, str) else None for source in (preferred, other))
-        if first and (first.default or first.or_text):  # every line has it
+        if preferred is Derived.ABSENT:
+            return other
+        if other is Derived.ABSENT:
             return preferred
+        first = label_of(preferred) if isinstance(preferred, str) else None
+        second = label_of(other) if isinstance(other, str) else None
+        if first and (first.default or first.or_text):  # Every line has the preferred value.
+            return preferred
+        # A subject can fall back only once, and only to a plain stored label. Anything else is left to the facade.
         if not first or not second or first.or_label or second.or_label:
             return Derived.FORMATTED
         if second.default or second.or_text or self._is_extracted(second.subject):
@@ -324,6 +351,7 @@ class Translation:
         return Label(first.name, or_label=second.name).subject
 
     def _source_of_template(self, template: Template) -> Source:
+        """The source of a template's result. The nodes have it only if the template is one label, or the line."""
         match template:
             case ():
                 return Derived.ABSENT

@@ -27,7 +27,7 @@ from facade.logql.pipeline import LogPipeline
 from facade.logql.source import LogSource
 from facade.logql.translation import WHOLE_LINE, Translation, either, selected_subject
 
-SAMPLED_LINES = 100  # at each end of the range, for the mean size of a line
+SAMPLED_LINES = 100  # The mean size of a line is estimated from this many lines at each end of the range.
 
 _FEWER = "name fewer labels, such as targetLabels=job"
 
@@ -72,6 +72,7 @@ def largest(
     selected = {matcher.label for matcher in query.selector}
     if targets:
         names = sorted(set(targets))
+        # Only lines that have every target label count.
         required = (LabelMatcher(name, "!=", "") for name in names if name not in selected)
         query = LogQuery((*query.selector, *required))
     elif selected and not by_name:
@@ -79,18 +80,25 @@ def largest(
     else:
         names = label_lists.names(source, query, *periods.bounds())
 
-    by_time = defaultdict[int, dict[Labels, float]](dict)
+    sizes_by_time = defaultdict[int, dict[Labels, float]](dict)
     for time_ms, labels, size in _sizes(source, query, names, periods):
-        sizes = by_time[time_ms]
-        for series in [frozenset([(name, "")]) for name, _ in labels] if by_name else [labels]:
+        sizes = sizes_by_time[time_ms]
+        series_of_row = [frozenset([(name, "")]) for name, _ in labels] if by_name else [labels]
+        for series in series_of_row:
             sizes[series] = sizes.get(series, 0.0) + size
 
+    # Each period keeps its own largest series. Equal sizes are ordered by their labels.
     points = defaultdict[Labels, list[tuple[int, float]]](list)
-    for time_ms, sizes in source.paced(sorted(by_time.items())):
+    for time_ms, sizes in source.paced(sorted(sizes_by_time.items())):
         ranked = sorted((-size, sorted(labels), labels) for labels, size in source.paced(sizes.items()))
         for _, _, labels in ranked[:limit]:
             points[labels].append((time_ms, sizes[labels]))
-    ordered = sorted(points, key=lambda labels: (-points[labels][0][1], sorted(labels)))
+
+    def largest_first(labels: Labels) -> tuple[float, list[tuple[str, str]]]:
+        _time_ms, first_size = points[labels][0]
+        return -first_size, sorted(labels)
+
+    ordered = sorted(points, key=largest_first)
     return [Series(dict(sorted(labels)), points[labels]) for labels in source.paced(ordered)]
 
 
@@ -124,10 +132,12 @@ def _sizes(
     else:
         plan = Plan((Stats(total, keys),))
     try:
+        # A row has the value of each label, then the start of its period if there are steps, and last the bytes.
         for *values, size in source.rows(Translation(query, source.labels).search, *periods.bounds(), plan):
             time_ms = periods.time_ms(values.pop() if periods.step_ms else 0)
             source.memory.add(POINT_BYTES + sum(LABEL_BYTES + sys.getsizeof(value) for value in values))
             if size:
-                yield time_ms, frozenset(pair for pair in zip(names, values, strict=True) if pair[1]), size
+                labels = frozenset((name, value) for name, value in zip(names, values, strict=True) if value)
+                yield time_ms, labels, size
     except TableLimitError as error:  # its advice is in the language of tables
         raise RequestError(f"the volumes have too many points; choose a longer step, or {_FEWER}") from error

@@ -68,7 +68,9 @@ class Bridge:
         watch_client: Callable[[WSGIEnvironment], Callable[[], bool]],
     ) -> None:
         """Give later requests to another application on the same scheduler."""
-        self._application, self._limits, self._watch_client = application, limits, watch_client
+        self._application = application
+        self._limits = limits
+        self._watch_client = watch_client
 
     def close(self) -> None:
         """Stop the loop."""
@@ -80,7 +82,8 @@ class Bridge:
         self, environ: WSGIEnvironment, start_response: StartResponse, rejection: Rejection, limits: Limits
     ) -> list[bytes]:
         source = request_context.from_headers(environ.get("HTTP_X_REQUEST_ID"), environ.get("HTTP_TRACEPARENT"))
-        path, content_type = environ.get("PATH_INFO", ""), environ.get("CONTENT_TYPE")
+        path = environ.get("PATH_INFO", "")
+        content_type = environ.get("CONTENT_TYPE")
         with request_context.use(source):
             headers, body = error_response(path, content_type, rejection.code, rejection.message(limits))
         headers += [*problem.SECURITY, ("X-Request-ID", source.request_id)]
@@ -100,7 +103,8 @@ class Exchange:
         self._has_left = has_left
         self._in_loop = scheduler.loop.call_soon_threadsafe
         self._results: queue.SimpleQueue[Any] = queue.SimpleQueue()  # the head, then chunks, then None; or an error
-        self._wanted, self._client_left = scheduler.event(), scheduler.event()
+        self._wanted = scheduler.event()  # set when the server asks for the next chunk, or closes the stream
+        self._client_left = scheduler.event()
         self._closed = False
 
     # In the thread of the server
@@ -134,6 +138,7 @@ class Exchange:
         self._in_loop(self._wanted.set)
 
     def _take(self) -> Any:
+        """Wait for the greenlet's next result, and tell the greenlet if the client leaves meanwhile."""
         while self._loop_thread.is_alive():
             try:
                 result = self._results.get(timeout=CHECK_S)
@@ -177,16 +182,24 @@ class Exchange:
 def _read_within(environ: WSGIEnvironment, limits: Limits) -> bytes | Rejection:
     """The body of a request, or its rejection if the request exceeds a limit or is incomplete."""
     url = environ.get("REQUEST_URI") or f"{environ.get('PATH_INFO', '')}?{environ.get('QUERY_STRING', '')}"
-    headers = (len(name) + len(value) for name, value in environ.items() if name.startswith(("HTTP_", "CONTENT_")))
-    if len(url) + sum(headers) > limits.header_bytes:
+    # The server has parsed the head already, so its size can only be estimated from the environment.
+    header_bytes = sum(
+        len(name) + len(value) for name, value in environ.items() if name.startswith(("HTTP_", "CONTENT_"))
+    )
+    if len(url) + header_bytes > limits.header_bytes:
         return Rejection(431)
     if len(url) > limits.url_bytes:
         return Rejection(414)
+
     length = int(environ.get("CONTENT_LENGTH") or 0)
     if length > limits.batch_bytes:
         return Rejection(413)
+    # A chunked body has no length. It can be read to its end only if the server says that the input has one.
     is_chunked = not length and "HTTP_TRANSFER_ENCODING" in environ and environ.get("wsgi.input_terminated")
-    body: bytes = environ["wsgi.input"].read(limits.batch_bytes + 1 if is_chunked else length)
+    wanted_bytes = limits.batch_bytes + 1 if is_chunked else length  # One more byte shows that it is too large.
+    body: bytes = environ["wsgi.input"].read(wanted_bytes)
     if len(body) < length:
         return Rejection(400, "the body is shorter than its Content-Length")
-    return Rejection(413) if len(body) > limits.batch_bytes else body
+    if len(body) > limits.batch_bytes:
+        return Rejection(413)
+    return body

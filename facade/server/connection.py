@@ -101,13 +101,18 @@ class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
 
     def get_environment(self) -> dict[str, Any]:
         """The WSGI environment, with an event that is set when the client has left."""
-        request, connection = self.request, self.channel
+        request = self.request
+        connection = self.channel
+        client_host, client_port = connection.client
+        path = request.path
+        if path.startswith("/"):
+            path = f"/{path.lstrip('/')}"  # Several leading slashes count as one.
         environ = {
             **_ENVIRONMENT,
-            "PATH_INFO": f"/{request.path.lstrip('/')}" if request.path.startswith("/") else request.path,
+            "PATH_INFO": path,
             "QUERY_STRING": request.query,
-            "REMOTE_ADDR": connection.client[0],
-            "REMOTE_PORT": str(connection.client[1]),
+            "REMOTE_ADDR": client_host,
+            "REMOTE_PORT": str(client_port),
             "REQUEST_METHOD": request.command,
             "REQUEST_URI": request.request_uri,
             "SERVER_PROTOCOL": f"HTTP/{self.version}",
@@ -124,14 +129,17 @@ class ResponseTask(WSGITask):  # type: ignore[misc]  # waitress ships no types
     def build_response_header(self) -> bytes:
         """The head of the response.
 
-        Closes the connection after a response without a length or chunks, after the last one that the server allows,
-        and when the client asks for it.
+        It also decides to close the connection afterwards: if the response has a body of unknown length, if it is the
+        last one that the server allows, or if the client asks for that.
         """
-        has_length, has_body, is_http_1_0 = self.content_length is not None, self.has_body, self.version == "1.0"
-        is_head = self.request.command == "HEAD"  # its response ends with its head
+        has_length = self.content_length is not None
+        has_body = self.has_body  # False for a status such as 204 or 304.
+        is_http_1_0 = self.version == "1.0"
+        is_head = self.request.command == "HEAD"  # Its response ends with its head.
         is_delimited = is_head or has_length or not has_body
         if not is_delimited or self.channel.is_last or self.request.connection_close:
             self.set_close_on_finish()
+
         lines = [f"HTTP/{self.version} {self.status}", f"Date: {_date(int(self.start_time))}"]
         lines += [
             f"{_title(name)}: {value}" for name, value in self.response_headers if name.lower() != "content-length"
@@ -236,7 +244,8 @@ class Connection(asyncio.BufferedProtocol):
         self._began_s = self._active_s = clock()  # when the first byte of `_request` arrived; when anything happened
         self._room = server.scheduler.event()  # set while the client reads its responses
         self._room.set()
-        self._unsent, self._read_s = 0, self._began_s  # bytes at the last check; when the client last read some
+        self._unsent = 0  # the bytes that the client had not received at the last check
+        self._read_s = self._began_s  # when the client last read some of them
 
     # Receiving
 
@@ -249,7 +258,8 @@ class Connection(asyncio.BufferedProtocol):
 
     def get_buffer(self, _size: int) -> memoryview:
         """Room for READ_BYTES, or for more if all of it belongs to the current body."""
-        return self.server.received[: max(self._request.body_missing, READ_BYTES) if self._request else READ_BYTES]
+        size = max(self._request.body_missing, READ_BYTES) if self._request else READ_BYTES
+        return self.server.received[:size]
 
     def buffer_updated(self, size: int) -> None:
         self._parse(bytes(self.server.received[:size]))
@@ -266,11 +276,13 @@ class Connection(asyncio.BufferedProtocol):
             if not data:
                 break
             if self._request is None:
-                self._request, self._began_s = Parser(self.limits, slots=self.server.body_slots), self._active_s
-            data = data[self._request.received(data) :]
+                self._request = Parser(self.limits, slots=self.server.body_slots)
+                self._began_s = self._active_s
+            used_bytes = self._request.received(data)
+            data = data[used_bytes:]  # The rest belongs to the next request.
             if self._request.completed:
                 self._completed(self._request)
-            elif not self.requests:
+            elif not self.requests:  # "100 Continue" must not get into the middle of an earlier response.
                 self._send_continue()
         self._read_on()
 
@@ -347,6 +359,7 @@ class Connection(asyncio.BufferedProtocol):
         task = (ProblemTask if request.error else ResponseTask)(self, request)
         try:
             task.service()
+            # If many responses wait in memory for their clients, this request keeps its place until its own is sent.
             if self.unread and self.server.unread_is_large():
                 self._room.wait()
         except ClientDisconnected:
@@ -412,22 +425,32 @@ class Connection(asyncio.BufferedProtocol):
 
     def check(self) -> None:
         """Close the connection if the client is too slow, or there was no request for long."""
-        now_s, unsent = self.clock(), self._not_received()
-        if unsent != self._unsent:
-            self._unsent, self._active_s, self._read_s = unsent, now_s, now_s
+        now_s = self.clock()
+        unsent = self._not_received()
+        if unsent != self._unsent:  # The response has made progress since the last check.
+            self._unsent = unsent
+            self._active_s = now_s
+            self._read_s = now_s
         if unsent and now_s - self._read_s > self.limits.stalled_s:
             log.warning("connection closed, its client does not read the response", unsent_bytes=unsent)
             self.abort()
-        elif not self.requests and self._is_late(now_s):
+            return
+        if self.requests:
+            return  # A request is being answered, so the client owes nothing.
+
+        if self._is_late(now_s):
             if self._request:
                 self._request.error = Rejection(HTTPStatus.REQUEST_TIMEOUT)
                 self._completed(self._request)
             else:
                 self.close()
-        elif not self.requests:
-            is_idle = self._request is None  # an upload has its own limits
-            if now_s - self._active_s > (self.limits.receive_s if is_idle and self.server.crowded else IDLE_S):
-                self.close()
+            return
+
+        # A crowded server closes idle connections sooner. An upload that is under way has its own limits.
+        is_idle = self._request is None
+        allowed_s = self.limits.receive_s if is_idle and self.server.crowded else IDLE_S
+        if now_s - self._active_s > allowed_s:
+            self.close()
 
     def _not_received(self) -> int:
         """The bytes of a response that the client has not received, if the kernel does not take all of it.

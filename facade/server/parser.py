@@ -21,11 +21,13 @@ from common.config import Limits
 _TOKEN = rb"[!#$%&'*+.^_`|~0-9A-Za-z-]+"
 _REQUEST_LINE = re.compile(_TOKEN + rb" [!-~]+ HTTP/1\.[01]")
 DEFAULT = Limits()
-BODY_BYTES = 262_144  # of a body in memory; a larger one is kept in a temporary file, unless it gets a slot
+BODY_BYTES = 262_144  # A larger body is kept in a temporary file instead of memory, unless it gets a slot.
 # A server keeps this many bodies of up to this size in memory. A file would add 5 % to the work for an ordinary batch.
-BODY_SLOTS, SLOT_BYTES = 8, 2_097_152
+BODY_SLOTS = 8
+SLOT_BYTES = 2_097_152
 # Grafana expands variables to long lists, and sends them with GET. httptools parses no longer URL than this.
-LOKI_PREFIX, LOKI_URL_BYTES = "/loki/", 65_535
+LOKI_PREFIX = "/loki/"
+LOKI_URL_BYTES = 65_535
 _HEAD_END = b"\r\n\r\n"
 _LETTERS = re.compile(rb"[\x80-\xff]")  # of other alphabets than ASCII
 _ESCAPED_LETTERS = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
@@ -94,7 +96,8 @@ def ambiguities(request_line: bytes, headers: Mapping[str, str], hosts: int) -> 
         yield "host is given more than once"
     if not hosts and request_line.endswith(b"1.1"):
         yield "HTTP/1.1 needs a host header"
-    if (coding := headers.get("TRANSFER_ENCODING")) is None:
+    coding = headers.get("TRANSFER_ENCODING")
+    if coding is None:
         return
     if request_line.endswith(b"1.0"):  # llhttp accepts chunks here, which an HTTP/1.0 proxy does not know
         yield "HTTP/1.0 does not support transfer-encoding"
@@ -142,7 +145,8 @@ class Parser:
         self._head = self._url = b""
         self._hosts = 0
         self._body: Any = None
-        self._slots, self._has_slot = slots, False
+        self._slots = slots
+        self._has_slot = False
         self._head_received = 0  # bytes, including blank lines before the request
         self._received = 0  # bytes of the body
         self._length = 0  # the Content-Length of a body that is not chunked
@@ -198,14 +202,17 @@ class Parser:
     def _take_head(self, data: bytes) -> int:
         """Feed llhttp the bytes up to the end of the head, and check their limits. Returns how many were used."""
         seam = self._head[1 - len(_HEAD_END) :]  # the end of the head may be split between two reads
-        at = (seam + data).find(_HEAD_END)
-        end = len(data) if at < 0 else at + len(_HEAD_END) - len(seam)
+        head_end_at = (seam + data).find(_HEAD_END)
+        end = len(data) if head_end_at < 0 else head_end_at + len(_HEAD_END) - len(seam)
         piece = data[:end]
-        if not piece.isascii() and b"\n" not in self._head:
+        if not piece.isascii() and b"\n" not in self._head:  # The request line is not complete yet.
             piece = _with_escapes(piece, new=not self._head)
         self._head = (self._head + piece).lstrip(b"\r\n")  # blank lines may precede a request
         self._head_received += end
-        self.limits = limits_for(self._head[:64].partition(b" ")[2].decode("latin-1"), self._configured)
+
+        # The limits depend on how the URL begins, and must be known before llhttp gets a long one.
+        _method, _, url_start = self._head[:64].partition(b" ")
+        self.limits = limits_for(url_start.decode("latin-1"), self._configured)
         if self._head_received > self.limits.header_bytes:
             self._reject(431)
         elif self._feed(piece) and len(self._url) > self.limits.url_bytes:
@@ -217,24 +224,35 @@ class Parser:
     def _begin_body(self) -> None:
         """Validate the complete head, and determine the framing of the body."""
         headers = self.headers
-        self.command, self.version = self._llhttp.get_method().decode(), self._llhttp.get_http_version()
-        if unclear := next(ambiguities(self._head.partition(b"\r\n")[0], headers, self._hosts), None):
-            self._reject(400, unclear)
+        self.command = self._llhttp.get_method().decode()
+        self.version = self._llhttp.get_http_version()
+        request_line, _, _ = self._head.partition(b"\r\n")
+        ambiguity = next(ambiguities(request_line, headers, self._hosts), None)
+        if ambiguity:
+            self._reject(400, ambiguity)
             return
         self._read_url()
-        wanted = {part.strip() for part in headers.get("CONNECTION", "").lower().split(",")}
-        self.connection_close = "close" in wanted or (self.version == "1.0" and "keep-alive" not in wanted)
+
+        options = {part.strip() for part in headers.get("CONNECTION", "").lower().split(",")}
+        self.connection_close = "close" in options or (self.version == "1.0" and "keep-alive" not in options)
         self.expect_continue = self.version == "1.1" and headers.get("EXPECT", "").lower() == "100-continue"
+
+        # The application gets the body without its chunks, so it must not see this header.
         self._chunked = headers.pop("TRANSFER_ENCODING", None) is not None
-        if self._chunked and "UPGRADE" in headers:  # no other protocol is supported, but llhttp expects one instead of
-            self._llhttp, self._ended = self._new_llhttp(self), False  # the body, so another parser continues
+        if self._chunked and "UPGRADE" in headers:
+            # After an Upgrade header, llhttp expects another protocol instead of the body. The upgrade is ignored, so
+            # a new parser, which is given a head without it, reads the chunks.
+            self._llhttp = self._new_llhttp(self)
+            self._ended = False
             self._feed(b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n")
+
         self._length = 0 if self._chunked else int(headers.get("CONTENT_LENGTH", "0"))
         if self._length > self.limits.batch_bytes:
             self._reject(413)
         elif self._chunked or self._length:
             if self._slots and BODY_BYTES <= self._length <= SLOT_BYTES:
                 self._has_slot = self._slots.acquire(blocking=False)
+            # The buffer moves to a temporary file when it reaches this size.
             self._body = OverflowableBuffer(SLOT_BYTES + 1 if self._has_slot else BODY_BYTES)
         else:
             self.completed = True
@@ -259,12 +277,16 @@ class Parser:
 
         Returns how many bytes were used.
         """
-        inside = self._chunk_left > 0
-        end = begin + self._chunk_left if inside else data.find(b"\n", begin) + 1 or None
+        is_in_chunk = self._chunk_left > 0
+        if is_in_chunk:
+            end = begin + self._chunk_left
+        else:
+            line_end = data.find(b"\n", begin)
+            end = len(data) if line_end < 0 else line_end + 1
         piece = data[begin:end]
         if not self._feed(piece):
             return len(piece)
-        if inside:
+        if is_in_chunk:
             self._chunk_left -= len(piece)
             self._framing_bytes = 0
         else:
@@ -311,8 +333,10 @@ class Parser:
         """Store a header; trailers after the last chunk are dropped."""
         if self.headers_finished or b"_" in name:
             return
-        key, text = name.decode("ascii").upper().replace("-", "_"), value.strip(b" \t").decode("latin-1")
-        self._hosts += key == "HOST"
+        key = name.decode("ascii").upper().replace("-", "_")
+        text = value.strip(b" \t").decode("latin-1")
+        if key == "HOST":
+            self._hosts += 1
         self.headers[key] = f"{self.headers[key]}, {text}" if key in self.headers else text
 
     def on_headers_complete(self) -> None:

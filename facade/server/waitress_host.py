@@ -31,11 +31,13 @@ class WaitressHost:
 
     def watch_client(self, environ: WSGIEnvironment) -> Callable[[], bool]:
         """Give a request its PEER, and return a function that tells whether its client has left."""
+        # Waitress puts a bound method of its channel into the environment, which is the only way to that channel.
         channel = getattr(environ.get("waitress.client_disconnected"), "__self__", None)
         if channel is None:
-            return lambda: False
+            return lambda: False  # This is another server.
         self._adopt(channel.server)
-        if (connection := channel.socket) is None:
+        connection = channel.socket
+        if connection is None:  # The channel is closed already.
             environ[PEER] = HttpPeer(lambda: -1, lambda _: None)
             return lambda: True
         environ[PEER] = _new_peer(weakref.proxy(channel), connection)
@@ -44,6 +46,7 @@ class WaitressHost:
         return partial(_has_left, connection)
 
     def _adopt(self, server: Any) -> None:
+        """At the first request to each of waitress' addresses, report the address. At the very first, add threads."""
         with self._lock:
             if server in self._servers:
                 return

@@ -18,8 +18,8 @@ from facade.logql.metrics.relabelling import Relabeller
 from facade.logql.metrics.vectors import NO_LABELS, Labels, Vector
 from facade.logql.source import LogSource
 
-SERIES = 500  # limit on the series of a result
-POINT_BYTES = 90  # the objects of a point of the result
+SERIES = 500  # A result has at most this many series.
+POINT_BYTES = 90  # The objects of one point of the result take this much memory.
 
 _SORTS = ("sort", "sort_desc")
 _RANKINGS = ("topk", "bottomk", *_SORTS)  # they keep the labels of their series
@@ -51,19 +51,26 @@ def evaluate(query: syntax.MetricQuery, grid: Grid, source: LogSource) -> list[S
 
 
 def _series(query: syntax.MetricQuery, evaluation: "_Evaluation") -> list[Series]:
-    grid, source, _ = evaluation
+    """Regroup the vector of each point into the points of each series."""
+    grid = evaluation.grid
+    source = evaluation.source
     points = defaultdict[Labels, list[tuple[int, float]]](list)
     for time_ms, vector in source.paced(zip(grid.times_ms, evaluation.vectors(query, set()), strict=True)):
         source.memory.add(POINT_BYTES * min(len(vector), SERIES))
+        # One series beyond the limit is enough to refuse the query.
         for labels, value in itertools.islice(vector.items(), SERIES + 1):
             points[labels].append((time_ms, value))
         if len(points) > SERIES:
             advice = "add a filter, or name fewer labels, such as sum by (host) (…)"
             raise RequestError(f"the result has over {SERIES} series; {advice}")
+
+    # A hidden number keeps apart the series to which label_replace gave the same labels. None may remain in a result.
     for labels in points:
-        if (visible := vectors.without_copy_number(labels)) != labels:
+        visible = vectors.without_copy_number(labels)
+        if visible != labels:
             advice = "aggregate them, as in sum by (host) (label_replace(…))"
             raise RequestError(f"label_replace gives several series the labels {vectors.text_of(visible)}; {advice}")
+
     is_sorted = len(grid.times_ms) == 1 and any(map(_is_sort, _parts_of(query)))
     ordered = points if is_sorted else sorted(points, key=sorted)
     return [Series(dict(sorted(labels)), points[labels]) for labels in ordered]
@@ -102,16 +109,25 @@ class _Evaluation(NamedTuple):
                 return self._combined(query, named)
 
     def _absent(self, query: syntax.RangeAggregation) -> Iterator[Vector]:
-        """The series has the labels to which the selector gives exactly one value."""
+        """`absent_over_time`: 1 at each point whose window has no line, and no series at the others.
+
+        The series has the labels to which the selector gives exactly one value.
+        """
         selector = query.log.selector
         mentions = Counter(matcher.label for matcher in selector)
-        equalities = (matcher for matcher in selector if matcher.operator == "=" and mentions[matcher.label] == 1)
-        labels = frozenset((matcher.label, matcher.value) for matcher in equalities if matcher.value)
+        labels = frozenset(
+            (matcher.label, matcher.value)
+            for matcher in selector
+            if matcher.operator == "=" and matcher.value and mentions[matcher.label] == 1
+        )
         function = RangeFunction(query, self.grid, self.source)
-        return ({} if vector else {labels: 1.0} for vector in function.vectors(set(), syntax.LabelGrouping(())))
+        ungrouped = function.vectors(set(), syntax.LabelGrouping(()))
+        return ({} if vector else {labels: 1.0} for vector in ungrouped)
 
     def _aggregated(self, query: syntax.VectorAggregation, named: set[str]) -> Iterator[Vector]:
-        grouping, operand = query.grouping or syntax.LabelGrouping(()), query.operand
+        grouping = query.grouping or syntax.LabelGrouping(())
+        operand = query.operand
+        # An aggregation such as a sum of counts can be the grouping of the nodes' table, which has far fewer rows then.
         if (
             isinstance(operand, syntax.RangeAggregation)
             and not operand.grouping
@@ -120,17 +136,24 @@ class _Evaluation(NamedTuple):
             function = RangeFunction(operand, self.grid, self.source, sketches=self.sketches)
             if function.absorbs(query.function):
                 return function.vectors(named, grouping)
-        named = _grouped(named, grouping) | (named if query.function in _RANKINGS else set())
+        operand_labels = _grouped(named, grouping)
+        if query.function in _RANKINGS:
+            operand_labels = operand_labels | named
         aggregator = vectors.Aggregator(query, self.source.paced, self.source.caveats)
-        return map(aggregator.apply, self.vectors(operand, named))
+        return map(aggregator.apply, self.vectors(operand, operand_labels))
 
     def _combined(self, query: syntax.BinaryOperation, named: set[str]) -> Iterator[Vector]:
-        combiner, left, right = Combiner(query, self.source.paced), query.left, query.right
+        combiner = Combiner(query, self.source.paced)
+        left = query.left
+        right = query.right
         if isinstance(left, syntax.Scalar):
             return (combiner.with_number(vector, left.value, is_left=True) for vector in self.vectors(right, named))
         if isinstance(right, syntax.Scalar):
             return (combiner.with_number(vector, right.value, is_left=False) for vector in self.vectors(left, named))
-        named = named.union(query.matching.included, () if query.matching.key.without else query.matching.key.labels)
+        # Both sides need the labels on which they are matched, and those that the result takes from its partner.
+        named = named.union(query.matching.included)
+        if not query.matching.key.without:
+            named.update(query.matching.key.labels)
         return map(combiner.of_vectors, self.vectors(left, named), self.vectors(right, named))
 
 

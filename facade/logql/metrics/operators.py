@@ -15,7 +15,10 @@ class Combiner:
     """Applies an operator, such as `/ on (host)`, to the operands of one point after another."""
 
     def __init__(self, query: BinaryOperation, paced: PacedLoop) -> None:
-        self._operator, self._matching, self._paced = query.operator, query.matching, paced
+        self._operator = query.operator
+        self._matching = query.matching
+        self._paced = paced
+        # A comparison without `bool` keeps the series for which it holds, with their own values.
         self._is_filter = query.operator in COMPARISONS and not query.is_bool
         self._key_of = functools.cache(functools.partial(group_of, query.matching.key))
 
@@ -49,15 +52,21 @@ class Combiner:
         return results
 
     def _selected(self, vector: Vector, other: Vector, *, with_partner: bool) -> Vector:
+        """The series of `vector` that match a series of `other`, or those that match none."""
         keys = set(map(self._key_of, self._paced(other)))
         items = self._paced(vector.items())
         return {labels: value for labels, value in items if (self._key_of(labels) in keys) == with_partner}
 
     def _pairs(self, left: Vector, right: Vector) -> Iterator[tuple[Labels, float, float]]:
         """For each two series that match: the labels of their result, the left value, and the right value."""
+        # Several series of one side may share a partner on the other side. Only `group_right` makes that the right one.
         is_swapped = self._matching.many == "right"
-        many, single = (right, left) if is_swapped else (left, right)
-        partners = self._by_key(single, "left" if is_swapped else "right")
+        if is_swapped:
+            many, single = right, left
+            partners = self._by_key(single, "left")
+        else:
+            many, single = left, right
+            partners = self._by_key(single, "right")
         matched = set[Labels]()
         for labels, value in self._paced(many.items()):
             key = self._key_of(labels)
@@ -68,7 +77,10 @@ class Combiner:
             if result in matched:
                 raise RequestError(f"multiple matches for labels {text_of(result)}: {self._rule()}")
             matched.add(result)
-            yield (result, single[partner], value) if is_swapped else (result, value, single[partner])
+            if is_swapped:
+                yield result, single[partner], value
+            else:
+                yield result, value, single[partner]
 
     def _by_key(self, vector: Vector, side: str) -> dict[Labels, Labels]:
         series = dict[Labels, Labels]()
@@ -85,8 +97,8 @@ class Combiner:
     def _joined(self, labels: Labels, partner: Labels) -> Labels:
         """The labels of a series, with those that `group_left` or `group_right` takes from its partner."""
         included = self._matching.included
-        own = {label for label in without_copy_number(labels) if label[0] not in included}
-        return frozenset(own.union(label for label in partner if label[0] in included))
+        kept = {(name, value) for name, value in without_copy_number(labels) if name not in included}
+        return frozenset(kept.union((name, value) for name, value in partner if name in included))
 
     def _rule(self) -> str:
         if self._matching.many:

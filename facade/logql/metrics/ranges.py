@@ -33,8 +33,8 @@ from facade.logql.syntax import LabelGrouping, RangeAggregation
 from facade.logql.translation import Derived
 from facade.memory import LogqlMemory
 
-SERIES_LABELS = 60  # limit on the labels of a series; a table needs four more columns
-SERIES_BYTES = 600  # the objects of a series in all vectors and windows, without its labels
+SERIES_LABELS = 60  # A series has at most this many labels. Its table needs four more columns.
+SERIES_BYTES = 600  # A series takes this much memory in all vectors and windows together, without its labels.
 
 # The aggregate that each range function computes from the numbers of its lines. Without numbers, it counts the lines.
 _FUNCTIONS: dict[str, str] = {
@@ -60,7 +60,8 @@ class RangeFunction:
 
     def __init__(self, query: RangeAggregation, grid: Grid, source: LogSource, *, sketches: bool = False) -> None:
         self._sketches = sketches
-        self._query, self._source = query, source
+        self._query = query
+        self._source = source
         self._windows = grid.windows(query.range_ms, query.offset_ms)
         self._pipeline = LogPipeline(query.log, source.labels)
         self._translation = self._pipeline.translation
@@ -90,17 +91,19 @@ class RangeFunction:
         return ({series: total / seconds for series, total in vector.items()} for vector in vectors)
 
     def _identity(self, named: set[str], grouping: LabelGrouping | None) -> "_Identity":
+        """Which labels tell the series apart: those after `by`, or else all that a line has, except after `without`."""
         has_by = grouping and not grouping.without
         wanted = set(grouping.labels) if grouping and has_by else named
-        # Explore asks for both, and prefers `level`. In other records, that is a field such as pino's "30".
+        # Grafana's Explore asks for both `level` and `detected_level`, and prefers `level`. In records of other routes,
+        # that is a raw field such as pino's "30", so only pushed records show it.
         only_pushed = {"level"} if DETECTED_LEVEL in wanted else set()
         if has_by:
             return _Identity(sorted(wanted), only_pushed)
+
         without = set(grouping.labels if grouping else ())
-        usual = {*self._source.labels, *self._translation.created} - {self._label}
-        names = [
-            name for name in sorted((usual | named) - without) if self._translation.source(name) is not Derived.ABSENT
-        ]
+        usual = {*self._source.labels, *self._translation.created} - {self._label}  # The unwrapped label is the value.
+        candidates = sorted((usual | named) - without)
+        names = [name for name in candidates if self._translation.source(name) is not Derived.ABSENT]
         # As in Loki, `without` also removes the labels that are empty.
         return _Identity(
             names, only_pushed, has_all_labels=True, without=(*without, self._label), keeps_empty=not grouping
@@ -109,17 +112,25 @@ class RangeFunction:
     def _leave_out_errors(self) -> None:
         """Skip the values that a comparison cannot convert, where Loki would fail. A query may handle them itself."""
         log = self._query.log
-        tested = [
-            test.label for stage in log.stages if isinstance(stage, LabelFilter) for test in filters.tests_in(stage)
-        ]
-        dropped = [name for stage in log.stages if isinstance(stage, Drop) for name in names_in(stage.labels)]
-        if tested and ERROR not in (*tested, *dropped):
-            stages = (filters.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages)
-            self._pipeline = LogPipeline(LogQuery(log.selector, tuple(stages)), self._source.labels)
-            self._translation = self._pipeline.translation
+        tested: set[str] = set()
+        dropped: set[str] = set()
+        for stage in log.stages:
+            if isinstance(stage, LabelFilter):
+                tested.update(test.label for test in filters.tests_in(stage))
+            elif isinstance(stage, Drop):
+                dropped.update(names_in(stage.labels))
+        handles_errors = ERROR in tested or ERROR in dropped
+        if not tested or handles_errors:
+            return
+        stages = (filters.strict(stage) if isinstance(stage, LabelFilter) else stage for stage in log.stages)
+        self._pipeline = LogPipeline(LogQuery(log.selector, tuple(stages)), self._source.labels)
+        self._translation = self._pipeline.translation
 
     def _totals(self, series: "_SeriesLabels") -> Iterator[Vector]:
-        translation, measured, identity = self._translation, self._measured(), series.identity
+        """The aggregate of each window, by the cheapest of three ways that is right for the query."""
+        translation = self._translation
+        measured = self._measured()
+        identity = series.identity
         subjects = [
             translation.key(name, of_pushed=not identity.has_all_labels, of_others=name not in identity.only_pushed)
             for name in identity.names
@@ -127,12 +138,18 @@ class RangeFunction:
         if identity.has_all_labels:
             subjects.append(translation.key_of_all_labels(identity.without, keeps_empty=identity.keeps_empty))
         keys = [Value(subject) for subject in subjects if subject]
-        if isinstance(measured, Derived) or len(keys) < len(subjects) or not translation.is_exact:
+
+        # If the nodes cannot compute the number, a label or a filter, the facade must read the lines themselves.
+        has_formatted_label = len(keys) < len(subjects)
+        if isinstance(measured, Derived) or has_formatted_label or not translation.is_exact:
             return self._slide(self._samples_of_lines(series))
 
+        # If the windows do not overlap, the nodes' table has the final results.
         if not self._windows.overlap:
             plan = plans.results(self._windows, keys, measured, self._function, self._parameter)
             return self._by_window(self._samples_of_table(series, plan))
+
+        # Otherwise it has partial results, which the facade merges for each window.
         if self._sketches and self._query.quantile is not None:
             self._mark_approximate()
             plan = plans.sketches(self._windows, keys, measured)
@@ -141,22 +158,26 @@ class RangeFunction:
         return self._slide(self._samples_of_table(series, plan))
 
     def _measured(self) -> Value | Derived | None:
-        """The number that a line contributes; None if lines are counted."""
+        """The number that a line contributes; None if lines are counted, FORMATTED if only the facade can tell it."""
         if self._function == "count":
             return None
         unwrap = self._query.unwrap
-        subject = (
-            self._translation.subject(unwrap.label, _KINDS[unwrap.unit]) if unwrap else self._translation.line_subject()
-        )
-        return Value(subject, unwrap.unit if unwrap else "length") if subject else Derived.FORMATTED
+        if unwrap:
+            subject = self._translation.subject(unwrap.label, _KINDS[unwrap.unit])
+            return Value(subject, unwrap.unit) if subject else Derived.FORMATTED
+        subject = self._translation.line_subject()
+        return Value(subject, "length") if subject else Derived.FORMATTED
 
     def _by_window(self, samples: Iterator[Sample]) -> Iterator[Vector]:
         """The vectors of windows that are one bucket each."""
         sample = next(samples, None)
         for start_ms in self._windows.starts_ms:
             vector = Vector()
-            while sample and sample[0] == start_ms:
-                vector[sample[1]] = sample[2]
+            while sample:
+                time_ms, labels, number, _weight = sample
+                if time_ms != start_ms:
+                    break
+                vector[labels] = number
                 sample = next(samples, None)
             yield vector
 
@@ -187,14 +208,17 @@ class RangeFunction:
     def _samples_of_table(self, series: "_SeriesLabels", plan: Plan) -> Iterator[Sample]:
         """A sample for each series and bucket, except for the buckets between windows."""
         starts_ms, length_ms, _ = self._windows
+        # A row is: the start of its bucket, the values of the labels, the number, and its weight.
         labels = slice(1, 1 + series.identity.width)
         is_empty = True
         try:
             for row in self._source.rows(self._translation.search, *self._windows.bounds(), plan, self._pass_on):
                 is_empty = False
-                if (row[0] - starts_ms.start) % starts_ms.step < length_ms:
-                    number = math.nan if row[-2] is None else row[-2]  # a sum has overflowed
-                    yield row[0], series[row[labels]], number, row[-1]
+                bucket_ms = row[0]
+                is_in_window = (bucket_ms - starts_ms.start) % starts_ms.step < length_ms
+                if is_in_window:
+                    number = math.nan if row[-2] is None else row[-2]  # None means that a sum has overflowed.
+                    yield bucket_ms, series[row[labels]], number, row[-1]
         except TableLimitError as error:  # its advice is in the language of tables
             advice = "choose a longer step, a shorter range, or fewer labels, such as sum by (host) (…)"
             raise QuerySizeError(f"the series of {self._query.function} have too many points; {advice}") from error
@@ -209,7 +233,8 @@ class RangeFunction:
         if not matches:
             hints.explain_empty(self._source, self._query.log, after, before)
         for message_id, line in LineScanner(self._source, self._pipeline).scan(after, before):
-            if (number := self._number_of(line)) is not None:
+            number = self._number_of(line)
+            if number is not None:
                 yield millisecond_of(message_id), series[series.identity.values_of(line)], number, 1
 
     def _number_of(self, line: LabelledLine) -> float | None:
@@ -252,6 +277,7 @@ class _Identity(NamedTuple):
         return len(self.names) + 1 if self.has_all_labels else len(self.names)
 
     def values_of(self, line: LabelledLine) -> tuple[str | None, ...]:
+        """The values that identify a line's series, exactly as a row of the nodes' table would have them."""
         if isinstance(line, StoredLine):
             values = [None if name in self.only_pushed else line.get(name) for name in self.names]
             return (*values, None) if self.has_all_labels else tuple(values)
@@ -261,8 +287,9 @@ class _Identity(NamedTuple):
         return (*[None] * len(self.names), series_key(labels, keeps_empty=self.keeps_empty))
 
     def labels_of(self, values: tuple[str | None, ...]) -> dict[str, str]:
-        if self.has_all_labels and (of_pushed := values[-1]):
-            labels: dict[str, str] = json.loads(of_pushed)
+        """The labels of the series with these values. For a pushed line, the last value has them all, as JSON."""
+        if self.has_all_labels and values[-1]:
+            labels: dict[str, str] = json.loads(values[-1])
             return labels
         return {name: value for name, value in zip(self.names, values, strict=False) if value is not None}
 

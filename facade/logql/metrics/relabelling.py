@@ -14,17 +14,18 @@ from facade.logql.syntax import LabelReplacement
 from facade.offload import offloaded
 from facade.scheduler import connection_closed
 
-VALUE_CHARACTERS = 65_536  # limit on a new value, because each nested call could multiply its length
-LABEL_BYTES = 100  # for each label in the set of a changed series
+VALUE_CHARACTERS = 65_536  # A new value has at most this length, because each nested call could multiply it.
+LABEL_BYTES = 100  # Each label of a changed series takes this much memory.
 
-_REFERENCE = re.compile(r"\$(?:\$|\{(\w+)\}|(\w+))")  # as in the templates of Go's regular expressions
+_REFERENCE = re.compile(r"\$(?:\$|\{(?P<braced>\w+)\}|(?P<bare>\w+))")  # $$, ${name} or $name, as in Go
 
 
 class Relabeller:
     """Applies `label_replace` to one vector after another. The constructor and `apply` raise RequestError."""
 
     def __init__(self, query: LabelReplacement, source: LogSource) -> None:
-        self._query, self._source = query, source
+        self._query = query
+        self._source = source
         whole = f"^(?:{query.expression})$"
         try:
             self._cost = cost_of(tree.Regex(query.source, whole))
@@ -38,7 +39,9 @@ class Relabeller:
         self._value_for = functools.cache(self._compute_value)
 
     def apply(self, vector: Vector) -> Vector:
-        results, copies = Vector(), Counter[Labels]()
+        """The vector with new labels. Series that get the same labels are kept apart by a hidden COPY_NUMBER."""
+        results = Vector()
+        copies = Counter[Labels]()
         for old_labels, value in self._source.paced(vector.items()):
             labels = self._relabelled(old_labels)
             if labels in results:
@@ -62,14 +65,17 @@ class Relabeller:
         match = offloaded(self._source.scheduler, self._cost * len(text), search, connection_closed.get())
         if not match:
             return None
+        # The template refers to a group by its name or by its number. 0 is the whole match.
         groups = {str(number): group for number, group in enumerate((match.group(), *match.groups()))}
         groups = match.groupdict() | groups
         characters = 0
 
         def filled(reference: re.Match[str]) -> str:
             nonlocal characters
-            name = reference[1] or reference[2]
-            group = (groups.get(name) or "") if name else "$"
+            name = reference["braced"] or reference["bare"]
+            group = "$"  # `$$` names no group, and stands for the sign itself.
+            if name:
+                group = groups.get(name) or ""
             characters += len(group)
             if characters > VALUE_CHARACTERS:
                 raise RequestError(f"label_replace makes a value of over {VALUE_CHARACTERS:,} characters")

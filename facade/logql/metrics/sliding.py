@@ -8,10 +8,11 @@ from common.query.functions.base import Accumulator, AggregateFunction, SlidingA
 from facade.logql.metrics.grid import RangeWindows
 from facade.logql.metrics.vectors import Labels, PacedLoop, Vector
 
-WINDOW_SAMPLES = 1_000_000  # limit on the samples in one window
+WINDOW_SAMPLES = 1_000_000  # One window has at most this many samples.
 SAMPLE_BYTES = 200
 
 # A time, a series, a number, and its weight: how many lines it stands for. See `Accumulator.add`.
+# It is a plain tuple, because there is one for each line or row. So `sample[0]` is its time in milliseconds.
 Sample = tuple[int, Labels, float, int]
 
 
@@ -25,15 +26,19 @@ def slide(
     mark_approximate: Callable[[], None],
 ) -> Iterator[Vector]:
     """The vector of each window, from samples in the order of time. Raises QuerySizeError if a window has too many."""
+    # An aggregate that cannot remove a number by itself, such as a maximum, slides in a _Queue.
     states = defaultdict[Labels, SlidingAccumulator](
         function.sliding_accumulator or (lambda: _Queue(function.accumulator))
     )
     vector = Vector()
-    within = deque[Sample]()
-    coming, most_samples = iter(samples), 0
+    within = deque[Sample]()  # the samples of the current window
+    most_samples = 0  # Memory is counted only when the window holds more samples than ever before.
+    coming = iter(samples)
     sample = next(coming, None)
     for start_ms in windows.starts_ms:
         changed = dict[Labels, None]()  # unlike a set, it has the same order in every process
+
+        # Add the samples before the end of this window.
         while sample and sample[0] < start_ms + windows.length_ms:
             _, labels, number, weight = sample
             states[labels].add(number, weight)
@@ -46,9 +51,13 @@ def slide(
                 advice = "choose a longer step, a shorter window such as [5m], or fewer labels"
                 raise QuerySizeError(f"a window has over {WINDOW_SAMPLES:,} partial results; {advice}")
             sample = next(coming, None)
+
+        # Remove those before its start.
         for _, labels, number, weight in paced(_pop_before(within, start_ms)):
             states[labels].remove(number, weight)
             changed[labels] = None
+
+        # Only the series that gained or lost a sample are computed again. The others keep their values.
         for labels in paced(changed):
             window = states[labels]
             if window.count:
@@ -84,6 +93,8 @@ class _Queue(SlidingAccumulator):
     def remove(self, _number: float, count: int = 1) -> None:
         self.count -= count
         if not self._older_states:
+            # Move the newer numbers over, the newest first, so that the top state has all of them. Popping it then
+            # leaves the state without the oldest number.
             for added in reversed(self._newer):
                 state = self._kind()
                 state.add(*added)
