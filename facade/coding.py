@@ -13,7 +13,10 @@ import cramjam
 
 from common.errors import MediaTypeError, RequestError, TooLargeError
 
-JSON, NDJSON, TEXT, PROTOBUF = "application/json", "application/x-ndjson", "text/plain", "application/x-protobuf"
+JSON = "application/json"
+NDJSON = "application/x-ndjson"
+TEXT = "text/plain"
+PROTOBUF = "application/x-protobuf"
 
 # Codecs of Python that are no character sets: escapes of its own source, names of domains, and one that only fails.
 _NO_CHARSETS = ("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape")
@@ -158,7 +161,8 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
 
 def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:
     """Deflate, or gzip members one after the other, decompressed up to one byte over the limit."""
-    found, rest = b"", body
+    found = b""
+    rest = body
     bits = _GZIP_BITS if name == GZIP else _deflate_bits(body)
     for _ in range(MEMBERS):
         decompressor = zlib.decompressobj(wbits=bits)

@@ -119,7 +119,9 @@ class LogqlMemory:
 
     def __init__(self, pool: MemoryPool, limits: ServerMemory, held: ExitStack, must_end: Callable[[], bool]) -> None:
         self._held = held
-        self._pool, self._limits, self._must_end = pool, limits, must_end
+        self._pool = pool
+        self._limits = limits
+        self._must_end = must_end
         self._bytes = 0
         self._has_reserved = False
         self._shrink: Shrink = lambda _bytes: None
@@ -131,7 +133,8 @@ class LogqlMemory:
             QuerySizeError: the query needs more than it may have.
             OverloadError: see `MemoryPool.reserved`.
         """
-        limit_bytes, pool_bytes = self._limits.logql_bytes, self._limits.answer_bytes
+        limit_bytes = self._limits.logql_bytes
+        pool_bytes = self._limits.answer_bytes
         small_bytes = pool_bytes // SMALL_QUERIES
         self._bytes += size_bytes
         if self._bytes > limit_bytes:

@@ -33,12 +33,14 @@ class HttpPeer:
     """
 
     def __init__(self, fileno: Callable[[], int], send: Callable[[bytes], object]) -> None:
-        self._fileno, self._send = fileno, send
+        self._fileno = fileno
+        self._send = send
         self._sent_early = b""
 
     def unsent(self, data: bytes) -> bytes:
         """What `probe` has not sent yet. The server passes all that it writes through this."""
-        sent, self._sent_early = self._sent_early, b""
+        sent = self._sent_early
+        self._sent_early = b""
         return data[len(sent) :] if sent else data
 
     def has_closed(self) -> bool:
@@ -61,6 +63,7 @@ class HttpPeer:
                 self._send(FIRST_BYTE)
                 self._sent_early = FIRST_BYTE
             for pause_s in PROBE_PAUSES_S:
+                # TIOCOUTQ counts the bytes that are not acknowledged. If it is 0, the client has taken the byte.
                 if self.is_gone() or not any(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4))):
                     break
                 sleep(pause_s)
@@ -72,6 +75,7 @@ class HttpPeer:
             sleep(PATIENCE_S)
         if not self.has_closed():
             return True
+        # It has closed by now. The kernel knows how much time passed between its last data and its FIN.
         with suppress(OSError, AttributeError), self._duplicate() as connection:
             info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _SILENCES_MS.size)
             since_data_ms, since_fin_ms = _SILENCES_MS.unpack(info)
@@ -79,11 +83,17 @@ class HttpPeer:
         return False
 
     def _events(self) -> int:
-        if (descriptor := self._fileno()) < 0:
+        """The socket's poll events that show a FIN or a broken connection; 0 if there are none."""
+        descriptor = self._fileno()
+        if descriptor < 0:
             return _BROKEN
         poll = select.poll()
         poll.register(descriptor, _FINISHED)
-        return events[0][1] if (events := poll.poll(0)) else 0
+        ready = poll.poll(0)
+        if not ready:
+            return 0
+        _descriptor, events = ready[0]
+        return events
 
     def _duplicate(self) -> socket.socket:
         """A socket that stays valid when the server closes its own. Raises OSError if that has happened."""

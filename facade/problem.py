@@ -63,7 +63,8 @@ STATUS: dict[type[ThreefoldError], int] = {
 }
 
 
-TYPE, ABOUT_BLANK = "urn:problem-type:threefold:", "about:blank"
+TYPE = "urn:problem-type:threefold:"
+ABOUT_BLANK = "about:blank"
 LEGACY_PATH = "/facade"  # its problem documents are those that clients have parsed from the first version on
 
 

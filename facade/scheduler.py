@@ -1,6 +1,9 @@
 """Runs plain calls as greenlets on an asyncio loop: a call waits for a future, and other calls run meanwhile.
 
 So Falcon, which is synchronous, serves many requests in one thread. facade/DESIGN.md has the reasons.
+
+The greenlet that runs the loop is the *hub*. To wait, a greenlet registers a callback with the future and switches to
+the hub; the callback switches back. A *turn* is one iteration of the loop.
 """
 
 import asyncio
@@ -19,8 +22,8 @@ from greenlet import getcurrent, greenlet
 log = structlog.get_logger()
 
 CONNECTION_CLOSED = "threefold.connection_closed"  # WSGI key of an Event that is set when the client has left
-PACE_S = 0.002  # of computation between two turns of the loop; a post needs several turns
-IDLE_GREENLETS = 64  # most idle greenlets that are kept for reuse: a new one costs 8 us
+PACE_S = 0.002  # A computation lets the loop take a turn after this long. A post needs several turns.
+IDLE_GREENLETS = 64  # At most this many idle greenlets are kept for reuse, because a new one costs 8 us.
 
 T = TypeVar("T")
 Result = TypeVar("Result")
@@ -32,7 +35,8 @@ connection_closed: "ContextVar[Event | None]" = ContextVar("connection_closed", 
 
 def is_abandoned() -> bool:
     """True if the client of the current request has left."""
-    return (closed := connection_closed.get()) is not None and closed.is_set()
+    closed = connection_closed.get()
+    return closed is not None and closed.is_set()
 
 
 class Event:
@@ -107,13 +111,14 @@ class Semaphore:
             return True
         if len(self._waiting) == self._queue:
             return False
-        self._waiting.append(turn := self._scheduler.event())
-        turns = self._turns
+        turn = self._scheduler.event()
+        self._waiting.append(turn)
+        turns_before = self._turns
         while not turn.wait(timeout_s):
-            if self._turns == turns:
+            if self._turns == turns_before:  # Nobody got a turn during the whole timeout.
                 self._waiting.remove(turn)
                 return False
-            turns = self._turns
+            turns_before = self._turns
         return True
 
     def release(self) -> None:
@@ -141,7 +146,8 @@ class Scheduler:
         self._unfinished: set[greenlet] = set()
         self._idle: list[greenlet] = []
         self._switches = 0  # how often a greenlet has run
-        self._turn, self._turn_ends = 0, False
+        self._turn = 0
+        self._is_turn_end_scheduled = False
 
     def spawn(self, work: Callable[..., object], *arguments: Any) -> None:
         """Run `work` in a greenlet of its own, soon."""
@@ -151,20 +157,20 @@ class Scheduler:
         """Run `work` in a greenlet of its own, which starts at once. Only for callbacks of the loop."""
         self._switches += 1
         if self._idle:
-            own = self._idle.pop()
-            own.gr_context = Context()
+            worker = self._idle.pop()
+            worker.gr_context = Context()  # It must not see the context variables of its previous call.
         else:
-            own = greenlet(self._run)
-            self._unfinished.add(own)
-            own.switch()
-        own.switch(work, arguments)
+            worker = greenlet(self._run)
+            self._unfinished.add(worker)
+            worker.switch()  # It runs up to the point at which it waits for work, as an idle one does.
+        worker.switch(work, arguments)
 
     def _run(self) -> None:
         """The main function of a greenlet: runs one call after another."""
-        own = getcurrent()
+        worker = getcurrent()
         try:
             while hub := self._hub:
-                work, arguments = hub.switch()
+                work, arguments = hub.switch()  # This returns when `begin` has work for this greenlet.
                 try:
                     work(*arguments)
                 except Exception:
@@ -172,9 +178,9 @@ class Scheduler:
                 del work, arguments  # else an idle greenlet would keep a connection or a page alive
                 if len(self._idle) == IDLE_GREENLETS:
                     break
-                self._idle.append(own)
+                self._idle.append(worker)
         finally:
-            self._unfinished.discard(own)
+            self._unfinished.discard(worker)
 
     def started(self, call: Callable[[], T]) -> "asyncio.Future[T]":
         """Run a call in a greenlet of its own; the future gets its result or its error."""
@@ -195,11 +201,15 @@ class Scheduler:
         A function may give each interval. With `needed`, no timer runs while that event is clear.
         """
         if needed:
-            stop.then(needed.set)
+            stop.then(needed.set)  # Otherwise the greenlet might wait for `needed` for ever.
         pause_s = interval_s if callable(interval_s) else lambda: interval_s
 
         def run() -> None:
-            while not stop.is_set() and (not needed or needed.wait()) and not stop.wait(pause_s()):
+            while not stop.is_set():
+                if needed:
+                    needed.wait()
+                if stop.wait(pause_s()):
+                    return
                 try:
                     work()
                 except Exception:
@@ -212,7 +222,8 @@ class Scheduler:
 
         Raises: the first error in this order; the calls after it go on.
         """
-        return [self.wait(ended) for ended in [self.started(call) for call in calls]]
+        futures = [self.started(call) for call in calls]
+        return [self.wait(future) for future in futures]
 
     def event(self) -> Event:
         return Event(self)
@@ -241,41 +252,43 @@ class Scheduler:
 
     def _switch_until(self, future: "asyncio.Future[Any]", timeout_s: float | None) -> None:
         """Let the loop run until the future is done, or until `timeout_s` have passed."""
-        own, hub, waits = getcurrent(), self._hub, True
-        if hub is None or own is hub:
+        caller = getcurrent()
+        hub = self._hub
+        if hub is None or caller is hub:
             raise RuntimeError("a callback of the loop may not wait")
+        is_waiting = True
 
         def resume(*_: object) -> None:
-            nonlocal waits
-            if waits:  # only once: future and timer may both be due
-                waits = False
+            nonlocal is_waiting
+            if is_waiting:  # only once: future and timer may both be due
+                is_waiting = False
                 self._switches += 1
-                own.switch()
+                caller.switch()
 
         future.add_done_callback(resume)
         timer = None if timeout_s is None else self.loop.call_later(timeout_s, resume)
         try:
-            hub.switch()
+            hub.switch()  # This returns when `resume` switches back.
         finally:
-            waits = False
+            is_waiting = False
             future.remove_done_callback(resume)
             if timer:
                 timer.cancel()
 
     def _run_until(self, future: "asyncio.Future[Any]", timeout_s: float | None) -> None:
         """Run the loop for a caller that is not one of its greenlets."""
-        over = False
+        is_over = False
 
         def end(*_: object) -> None:
-            nonlocal over
-            over = True
+            nonlocal is_over
+            is_over = True
             self.loop.stop()
 
         future.add_done_callback(end)
         timer = None if timeout_s is None else self.loop.call_later(timeout_s, end)
         self._hub = getcurrent()
         try:
-            while not over:  # an earlier caller may have left a call of `stop` behind
+            while not is_over:  # an earlier caller may have left a call of `stop` behind
                 self.loop.run_forever()
         finally:
             self._hub = None
@@ -287,8 +300,8 @@ class Scheduler:
         """Call back once: after a turn of the loop in which no greenlet ran, or after about `at_most_s`."""
         due_s = self.time() + at_most_s
 
-        def look(before: int | None) -> None:
-            if before == self._switches or self.time() >= due_s:
+        def look(switches_a_turn_ago: int | None) -> None:
+            if switches_a_turn_ago == self._switches or self.time() >= due_s:
                 callback()
             else:
                 self.loop.call_soon(look, self._switches)
@@ -300,13 +313,14 @@ class Scheduler:
         """The number of this turn of the loop; None outside of the loop."""
         if self._hub is None:
             return None
-        if not self._turn_ends:
-            self._turn_ends = True
+        if not self._is_turn_end_scheduled:
+            self._is_turn_end_scheduled = True
             self.loop.call_soon(self._end_turn)
         return self._turn
 
     def _end_turn(self) -> None:
-        self._turn, self._turn_ends = self._turn + 1, False
+        self._turn += 1
+        self._is_turn_end_scheduled = False
 
     def close(self) -> None:
         """End all unfinished greenlets now; else the garbage collector ends them in the middle of unrelated code."""
@@ -358,11 +372,15 @@ class SingleFlight(Generic[Result]):
 
         Raises: what the call raises.
         """
-        last, now = self._last, self._clock()
-        if last and now - self._began <= max_age and not (last.done() and last.exception()):
-            return self._scheduler.wait(last)
+        last = self._last
+        now = self._clock()
+        if last and now - self._began <= max_age:
+            has_failed = last.done() and last.exception()
+            if not has_failed:
+                return self._scheduler.wait(last)
         result: asyncio.Future[Result] = self._scheduler.create_future()
-        self._began, self._last = now, result
+        self._began = now
+        self._last = result
         set_from_call(result, self._call)
         return result.result()
 

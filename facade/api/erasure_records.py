@@ -54,7 +54,8 @@ def record_end(client: Client, record: ErasureRecord, *, is_complete: bool) -> E
 
 def read_by_query(client: Client, within: Topics, timing: Timing) -> list[ErasureRecord]:
     """The records of the erasures that lie wholly within some topics, the newest first; raises ServiceError."""
-    records, ends = list[ErasureRecord](), dict[str, _ErasureEnd]()
+    records = list[ErasureRecord]()
+    ends = dict[str, _ErasureEnd]()
     for page in DividedScan(
         client.internal(ERASURES_TOPIC), Read(after="", limit=1_000, newest_first=True), Page, timing
     ):

@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 import hashlib
 import re
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
 

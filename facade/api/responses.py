@@ -100,7 +100,8 @@ class Stream:
         return self
 
     def __next__(self) -> bytes:
-        first, self._first = self._first, None
+        first = self._first
+        self._first = None
         token = connection_closed.set(self._closed)  # the handler of the request has returned
         try:
             return next(self._chunks) if first is None else first
@@ -110,7 +111,8 @@ class Stream:
     def close(self) -> None:
         """End the stream; the server always calls this."""
         self._chunks.close()
-        on_close, self._on_close = self._on_close, None
+        on_close = self._on_close
+        self._on_close = None
         if on_close:
             on_close()
 
@@ -167,10 +169,12 @@ class _PageMerger(Merger[Page]):
         self.entries: list[Message] = []
         self.cursor: str | None = None
         self.node = ""
-        self._limit, self._bytes = limit, 0
+        self._limit = limit
+        self._bytes = 0
 
     def add(self, reply: Page) -> None:
-        self.cursor, self.node = reply.next, self.node or reply.node
+        self.cursor = reply.next
+        self.node = self.node or reply.node
         for entry in reply.entries:
             self.entries.append(entry)
             self._bytes += content_bytes(entry)
@@ -199,13 +203,15 @@ def logs(client: Client, scan: DividedScan[Page], first: Page) -> Generator[byte
 
 def joined(parts: Iterable[bytes]) -> Iterator[bytes]:
     """Parts as chunks of about CHUNK_BYTES, or one larger part, so that no response holds a whole page as JSON."""
-    chunk, size = list[bytes](), 0
+    chunk = list[bytes]()
+    size = 0
     for part in parts:
         chunk.append(part)
         size += len(part)
         if size >= CHUNK_BYTES:
             yield b"".join(chunk)
-            chunk, size = [], 0
+            chunk = []
+            size = 0
     if chunk:
         yield b"".join(chunk)
 

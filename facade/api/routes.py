@@ -748,7 +748,8 @@ def error_response(
     path: str, content_type: str | None, status: int, message: str
 ) -> tuple[list[tuple[str, str]], bytes]:
     """The headers and the body of an error that a server sends itself, in the format of the route with this path."""
-    headers, body = dict(problem.headers(status)), problem.body(status, message, path=path)
+    headers = dict(problem.headers(status))
+    body = problem.body(status, message, path=path)
     if errors := route_of(path).errors:
         headers["Content-Type"], body = errors.encode(content_type, status, message)
     return list(headers.items()), body

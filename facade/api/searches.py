@@ -96,7 +96,8 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
             "the name of a search has 1 to 100 characters in one line, no slash, and no dot or space at its start, "
             f"such as 'Slow checkouts', not {search_name[:120]!r}"
         )
-    search, entries = _validated(services, request), _read(services, request)
+    search = _validated(services, request)
+    entries = _read(services, request)
     old = entries.get(search_name)
     if old is None or old.search is None:
         if sum(entry.search is not None for entry in entries.values()) >= MOST_SEARCHES:
@@ -122,7 +123,8 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
 
 def _validated(services: Services, request: falcon.Request) -> StoredSearch:
     """The search in the body, which reads no other topics than the request may."""
-    body, limit = json_body.decode(request, SavedSearchRequest, _EXAMPLE), services.client.topics
+    body = json_body.decode(request, SavedSearchRequest, _EXAMPLE)
+    limit = services.client.topics
     if body.topic is not None:
         limit = topics.named_in_body(services, request, query.topic_names({"topic": body.topic}) or [""])
     _check_query(body.query, has_topics=services.has_topics)

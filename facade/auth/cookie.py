@@ -42,7 +42,8 @@ def _is_valid(encrypted: str, token: Token, now_s: float) -> bool:
 
     fernet = _fernet(token)
     try:  # Fernet's own `ttl` would refuse the cookies of a host whose clock is a minute ahead
-        secret, issued_s = fernet.decrypt(encrypted), fernet.extract_timestamp(encrypted)
+        secret = fernet.decrypt(encrypted)
+        issued_s = fernet.extract_timestamp(encrypted)
     except InvalidToken:
         return False
     return now_s < issued_s + LIFETIME_S and hmac.compare_digest(hashlib.sha256(secret).hexdigest(), token.sha256)

@@ -62,14 +62,22 @@ class Origins:
         """
         if not has_browser_headers(header):
             return
-        host, origin = header("Host"), header("Origin")
-        is_checked = not any_host and is_of_browser(header)
-        if host is not None and is_checked and not self._is_known(host_name(host)):
+
+        # DNS rebinding shows as an unknown name in Host.
+        host = header("Host")
+        must_know_host = not any_host and is_of_browser(header)
+        if host is not None and must_know_host and not self._is_known(host_name(host)):
             raise MisdirectedError(
                 f"this server does not answer browsers at the name {host[:100]!r}; add its name to `[facade] hosts`"
             )
-        is_websocket = (header("Upgrade") or "").lower() == "websocket"  # browsers let any page read one
-        if (method in SAFE_METHODS and not is_websocket) or self.is_allowed(origin) or not is_cross_site(header):
+
+        # Another site may send a safe request, because the browser keeps the answer from it. But browsers let any page
+        # read a WebSocket.
+        is_websocket = (header("Upgrade") or "").lower() == "websocket"
+        if method in SAFE_METHODS and not is_websocket:
+            return
+        origin = header("Origin")
+        if self.is_allowed(origin) or not is_cross_site(header):
             return
         raise CrossSiteError(
             f"the request comes from a page of another site, {(origin or 'which sent no Origin')[:100]}; "
@@ -109,7 +117,8 @@ def host_name(host: str) -> str:
     if host.startswith("["):
         return host[1:].partition("]")[0].lower()
     name, colon, port = host.rpartition(":")
-    return (name if colon and (port.isdecimal() or not port) and ":" not in name else host).rstrip(".").lower()
+    has_port = colon and (port.isdecimal() or not port) and ":" not in name  # More colons mean an IPv6 address.
+    return (name if has_port else host).rstrip(".").lower()
 
 
 def is_of_browser(header: Header) -> bool:
@@ -130,7 +139,8 @@ def has_browser_headers(header: Header) -> bool:
 
 def is_cross_site(header: Header) -> bool:
     """True if a browser has sent a request for a page of another site."""
-    origin, fetch_site = header("Origin"), header("Sec-Fetch-Site")
+    origin = header("Origin")
+    fetch_site = header("Sec-Fetch-Site")
     if fetch_site is not None:
         return fetch_site not in _SAME_SITE
     return origin is not None and not _has_host(origin, header("Host"))

@@ -2,6 +2,7 @@
 
 import contextlib
 from functools import partial
+from typing import NamedTuple
 
 from common.client.discovery import MESSAGES
 from common.client.stored_rules import needs_this_release
@@ -12,29 +13,40 @@ from common.rpc.client import ask
 from facade import previous_release
 from facade.client.client import Client
 
-REPORT_S = 2.0  # timeout of a report, which a node makes from memory
-TEST_S = 65.0  # timeout of a test; a destination may have 60 s
-TEST_ROUNDS, TEST_PAUSE_S = 20, 0.25  # a test waits this long until the evaluating node knows a new rule
+REPORT_S = 2.0  # This is the timeout of a report, which a node makes from memory.
+TEST_S = 65.0  # This is the timeout of a test. A destination may take 60 s.
+# Before a test, the evaluating node is asked this often, with these pauses, until it knows a new rule.
+TEST_ROUNDS = 20
+TEST_PAUSE_S = 0.25
 NO_EVALUATOR = "no messages node evaluates the rules now"
+
+
+class EvaluatorAnswer(NamedTuple):
+    """The messages node that evaluates the rules, and what it reports."""
+
+    address: str
+    report: AlertReport
 
 
 def report(client: Client, name: str = "") -> AlertReport | None:
     """The state of the rules, with the history of the rule `name`; None if no evaluating node answers."""
-    return answer[1] if (answer := evaluator(client, name)) else None
+    answer = evaluator(client, name)
+    return answer.report if answer else None
 
 
-def evaluator(client: Client, name: str = "") -> tuple[str, AlertReport] | None:
+def evaluator(client: Client, name: str = "") -> EvaluatorAnswer | None:
     """The address of the evaluating node, and its `report`. All nodes are asked at once, because some may hang."""
     addresses = client.connection.addresses(MESSAGES)
     request = previous_release.with_whole_history(InspectAlerts(name=name))
-    answers: list[tuple[str, AlertReport]] = []
-    waiting, is_decided = set(addresses), client.scheduler.event()
+    answers: list[EvaluatorAnswer] = []
+    waiting = set(addresses)
+    is_decided = client.scheduler.event()  # set when the evaluating node has answered, or all nodes are done
 
     def inspect(address: str) -> None:
         with contextlib.suppress(PeerError):
             reply = ask(client.transport, address, request, AlertReport, timeout_s=REPORT_S)
             if reply.is_evaluating:
-                answers.append((address, reply))
+                answers.append(EvaluatorAnswer(address, reply))
         waiting.discard(address)
         if answers or not waiting:
             is_decided.set()
@@ -58,7 +70,8 @@ def check_evaluators(client: Client, rule: Rule) -> None:
 
     addresses = client.connection.addresses(MESSAGES)
     probes = {address: client.scheduler.started(partial(is_outdated, address)) for address in addresses}
-    if outdated := [address for address, probe in probes.items() if client.scheduler.wait(probe)]:
+    outdated = [address for address, probe in probes.items() if client.scheduler.wait(probe)]
+    if outdated:
         raise RequestError(
             f"delay, for and new need all hosts to be upgraded, but the messages node {outdated[0]} runs 0.4.0; "
             "finish the upgrade, or leave the option out until then"
@@ -69,9 +82,9 @@ def send_test(client: Client, name: str) -> tuple[Delivery, ...]:
     """Have the evaluating node send a test notification of a rule, at most once; raises UnavailableError."""
     for _ in range(TEST_ROUNDS):
         answer = evaluator(client, name)
-        if answer and any(rule.name == name for rule in answer[1].rules):
+        if answer and any(rule.name == name for rule in answer.report.rules):
             try:
-                return ask(client.transport, answer[0], SendTest(name=name), SentTest, timeout_s=TEST_S).deliveries
+                return ask(client.transport, answer.address, SendTest(name=name), SentTest, timeout_s=TEST_S).deliveries
             except PeerError as error:
                 raise UnavailableError(MESSAGES, str(error)) from error
         client.scheduler.sleep(TEST_PAUSE_S)

@@ -77,7 +77,10 @@ class Batcher(Generic[Item, Result]):
         progress: Progress | None = None,
     ) -> None:
         self._progress = progress or Progress(clock)
-        self._scheduler, self._send, self._limits, self._clock = scheduler, send, limits, clock
+        self._scheduler = scheduler
+        self._send = send
+        self._limits = limits
+        self._clock = clock
         self._queue: deque[_SharedBatch[Item, Result]] = deque()  # the last one is filling
         # A batch that leaves early displaces the oldest one, so a hung node does not make every later batch wait.
         self._in_flight: deque[_SharedBatch[Item, Result]] = deque(maxlen=limits.in_flight)
@@ -93,18 +96,21 @@ class Batcher(Generic[Item, Result]):
             TimeoutError: it was sent, and has no result after `timeout_s`.
         """
         context = request_context.current() or request_context.from_headers(None, None)
-        submission, batch = Submission(item, context, self._clock()), self._batch_with_room(messages, size_bytes)
+        submission = Submission(item, context, self._clock())
+        batch = self._batch_with_room(messages, size_bytes)
         batch.submissions.append(submission)
         batch.messages += messages
         batch.size_bytes += size_bytes
         if batch.hold and batch.messages == self._limits.messages:
-            self._send_early()
+            self._send_early()  # The batch is full, so holding it would gain nothing.
         self._send_when_idle()
+
         try:
             results = self._results(batch, submission.began_s, timeout_s)
         except TimeoutError as error:
             if batch not in self._queue:
-                raise
+                raise  # The batch was sent, so the outcome is unknown.
+            # It was not sent yet. Withdraw the item, so that it is certainly not stored.
             batch.submissions.remove(submission)
             if not batch.submissions:
                 self._dequeue(batch)
@@ -117,23 +123,25 @@ class Batcher(Generic[Item, Result]):
         self, batch: _SharedBatch[Item, Result], began_s: float, timeout_s: float | None
     ) -> dict[Submission[Item], Result]:
         """Wait for a batch. Raises TimeoutError after `timeout_s` without progress."""
-        left_s = timeout_s
+        remaining_s = timeout_s
         while True:
             try:
-                return self._scheduler.wait(batch.results, left_s)
+                return self._scheduler.wait(batch.results, remaining_s)
             except TimeoutError:
-                left_s = (timeout_s or 0.0) - self._progress.stalled_s(began_s)
-                if left_s <= 0 or batch.results.done():
+                remaining_s = (timeout_s or 0.0) - self._progress.stalled_s(began_s)
+                if remaining_s <= 0 or batch.results.done():
                     raise
 
     def _batch_with_room(self, messages: int, size_bytes: int) -> _SharedBatch[Item, Result]:
+        """The batch that is filling if it has room for this much more, and else a new one."""
         if self._queue:
             batch = self._queue[-1]
             if batch.messages + messages <= self._limits.messages and batch.size_bytes + size_bytes <= LIST_BYTES:
                 return batch
             if batch.hold:
                 self._send_early()
-        self._queue.append(batch := _SharedBatch(self._scheduler.create_future()))
+        batch = _SharedBatch(self._scheduler.create_future())
+        self._queue.append(batch)
         if self._limits.hold_s:
             batch.hold = self._scheduler.loop.call_later(self._limits.hold_s, self._send_early)
         return batch
@@ -152,11 +160,13 @@ class Batcher(Generic[Item, Result]):
             self._scheduler.begin(self._send_batch, self._take())
 
     def _send_early(self) -> None:
+        """Send the oldest batch, however many are in flight."""
         self._scheduler.spawn(self._send_batch, self._take())
 
     def _take(self) -> _SharedBatch[Item, Result]:
         """Move the oldest batch from the queue into flight."""
-        self._dequeue(batch := self._queue[0])
+        batch = self._queue[0]
+        self._dequeue(batch)
         self._in_flight.append(batch)
         batch.sent_s = self._clock()
         return batch

@@ -129,13 +129,16 @@ class Client:
             clock=clock,
             shuffled=shuffled,
         )
-        self.detector, self.statistics = connection.discovery.detector, connection.discovery.statistics
-        self.listed_nodes, self.states = connection.listed_nodes, connection.states
+        self.detector = connection.discovery.detector
+        self.statistics = connection.discovery.statistics
+        self.listed_nodes = connection.listed_nodes
+        self.states = connection.states
         self._policy = policy
         self._feed_reads = Semaphore(scheduler, FEED_READS)
         self.comparisons = Semaphore(scheduler, COMPARISONS, queue=WAITING_COMPARISONS)
         self.posts = Posts(scheduler, connection.ask, policy, clock, now_ms)
-        self.append, self.append_all = self.posts.append, self.posts.append_all
+        self.append = self.posts.append
+        self.append_all = self.posts.append_all
 
     @property
     def transport(self) -> Transport:

@@ -51,7 +51,9 @@ class SharedDiscovery(Discovery):
         abandon: Callable[[str], None],
         clock: Callable[[], float],
     ) -> None:
-        self._scheduler, self._abandon, self._clock = connection.scheduler, abandon, clock
+        self._scheduler = connection.scheduler
+        self._abandon = abandon
+        self._clock = clock
         self._early: asyncio.Future[tuple[str, ...]] | None = None
         self._early_ends_s = 0.0
         self.listed: dict[str, tuple[str, ...]] = {}
@@ -69,7 +71,8 @@ class SharedDiscovery(Discovery):
 
     async def addresses(self, service: str) -> tuple[str, ...]:
         if self._early and service == LOGGING:
-            early, self._early = self._early, None
+            early = self._early
+            self._early = None
             if self._clock() <= self._early_ends_s:
                 return self._scheduler.wait(early)
         if self._scheduler.turn is None:  # the caller is outside of the loop, and alone
@@ -104,7 +107,8 @@ class ClusterConnection:
         clock: Callable[[], float],
         shuffled: Callable[[Sequence[str]], Sequence[str]],
     ) -> None:
-        self.scheduler, self.transport = scheduler, transport
+        self.scheduler = scheduler
+        self.transport = transport
         self.discovery = SharedDiscovery(self, registries, abandon, clock)
         self.log = LogClient(
             self.discovery,
@@ -115,7 +119,8 @@ class ClusterConnection:
             shuffled=shuffled,
             is_abandoned=is_abandoned,
         )
-        self._session, self._clock = session, clock
+        self._session = session
+        self._clock = clock
         self._waiting_s: dict[object, float] = {}  # since when each request waits for its reply, the oldest first
         self._is_waiting = scheduler.event()
 
@@ -138,7 +143,8 @@ class ClusterConnection:
 
     def listed_nodes(self) -> list[str]:
         """The logging nodes of the last lookup that are not suspected, in random order."""
-        listed, suspects = self.discovery.listed.get(LOGGING), self.discovery.detector
+        listed = self.discovery.listed.get(LOGGING)
+        suspects = self.discovery.detector
         return [address for address in self.log.shuffled(listed) if address not in suspects] if listed else []
 
     def states(self, *, until_ready: bool) -> Iterator[tuple[str, str]]:
@@ -172,7 +178,8 @@ class ClusterConnection:
         session = self._session
         if not session.vector or self._clock() - session.covered_s < SESSION_PROBE_S:
             return
-        ping, failures = Ping(session=session.vector), list[PeerError]()
+        ping = Ping(session=session.vector)
+        failures = list[PeerError]()
         for address in self.discovery.detector.suspects_last(self.discovery.listed.get(LOGGING, ())):
             try:
                 if ask(self.transport, address, ping, Status, timeout_s=PING_TIMEOUT_S).state is State.READY:

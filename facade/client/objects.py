@@ -51,7 +51,8 @@ def read_texts(client: Client, topic: str, timing: Timing) -> list[str]:
     The pages are read one by one, the oldest first: compaction appends a copy before it removes an entry, so a scan
     in any other order could miss both.
     """
-    client, texts = client.internal(topic), list[str]()
+    client = client.internal(topic)
+    texts = list[str]()
     after: str | None = ""
     while after is not None:
         page = client.page(after, timing=timing)

@@ -9,7 +9,7 @@ It looks for a `fresh` id only among recent arrivals. The ids of imports and of 
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from itertools import accumulate, chain, islice, repeat
+from itertools import chain, islice, repeat
 from operator import ne
 
 import structlog
@@ -110,10 +110,12 @@ class Posts:
         self._policy = policy
         self._clock = clock
         self._now_ms = now_ms
-        self._refusal, self._refusal_ends_s = "", 0.0
+        self._refusal = ""
+        self._refusal_ends_s = 0.0
         self._last_single_s = float("-inf")
         self._single_progress = Progress(clock)
         self._single_posts = Batcher(scheduler, self._store_single_posts, SINGLE_POSTS, clock, self._single_progress)
+        # The key of a queue is a topic and whether its batches have keys. None is the queue that topics share.
         self._small_batches: dict[tuple[str, bool] | None, Batcher[Packed, Iterable[Outcome]]] = {}
         self._throttle = Throttle(scheduler, policy.deadline_s, clock)
         self._flood_throttle = Throttle(scheduler, policy.deadline_s, clock)
@@ -204,7 +206,7 @@ class Posts:
 
         A batch that nodes may refuse for its times goes alone, because they refuse a request as a whole.
         """
-        if self.refusal or ids.time_ms(max(batch.columns.ids)) - self._now_ms() > CLOCKS_MS:
+        if self.refusal or ids.time_ms(max(batch.columns.ids)) - self._now_ms() > CLOCKS_MS:  # Ids sort by time.
             return self.outcomes_of(batch, timing, fresh=True)
         # Batches that may wait, for the owners of their keys or in a flood, go topic by topic and delay no others.
         queue = (batch.topic, bool(batch.keys)) if batch.keys or self.is_flooded(batch.topic) else None
@@ -219,7 +221,8 @@ class Posts:
         return now_ms if keyed_ids and now_ms - ids.time_ms(min(keyed_ids)) > CLOCKS_MS else 0
 
     def _store_single_posts(self, posts: Sequence[Submission[Message]], timing: Timing) -> Iterable[Outcome]:
-        entries, contexts = tuple([post.item for post in posts]), tuple([post.context for post in posts])
+        entries = tuple([post.item for post in posts])
+        contexts = tuple([post.context for post in posts])
         request = Append(entries=entries, contexts=contexts, fresh=True)
         return self._store(request, posts[-1].began_s, timing)  # the youngest post has the last deadline
 
@@ -231,7 +234,12 @@ class Posts:
         outcomes = self.outcomes_of(joined, timing, fresh=True)
         if len(posts) > 1 and logs.shows_writes():  # the node knows only the first request
             log.info("sent together", messages=len(joined), **_log_fields([post.context for post in posts]))
-        starts = dict(zip(ordered, accumulate((len(post.item) for post in ordered), initial=0), strict=False))
+
+        starts = {}  # the index of each post's first message in the joined batch
+        start = 0
+        for post in ordered:
+            starts[post] = start
+            start += len(post.item)
         return [_outcomes_from(starts[post], post.item, outcomes) for post in posts]
 
     def _store(self, request: Append, began_s: float, timing: Timing) -> Iterable[Outcome]:
@@ -256,8 +264,11 @@ class Posts:
         entries = request.messages
         by_time = sorted(range(len(entries)), key=ids_of(entries).__getitem__)
         outcomes: dict[int, Outcome] = {}
-        stored, refused = 0, len(entries)  # by_time[:stored] are stored, and by_time[:refused] has one that is ahead
-        while (middle := (stored + refused) // 2) > stored:
+        # Throughout, by_time[:stored] are stored, and by_time[:refused] contains a message that is ahead.
+        stored = 0
+        refused = len(entries)
+        while refused - stored > 1:
+            middle = (stored + refused) // 2
             indices = sorted(by_time[stored:middle])
             half = _with_only(request, indices)
             try:
@@ -270,6 +281,7 @@ class Posts:
             else:
                 outcomes.update(zip(indices, _outcomes(half.messages, appended), strict=True))
                 stored = middle
+        # A message that has no outcome yet is the oldest one that is ahead, or a later one.
         return [outcomes.get(index) or self._refused(entry, failures, refusal) for index, entry in enumerate(entries)]
 
     def _send(self, request: Append, began_s: float, failures: list[PeerError], timing: Timing) -> Appended:
@@ -279,6 +291,7 @@ class Posts:
         """
 
         def ask(attempt_timeout_s: float, progress: Progress) -> Appended:
+            # Time spent in a queue counts against the deadline, but never so much that no attempt is left.
             longest_wait_s = self._policy.deadline_s - self._policy.attempt_timeout_s
             return self._ask(
                 request,
@@ -302,10 +315,12 @@ class Posts:
                 raise UnavailableError(LOGGING, "earlier batches still wait for a logging node") from error
         else:
             appended = ask(self._policy.attempt_timeout_s, self._single_progress)
+
         for topic in appended.flooded:
             self._flood_ends_s[topic] = self._clock() + FLOOD_S
+        # A stored message with the current time shows that the clocks agree again. An old record shows nothing.
         if self._refusal and self._now_ms() - ids.time_ms(max(ids_of(request.messages))) < CLOCKS_MS:
-            self._refusal = ""  # not for old records, which say nothing about the clock
+            self._refusal = ""
         if request.contexts and logs.shows_writes():  # it has the messages of several clients
             log.info("stored", node=appended.node, ids=ids_of(request.entries), **_log_fields(request.contexts))
         return appended
@@ -316,12 +331,15 @@ class Posts:
         The message is wrong if the clocks agree, because then its time is that of a record from the future. Else this
         facade cannot store messages now.
         """
-        time, nodes = ids.time_text(entry.id), ", ".join(error.nodes)
+        time = ids.time_text(entry.id)
+        nodes = ", ".join(error.nodes)
         reason = f"the time of the message, {time}, is over {AHEAD_S} s ahead of the clocks of {nodes}"
         ahead_ms = ids.time_ms(entry.id) - self._now_ms()
-        if ahead_ms < CLOCKS_MS:
-            self._refusal, self._refusal_ends_s = reason, self._clock() + REFUSAL_S
+        if ahead_ms < CLOCKS_MS:  # By this facade's clock the message is not ahead, so the clocks disagree.
+            self._refusal = reason
+            self._refusal_ends_s = self._clock() + REFUSAL_S
         outcome = _write_error(entry.id, failures, UnavailableError(error.service, reason))
+        # Blame the client only if this facade also finds the time too far ahead, and the message is surely not stored.
         if ahead_ms > ids.AHEAD_MS - CLOCKS_MS and isinstance(outcome, UnavailableError):
             return RequestError(reason)
         return outcome
@@ -331,7 +349,9 @@ def acknowledged(outcome: Outcome) -> Acknowledgement:
     """Return an acknowledgement, and raise any other outcome as the error that clients know."""
     if isinstance(outcome, Acknowledgement):
         return outcome
-    raise KeyConflictError(KEY_CONFLICT) if isinstance(outcome, KeyTakenError) else outcome
+    if isinstance(outcome, KeyTakenError):
+        raise KeyConflictError(KEY_CONFLICT)
+    raise outcome
 
 
 def _outcomes(entries: Sequence[Message], appended: Appended) -> Iterable[Outcome]:
@@ -356,12 +376,16 @@ def _joined(batches: Sequence[Packed]) -> Packed:
     """The messages of batches that are sorted by topic. None has keys, or all have keys and the same topic."""
     if len(batches) == 1:
         return batches[0]
+    # Concatenate the batches column by column, with their keys as the last column.
     columns = zip(*((*batch.columns, batch.keys) for batch in batches), strict=True)
     joined = Packed.of(*(list(chain.from_iterable(column)) for column in columns))
-    runs: Counter[str] = Counter()
+
+    runs: Counter[str] = Counter()  # the number of consecutive messages in each topic
     for batch in batches:
         runs[batch.topic] += len(batch)
-    return joined.in_topic("", tuple(runs.items())) if len(runs) > 1 else joined.in_topic(batches[0].topic)
+    if len(runs) == 1:
+        return joined.in_topic(batches[0].topic)
+    return joined.in_topic("", tuple(runs.items()))
 
 
 def _with_only(request: Append, indices: Sequence[int]) -> Append:

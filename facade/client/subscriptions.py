@@ -28,11 +28,11 @@ from facade.scheduler import Event, Scheduler
 
 log = structlog.get_logger()
 
-RETRY_S = 0.05  # pause after a request that no node answered
-GATHER_S = 0.02  # pause after a batch, so that a busy log costs each follower at most 50 writes a second
-BACKLOG_MESSAGES = 10_000  # limit for one slow follower; one more detaches it
-BACKLOG_BYTES = 8_388_608  # the same in bytes of texts and fields
-DELIVERIES_PER_TURN = 50  # 1 to 2 ms of work; then other requests run
+RETRY_S = 0.05  # The reader pauses this long after a request that no node answered.
+GATHER_S = 0.02  # It pauses this long after a batch, so that a busy log costs each follower at most 50 writes a second.
+BACKLOG_MESSAGES = 10_000  # A follower that falls behind by more messages than this is detached.
+BACKLOG_BYTES = 8_388_608  # So is one that falls behind by more bytes of texts and fields.
+DELIVERIES_PER_TURN = 50  # After this many deliveries, which take 1 to 2 ms, other requests run.
 
 T = TypeVar("T")
 
@@ -77,8 +77,11 @@ class FeedDelivery:
         """The part that a search finds. Other requests run in between if that takes long."""
         if not search:
             return self
-        staged, verdicts = staged_of(search), self._verdicts.setdefault(search, [])
-        for _ in scheduler.paced(self.entries):  # during a pause, another follower continues the same list
+        staged = staged_of(search)
+        # Followers with the same search share this list, which has one verdict for each entry that has been tested.
+        # While one pauses, another may extend it, so each step tests whichever entry is next.
+        verdicts = self._verdicts.setdefault(search, [])
+        for _ in scheduler.paced(self.entries):
             if len(verdicts) == len(self.entries):
                 break
             verdicts.append(is_found(self._decoded[len(verdicts)], staged))
@@ -95,17 +98,23 @@ class FeedDelivery:
         return self._parts[topics]
 
     def after(self, read: Mapping[int, int]) -> "FeedDelivery":
-        """The entries that the version vector `read` does not cover, with `read` merged into their positions."""
+        """The entries that a follower has not read by itself, with what it has read merged into their positions.
+
+        `read` is its version vector: the highest sequence number that it has read of each origin.
+        """
         previous = self._start_vector
         if all(read.get(origin, 0) <= upto for origin, upto in previous.items()):
-            return self
+            return self  # The follower has read nothing beyond the start of this batch.
 
         def merged(position: Position) -> str:
             named = {origin: max(upto, read.get(origin, 0)) for origin, upto in position.named.items()}
             return position._replace(named=named).text()
 
-        entries, positions = [], []
+        entries = []
+        positions = []
         for entry, position in zip(self.entries, map(Position.parse, self.positions), strict=True):
+            # An entry raises the number of its own origin above the previous position. It is new if that number is
+            # also above what the follower has read.
             if any(upto > max(previous.get(origin, 0), read.get(origin, 0)) for origin, upto in position.named.items()):
                 entries.append(entry)
                 positions.append(merged(position))
@@ -113,7 +122,8 @@ class FeedDelivery:
         return FeedDelivery(entries, positions, merged(Position.parse(self.next)))
 
     def _part(self, chosen: Sequence[bool]) -> "FeedDelivery":
-        entries, positions = list(compress(self.entries, chosen)), list(compress(self.positions, chosen))
+        entries = list(compress(self.entries, chosen))
+        positions = list(compress(self.positions, chosen))
         return FeedDelivery(entries, positions, self.next, start=self.start)
 
     @cached_property
@@ -165,10 +175,13 @@ class Subscription:
         self._changed.set()
 
     def put(self, batch: FeedDelivery) -> None:
-        if self._ended or not (self.is_attached or self._topics is None or batch.within(self._topics).entries):
+        """Add a batch to the backlog, and wake the follower. A detached subscription drops the batch at once."""
+        if self._ended:
             return
+        if not self.is_attached and self._topics is not None and not batch.within(self._topics).entries:
+            return  # Messages of other topics must not wake a follower that only waits for a signal.
         self._backlog.append(batch)
-        self._messages += len(batch.entries) or 1
+        self._messages += len(batch.entries) or 1  # An empty batch counts too, so that the backlog stays bounded.
         self._bytes += batch.content_bytes
         self._changed.set()
         if not self.is_attached or self._messages > self._limit or self._bytes > self._limit_bytes:
@@ -245,21 +258,26 @@ class Subscriptions:
 
     def _follow(self) -> None:
         """Read until there are no subscriptions. A long poll at one journal tells when there is something to read."""
-        position, resets = NOW, self._client.session.resets
-        journal, arrival, node = "", 0, ""  # without a journal, a poll is answered at once
+        position = NOW
+        resets = self._client.session.resets
+        # A poll waits at `node` until its `journal` grows beyond `arrival`. Without a journal, it is answered at once.
+        journal = ""
+        arrival = 0
+        node = ""
         while self._open:
             try:
                 page = self._client.tail(journal, arrival, node, prefetch=position)
-                if resets != self._client.session.resets:  # the position may cover records that new followers lack
-                    position, resets, journal = NOW, self._client.session.resets, ""
+                if resets != self._client.session.resets:
+                    # The session was reset, so the position may cover records that new followers lack. Start over.
+                    position = NOW
+                    resets = self._client.session.resets
+                    journal = ""
                     continue
                 self._deliver(FeedDelivery(page.entries, page.positions, page.position, page.truncated, start=position))
-                position, journal, arrival, node = (
-                    page.position,
-                    "" if page.more else page.journal,
-                    page.next,
-                    page.node,
-                )
+                position = page.position
+                journal = "" if page.more else page.journal
+                arrival = page.next
+                node = page.node
                 if page.entries and not page.more:
                     self._scheduler.sleep(GATHER_S)
             except ServiceError as error:
@@ -285,7 +303,8 @@ class TopicSubscriptions:
     """What a follower needs of `Subscriptions`, limited to some topics."""
 
     def __init__(self, shared: Subscriptions, topics: Topics) -> None:
-        self._shared, self._topics = shared, topics
+        self._shared = shared
+        self._topics = topics
         self.max_store_ms = shared.max_store_ms
 
     def within(self, topics: Topics) -> "TopicSubscriptions":

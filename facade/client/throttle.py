@@ -12,7 +12,9 @@ from typing import NamedTuple
 from common.client.progress import Progress
 from facade.scheduler import Event, Scheduler
 
-SMALLEST_WINDOW, LARGEST_WINDOW = 1.0, 4.0  # in full lists of messages; four keep three nodes and a facade busy
+# The window is measured in full lists of messages. Four keep three nodes and a facade busy.
+SMALLEST_WINDOW = 1.0
+LARGEST_WINDOW = 4.0
 GROWTH = 0.25  # the window grows by this share of each request that was answered promptly
 SLOW_S = 0.5  # a slower answer halves the window; replicas fence a peer that is usually this slow
 
@@ -52,19 +54,23 @@ class Throttle:
         Raises:
             TimeoutError: the nodes made no progress for `patience_s`.
         """
-        queued_s, batch = self._clock(), _QueuedBatch(size, self._scheduler.event())
+        queued_s = self._clock()
+        batch = _QueuedBatch(size, self._scheduler.event())
         stalled_s = partial(self.progress.stalled_s, queued_s)
         self._queue.append(batch)
         self._admit()
+        # Progress of the batches in flight extends the wait, so check again after each timeout.
         while not batch.admitted.wait(max(self._patience_s - stalled_s(), 0.0)):
             if stalled_s() >= self._patience_s:
                 self._queue.remove(batch)
                 raise TimeoutError
+
         sent_s = self._clock()
         try:
             yield
         finally:
-            window = self._window / 2 if self._clock() - sent_s > SLOW_S else self._window + GROWTH * size
+            was_slow = self._clock() - sent_s > SLOW_S
+            window = self._window / 2 if was_slow else self._window + GROWTH * size
             self._window = min(max(window, SMALLEST_WINDOW), LARGEST_WINDOW)
             self._in_flight.remove(size)
             self._admit()

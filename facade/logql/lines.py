@@ -38,12 +38,14 @@ class LineScanner:
     """The lines of one pipeline. Its methods raise RequestError beyond a limit, and ServiceError."""
 
     def __init__(self, source: LogSource, pipeline: LogPipeline) -> None:
-        self._source, self._pipeline = source, pipeline
+        self._source = source
+        self._pipeline = pipeline
         self._cost = sum(map(_cost, pipeline.translation.remaining))
 
     def first(self, after: str, before: str, limit: int, *, newest_first: bool = False) -> list[StreamEntry]:
         """The first `limit` lines between two ids; "" is no bound."""
-        entries, characters = list[StreamEntry](), 0
+        entries = list[StreamEntry]()
+        characters = 0
         wanted = limit if self._pipeline.translation.is_exact else math.inf
         with closing(self.scan(after, before, wanted, newest_first=newest_first)) as scan:
             for entry in islice(scan, limit):
@@ -63,7 +65,8 @@ class LineScanner:
         self, after: str, before: str, wanted: float = math.inf, *, newest_first: bool = False
     ) -> Generator[StreamEntry, None, None]:
         """All lines between two ids, for a caller that stops after about `wanted` messages."""
-        search, limit = self._pipeline.translation.search, int(min(wanted, PAGE_MESSAGES))
+        search = self._pipeline.translation.search
+        limit = int(min(wanted, PAGE_MESSAGES))
         request = Read(after=after, before=before, search=search, limit=limit, newest_first=newest_first)
         messages = 0
         with closing(self._source.pages(request, wanted)) as pages:

@@ -57,9 +57,11 @@ def template_of(text: str) -> Template:
         if not closing:
             raise RequestError("a template has {{ without }}; write a label as {{.name}}")
         if re.match(r"-\s", action):
-            literal, action = literal.rstrip(_BLANKS), action[1:]
+            literal = literal.rstrip(_BLANKS)
+            action = action[1:]
         if re.search(r"\s-\Z", action):
-            following, action = following.lstrip(_BLANKS), action[:-1]
+            following = following.lstrip(_BLANKS)
+            action = action[:-1]
         if not (placeholder := re.fullmatch(r"\.([A-Za-z_]\w*)|__line__", action.strip(), re.ASCII)):
             raise UnsupportedError(
                 "the template function or action {{" + action[:100] + "}}", "use {{.name}} or {{__line__}}"

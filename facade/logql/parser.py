@@ -34,7 +34,8 @@ def parse(text: str) -> Query:
 
     if len(text) > QUERY_CHARACTERS:
         raise RequestError(f"the query is over the limit of {QUERY_CHARACTERS} characters")
-    parser, counts = _parser().parse_interactive(text), Counter[str]()
+    parser = _parser().parse_interactive(text)
+    counts = Counter[str]()
     try:
         for token in parser.iter_parse():
             if token.type in _UNSUPPORTED_TOKENS:
@@ -72,7 +73,8 @@ def _parser() -> "lark.Lark":
 
 
 def _syntax_error(text: str, position: int) -> QueryError:
-    before, after = text[max(0, position - 30) : position].strip(), text[position : position + 30]
+    before = text[max(0, position - 30) : position].strip()
+    after = text[position : position + 30]
     mistake = f"unexpected {after!r}" if after else "the query ends"
     if before:
         mistake += f" after {before!r}"

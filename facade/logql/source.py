@@ -41,8 +41,11 @@ class LogSource:
     def __init__(
         self, client: Client, timing: Timing, must_end: Callable[[], bool], labels: Sequence[str], held: ExitStack
     ) -> None:
-        self._client, self._timing, self._must_end = client, timing, must_end
-        self.labels, self.scheduler = labels, client.scheduler
+        self._client = client
+        self._timing = timing
+        self._must_end = must_end
+        self.labels = labels
+        self.scheduler = client.scheduler
         self.memory = LogqlMemory(client.answers, client.memory, held, must_end)
         self.caveats = Caveats()
         self.hints: list[str] = []

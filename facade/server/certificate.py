@@ -78,7 +78,8 @@ class CertificateFiles:
 
     def refresh(self) -> None:
         """Load the files if they differ from those in use, and update and log the warnings. Call it every RELOAD_S."""
-        now_s, failure = self._clock(), ""
+        now_s = self._clock()
+        failure = ""
         try:
             self._reload(now_s)
         except ConfigError as error:
@@ -103,7 +104,8 @@ class CertificateFiles:
             raise ConfigError(f"the TLS certificate {self._files[0]} {problem}")
         if loaded.pem != self.current.pem:
             self._previous_pem = self.current.pem
-        self.current, self._versions = loaded, versions
+        self.current = loaded
+        self._versions = versions
         self._logged_s.clear()
         log.info("TLS certificate reloaded", expires=_date(loaded.expires_s))
 
@@ -192,7 +194,8 @@ def _handshake(context: ssl.SSLContext, *, trusted: bytes = b"") -> ssl.SSLObjec
         verifying.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | NO_CHECK_TIME
     else:
         verifying.verify_mode = ssl.CERT_NONE
-    to_client, to_server = ssl.MemoryBIO(), ssl.MemoryBIO()
+    to_client = ssl.MemoryBIO()
+    to_server = ssl.MemoryBIO()
     client = verifying.wrap_bio(to_client, to_server)
     server = context.wrap_bio(to_server, to_client, server_side=True)
     for side in (client, server) * HANDSHAKE_ROUNDS:

@@ -29,9 +29,8 @@ BACKLOG = 2_048  # connections that the kernel holds until they are accepted
 SPARE = 32  # connections above the limit, only for health and status requests
 UNREAD_BYTES = 67_108_864  # of responses that their clients do not read; above it, their requests count as running
 EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)  # health and status
-QUERY_PATHS = frozenset(
-    path for path, route in ROUTES.items() if route.scope("post") is Scope.READ
-)  # read by POST, too
+# At these paths, even a POST only reads.
+QUERY_PATHS = frozenset(path for path, route in ROUTES.items() if route.scope("post") is Scope.READ)
 POST_PATHS = ("/facade", "/v1/messages")  # at which clients post single messages
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
@@ -88,7 +87,7 @@ class HttpServer:
         self._tls = tls
         self._on_lone_post = on_lone_post
         self._listening = listening
-        self._free = requests
+        self._free = requests  # how many more requests may run
         self._requests = requests
         self._writes = 0  # that are running
         self._free_reserve = requests // RESERVE_ONE_IN
@@ -146,7 +145,8 @@ class HttpServer:
         return sum(connection.unsent for connection in self.connections if connection.unread) > UNREAD_BYTES
 
     def _schedule_check(self) -> None:
-        self._next_check = self._next_check or self.scheduler.loop.call_later(CHECK_S, self._check)
+        if not self._next_check:
+            self._next_check = self.scheduler.loop.call_later(CHECK_S, self._check)
 
     def _check(self) -> None:
         """Close the connections of clients that are too slow, and accept others in their places."""
@@ -168,25 +168,32 @@ class HttpServer:
         further one would fill its buffer. It reads no refusal either, so its connection is closed.
         """
         request = connection.requests[0]
+        # `unread` means that the client does not read its responses. A `spare` connection is over the limit on
+        # connections. `_free` counts the requests that may still start without waiting.
         if (request.error or request.path in EXEMPT_PATHS) and not connection.unread:
             self.scheduler.spawn(connection.answer)
         elif not self._free and not connection.spare and self._has_reserve_for(connection):
             self._free_reserve -= 1
             self.scheduler.spawn(self._serve_from_reserve, connection)
         elif connection.spare or len(self.queue) >= self._limits.queued:
-            self.refused += 1
-            if connection.unread:
-                connection.abort()
-                for dropped in connection.requests:  # nothing answers them, so their bodies are released here
-                    dropped.close()
-            elif connection.spare or not connection.refuse_at_once(TOO_MANY_REQUESTS):
-                request.error = Rejection(503, TOO_MANY_CONNECTIONS if connection.spare else TOO_MANY_REQUESTS)
-                self.scheduler.spawn(connection.answer)
+            self._refuse(connection)
         elif self._free:
             self._free -= 1
             self._spawn(connection)
         else:
             self.queue.append(connection)
+
+    def _refuse(self, connection: Connection) -> None:
+        """Answer the first request of a connection with 503, in the cheapest way that is possible."""
+        self.refused += 1
+        if connection.unread:
+            connection.abort()
+            for dropped in connection.requests:  # Nothing answers them, so their bodies are released here.
+                dropped.close()
+        elif connection.spare or not connection.refuse_at_once(TOO_MANY_REQUESTS):
+            reason = TOO_MANY_CONNECTIONS if connection.spare else TOO_MANY_REQUESTS
+            connection.requests[0].error = Rejection(503, reason)
+            self.scheduler.spawn(connection.answer)
 
     def _has_reserve_for(self, connection: Connection) -> bool:
         """True for a read that writers would keep out."""
@@ -197,7 +204,8 @@ class HttpServer:
         is_write = not _is_read(connection)
         if is_write and not self._writes and _is_plain_post(connection):
             self._on_lone_post()
-        self._writes += is_write
+        if is_write:
+            self._writes += 1
         self.scheduler.spawn(self._serve, connection, is_write)
 
     def _serve(self, connection: Connection, is_write: bool) -> None:
@@ -205,7 +213,8 @@ class HttpServer:
         try:
             connection.answer()
         finally:
-            self._writes -= is_write
+            if is_write:
+                self._writes -= 1
             if self.queue:
                 self._spawn(self.queue.popleft())
             else:
@@ -224,17 +233,20 @@ class HttpServer:
         stop.wait()
         on_stop()
         self.accepting = False
-        self._accept()
+        self._accept()  # Take the connections that the kernel still holds, because their requests may have been sent.
         self.scheduler.loop.remove_reader(self._listening)
         self._listening.close()
-        ends_s, quiet_since_s = time.monotonic() + drain_s, time.monotonic()
+
+        # Keep serving until no connection has been busy for QUIET_S, or until `drain_s` is over.
+        ends_s = time.monotonic() + drain_s
+        quiet_since_s = time.monotonic()
         while (now_s := time.monotonic()) < min(ends_s, quiet_since_s + QUIET_S):
             self.scheduler.sleep(QUIET_S / 20)
             if any(connection.busy for connection in self.connections):
                 quiet_since_s = now_s
         for connection in tuple(self.connections):
             connection.close()
-        self.scheduler.sleep(0.0)  # in which they are closed
+        self.scheduler.sleep(0.0)  # The loop closes their sockets in its next turn.
 
 
 def _is_read(connection: Connection) -> bool:

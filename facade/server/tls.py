@@ -82,7 +82,8 @@ class TlsConnection(Connection):
     ) -> None:
         super().__init__(server, limits, clock=clock)
         self._handshakes = handshakes
-        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._incoming = ssl.MemoryBIO()
+        self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=True)
         self._first_byte: int | None = None
         self._established = False
@@ -116,7 +117,8 @@ class TlsConnection(Connection):
         except ssl.SSLError as error:
             self._fail("TLS handshake failed", error)
         else:
-            self._established, self._active_s = True, self.clock()
+            self._established = True
+            self._active_s = self.clock()
             self._decrypt(memoryview(b""))  # a request may have arrived with the end of the handshake
 
     def _decrypt(self, data: memoryview) -> None:
@@ -166,7 +168,8 @@ class TlsConnection(Connection):
         if not self._established:
             super()._send(data)
         elif not self._transport.is_closing():  # OpenSSL cannot write after an alert
-            text, records = memoryview(data), []
+            text = memoryview(data)
+            records = []
             for start in range(0, len(text), RECORD_BYTES):
                 self._tls.write(text[start : start + RECORD_BYTES])
                 records.append(self._outgoing.read())

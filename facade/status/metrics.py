@@ -16,7 +16,8 @@ from facade.status.collector import StatusCollector
 
 SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)  # the default deadline is 10 s
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")  # all other methods share one label
-TEXT, OPENMETRICS = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4, openmetrics.CONTENT_TYPE_LATEST
+TEXT = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4
+OPENMETRICS = openmetrics.CONTENT_TYPE_LATEST
 FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)  # the first one for who names none
 _NODE_GAUGES = {
     "threefold_node_clock_ahead_seconds": (

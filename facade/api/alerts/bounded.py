@@ -81,4 +81,5 @@ def ranges(from_ms: int, to_ms: int, step_ms: int) -> Iterator[tuple[int, int]]:
     while to_ms > from_ms:
         begin_ms = max((to_ms - length_ms) // step_ms * step_ms, from_ms)
         yield begin_ms, to_ms
-        to_ms, length_ms = begin_ms, length_ms * GROWTH
+        to_ms = begin_ms
+        length_ms = length_ms * GROWTH

@@ -42,20 +42,26 @@ def of_matches(steps: Sequence[StepMatches]) -> Iterator[Firing]:
 def of_absence(rule: Rule, steps: Sequence[StepMatches], from_ms: int, to_ms: int) -> Iterator[Firing]:
     """The gaps between the steps, which must be in order and no longer than the absence."""
     allowed_ms = rule.absent_ms + rule.delay_ms
-    start = StepMatches(0, from_ms - allowed_ms, 0)
-    known = steps if rule.by and steps else [start, *steps]  # a group is known only from its first match on
-    for earlier, later in pairwise([*known, StepMatches(to_ms, to_ms, 0)]):
-        if later.first_ms > (due_ms := max(earlier.last_ms + allowed_ms, from_ms)):
+    # Two artificial steps enclose the real ones, so that the gaps at both ends count. But a group of a rule with `by`
+    # is known only from its first match on, so it has no gap at the start.
+    start = StepMatches(first_ms=0, last_ms=from_ms - allowed_ms, messages=0)
+    end = StepMatches(first_ms=to_ms, last_ms=to_ms, messages=0)
+    known = steps if rule.by and steps else [start, *steps]
+    for earlier, later in pairwise([*known, end]):
+        due_ms = max(earlier.last_ms + allowed_ms, from_ms)
+        if later.first_ms > due_ms:
             yield Firing(due_ms, later.first_ms, {})
 
 
 def of_threshold(rule: Rule, steps: Sequence[StepMatches]) -> Iterator[Firing]:
     """The windows above the threshold, each from the start of its last step, because an open window fires at once."""
+    # The count of the sliding window changes when a step's matches enter it, and again when they leave it.
     changes = Counter[int]()
     for step in steps:
         changes[step.first_ms // rule.step_ms * rule.step_ms] += step.messages
         changes[(step.first_ms + rule.window_ms) // rule.step_ms * rule.step_ms] -= step.messages
-    count, windows = 0, []
+    count = 0
+    windows = []
     for begin_ms, end_ms in pairwise(sorted(changes)):
         count += changes[begin_ms]
         if count > (rule.above or 0):
@@ -82,7 +88,9 @@ def after_cooldown(firings: Iterable[Firing], cooldown_ms: int) -> Iterator[Firi
 
 def _of_episodes(rule: Rule, bursts: Sequence[_Burst], *, wait_ms: int) -> Iterator[Firing]:
     """One firing for each episode that lasts. Bursts are in order. A window fires `wait_ms` after its step begins."""
-    step_ms, for_ms, unread = rule.step_ms, rule.for_ms, iter(bursts)
+    step_ms = rule.step_ms
+    for_ms = rule.for_ms
+    unread = iter(bursts)  # Each episode continues the search where the previous one has stopped.
     for from_ms, to_ms in episodes(((burst.from_ms, burst.to_ms) for burst in bursts), for_ms):
         if not has_lasted((from_ms, to_ms), step_ms, for_ms):
             continue

@@ -63,7 +63,7 @@ class _StoredRules(NamedTuple):
 def list_all(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     query.refuse_unknown(request.params, ("topic",))
     stored = _read(services.client, request.context.timing)
-    address, report = alerts.evaluator(services.client) or (None, None)
+    address, report = alerts.evaluator(services.client) or (None, None)  # None if no node evaluates the rules
     states = {state.name: state for state in report.rules} if report else {}
     listed = [
         views.alert(request, entry, entry.rule, stored.mutes.of(entry), report, known=states.get(name))

@@ -32,11 +32,12 @@ from facade.api.alerts.schema import AlertSender, AlertSenderList, AlertSenders
 from facade.api.alerts.views import group_values
 from facade.client.client import Client
 
-SEARCH_S = 3.0  # limit on each search for last matches
-MOST_ROWS = 600_000  # limit on the rows of a search: the groups that a rule can watch, in each of its ranges
+SEARCH_S = 3.0  # Each search for last matches takes at most this long.
+MOST_ROWS = 600_000  # A search has at most this many rows: the groups that a rule can watch, in each of its ranges.
 FIRST_RANGE_MS = 600_000
 LISTED_GROUPS = 100
-NAMED_GROUPS = 3  # in a warning
+NAMED_GROUPS = 3  # A warning names at most this many groups.
+ONLY_GROUP: Group = ()  # A rule without `by` has this one group.
 
 
 class WatchFacts(NamedTuple):
@@ -96,11 +97,14 @@ class Senders:
         self._end_ms = self._now_ms + ids.AHEAD_MS
 
     def survey(self) -> AlertSenders:
-        """All recent groups, for the preview."""
-        rule, watch = self._rule, self._watch
-        search = self._search(self._due_ms - OVERDUE_LOOKBACK_MS, self._end_ms, None if rule.by else {()})
+        """All recent groups with their last matches, for the preview, divided by whether the rule would watch them."""
+        rule = self._rule
+        watch = self._watch
+        search = self._search(self._due_ms - OVERDUE_LOOKBACK_MS, self._end_ms, None if rule.by else {ONLY_GROUP})
         since_ms = watched_since_ms(rule, watch.start_ms)
-        watched, stopped, unwatched = dict[Group, int](), dict[Group, int](), dict[Group, int]()
+        watched: dict[Group, int] = {}
+        stopped: dict[Group, int] = {}  # last seen before the watch began, and overdue
+        unwatched: dict[Group, int] = {}  # last seen before the watch began, but not overdue yet
         for group, last_ms in self._client.scheduler.paced(search.last_ms.items()):
             if watch.is_retired(group, last_ms):
                 continue
@@ -134,6 +138,7 @@ class Senders:
     def _stopped_groups(self) -> Stopped:
         """The groups that had a match before the time that the rule watches, and none since."""
         watch = self._watch
+        # First find the candidates, the groups that had a match before the watch.
         until_ms = min(watched_since_ms(self._rule, watch.start_ms), self._due_ms)
         before = self._search(watch.start_ms - self._allowed_ms - OVERDUE_LOOKBACK_MS, until_ms, None)
         candidates = {
@@ -141,8 +146,10 @@ class Senders:
             for group, last_ms in self._client.scheduler.paced(before.last_ms.items())
             if group not in watch.firing and not watch.is_retired(group, last_ms)
         }
+
+        # Then rule out those that have had a match since.
         after = self._search(until_ms, self._end_ms, candidates)
-        if not after.is_complete and after.from_ms > self._due_ms:  # the candidates may all be well
+        if not after.is_complete and after.from_ms > self._due_ms:  # Too little was searched to call any overdue.
             return Stopped(warning=_cut_short(after))
         last_ms = {group: before.last_ms[group] for group in candidates - after.last_ms.keys()}
         sentences = [self._names(last_ms)] if last_ms else []
@@ -167,8 +174,8 @@ class Senders:
         start_ms = self._watch.start_ms
         if self._watch.firing or start_ms < self._due_ms - WATCH_GRACE_MS:
             return ""
-        search = self._search(watched_since_ms(self._rule, start_ms), self._end_ms, {()})
-        last_ms = search.last_ms.get(())
+        search = self._search(watched_since_ms(self._rule, start_ms), self._end_ms, {ONLY_GROUP})
+        last_ms = search.last_ms.get(ONLY_GROUP)
         if last_ms is None:
             cut_short = "" if search.is_complete else ", where the search was cut short"
             return f"Nothing has matched since {ids.text_of_ms(search.from_ms)}{cut_short}."
@@ -183,6 +190,7 @@ class Senders:
             self._client, self._rule, self._timing, self._must_end, limit_s=SEARCH_S, most_rows=MOST_ROWS
         )
         by = tuple(Dimension(f"by{index}", Value(name)) for index, name in enumerate(self._rule.by))
+        # The table has a row for each group, with the time of its last match, which Math turns into a number.
         plan = Plan((Stats((Aggregate("last", "max", Value(TIME)),), by), Math("last", Value("last"))))
         last_ms: dict[Group, int] = {}
         for begin_ms, end_ms in ranges(max(from_ms, 1), to_ms, FIRST_RANGE_MS):

@@ -37,7 +37,8 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
         UnavailableError: it has ended for another reason.
     """
     scheduler = services.client.scheduler
-    expired, abandoned = scheduler.event(), scheduler.event()
+    expired = scheduler.event()
+    abandoned = scheduler.event()
     expired.then(abandoned.set)
 
     def must_end() -> bool:

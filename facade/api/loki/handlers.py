@@ -53,33 +53,39 @@ def query_range(services: Services, request: falcon.Request, response: falcon.Re
     """Answer a log query with streams, and a metric query with a matrix."""
     given = Parameters(request)
     services = for_tenants(services, request, given)
-    tree, span = parser.parse(given.query()), given.time_range()
+    tree = parser.parse(given.query())
+    span = given.time_range()
     with reading(services, request) as source:
         if isinstance(tree, LogQuery):
             data, pieces = _streams(source, request, given, tree)
         else:
             grid = Grid.covering(*span.bounds_ms, given.step_ms(span))
-            data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(evaluate(tree, grid, source))
+            data = LokiData(result_type="matrix", result=[])
+            pieces = encoding.matrix(evaluate(tree, grid, source))
         _send(source, request, response, _envelope(source, data), pieces)
 
 
 def query(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     """Answer a metric query with a vector, or with a scalar if it has only numbers."""
     given = Parameters(request)
-    if isinstance(tree := parser.parse(given.query()), LogQuery):
+    tree = parser.parse(given.query())
+    if isinstance(tree, LogQuery):
         raise UnsupportedError("a log query at an instant", "use query_range, which is the type Range in Grafana")
     with reading(for_tenants(services, request, given), request) as source:
         result = evaluate(tree, Grid.instant(*divmod(given.time_ns("time"), NS_PER_MS)), source)
         if isinstance(tree, Scalar):
-            data, pieces = LokiData(result_type="scalar", result=[]), encoding.scalar(result[0])
+            data = LokiData(result_type="scalar", result=[])
+            pieces = encoding.scalar(result[0])
         else:
-            data, pieces = LokiData(result_type="vector", result=[]), encoding.vector(result)
+            data = LokiData(result_type="vector", result=[])
+            pieces = encoding.vector(result)
         _send(source, request, response, _envelope(source, data), pieces)
 
 
 def labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
-    selector, span = _selector(given.text("query")), given.list_range()
+    selector = _selector(given.text("query"))
+    span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         names = label_lists.names(source, selector, span.after, span.before)
         _send_list(source, request, response, names)
@@ -88,21 +94,24 @@ def labels(services: Services, request: falcon.Request, response: falcon.Respons
 def label_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
     checked_label(label)
     given = Parameters(request)
-    selector, span = _selector(given.text("query")), given.list_range()
+    selector = _selector(given.text("query"))
+    span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         _send_list(source, request, response, label_lists.values(source, label, selector, span.after, span.before))
 
 
 def series(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
-    selectors, span = map(_selector, given.all("match[]") + given.all("match") or [""]), given.list_range()
+    selectors = map(_selector, given.all("match[]") + given.all("match") or [""])
+    span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         _send_list(source, request, response, label_lists.streams(source, selectors, span.after, span.before))
 
 
 def index_stats(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
-    selector, span = LogQuery(_log_query(given.text("query")).selector), given.time_range()
+    selector = LogQuery(_log_query(given.text("query")).selector)
+    span = given.time_range()
     with reading(for_tenants(services, request, given), request) as source:
         streams, lines, size = volumes.estimate(source, selector, span.after, span.before)
     _send_whole(response, LokiStats(streams=streams, chunks=streams, bytes=size, entries=lines))
@@ -111,26 +120,33 @@ def index_stats(services: Services, request: falcon.Request, response: falcon.Re
 def volume(services: Services, request: falcon.Request, response: falcon.Response, *, in_steps: bool = False) -> None:
     """Answer with the bytes of the largest series in the whole range, or in each step."""
     given = Parameters(request)
-    selector, span = _selector(given.query()), given.time_range()
+    selector = _selector(given.query())
+    span = given.time_range()
     periods = volumes.Periods(*span.bounds_ms, given.step_ms(span) if in_steps else 0)
-    limit = DEFAULT_VOLUMES if given.text("limit") == "0" else given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
+    limit = DEFAULT_VOLUMES  # A limit of 0 also asks for the default.
+    if given.text("limit") != "0":
+        limit = given.limit("limit", DEFAULT_VOLUMES, MOST_ITEMS)
     targets = [checked_label(name) for name in given.text("targetLabels").split(",") if name]
-    if (unit := given.text("aggregateBy")) not in ("", "series", "labels"):
+    unit = given.text("aggregateBy")
+    if unit not in ("", "series", "labels"):
         raise RequestError(f"aggregateBy must be series or labels, not {unit[:40]!r}")
 
     with reading(for_tenants(services, request, given), request) as source:
         result = volumes.largest(source, selector, targets, periods, limit, by_name=unit == "labels")
         # Loki chooses the type by the result, and not by the route.
         if any(len(series.points) > 1 for series in result):
-            data, pieces = LokiData(result_type="matrix", result=[]), encoding.matrix(result)
+            data = LokiData(result_type="matrix", result=[])
+            pieces = encoding.matrix(result)
         else:
-            data, pieces = LokiData(result_type="vector", result=[]), encoding.vector(result)
+            data = LokiData(result_type="vector", result=[])
+            pieces = encoding.vector(result)
         _send(source, request, response, _envelope(source, data), pieces)
 
 
 def detected_labels(services: Services, request: falcon.Request, response: falcon.Response) -> None:
     given = Parameters(request)
-    selector, span = _selector(given.text("query")), given.list_range()
+    selector = _selector(given.text("query"))
+    span = given.list_range()
     with reading(for_tenants(services, request, given), request) as source:
         streams = label_lists.streams(source, [selector], span.after, span.before)
         counts = detection.label_cardinalities(source.paced(streams))
@@ -151,7 +167,8 @@ def detected_fields(services: Services, request: falcon.Request, response: falco
 
 
 def detected_field_values(services: Services, request: falcon.Request, response: falcon.Response, label: str) -> None:
-    given, name = Parameters(request), checked_label(label)
+    given = Parameters(request)
+    name = checked_label(label)
     limit = _field_limit(given)
     with reading(for_tenants(services, request, given), request) as source:
         field = _sampled_fields(source, given).get(name)
@@ -169,7 +186,8 @@ def _field_limit(given: Parameters) -> int:
 
 def _sampled_fields(source: LogSource, given: Parameters) -> dict[str, detection.DetectedField]:
     """The fields of the newest lines of the query."""
-    pipeline, span = LogPipeline(parser.parse_log(given.query()), source.labels), given.time_range()
+    pipeline = LogPipeline(parser.parse_log(given.query()), source.labels)
+    span = given.time_range()
     entries = LineScanner(source, pipeline).first(span.after, span.before, given.limit("line_limit"), newest_first=True)
     return detection.fields(source, (entry.line for entry in entries))
 
@@ -183,7 +201,9 @@ def _streams(
 ) -> tuple[LokiData, Iterator[bytes]]:
     if given.text("interval") and durations.seconds(given.text("interval")) != 0:
         raise UnsupportedError("the parameter interval", "use limit to get fewer lines")
-    span, limit, is_backward = given.time_range(), given.limit(), given.is_backward()
+    span = given.time_range()
+    limit = given.limit()
+    is_backward = given.is_backward()
     scanner = LineScanner(source, LogPipeline(tree, source.labels))
     entries = scanner.first(span.after, span.before, limit, newest_first=is_backward)
     if not entries:
@@ -218,10 +238,11 @@ def _send_list(source: LogSource, request: falcon.Request, response: falcon.Resp
 def _send(
     source: LogSource, request: falcon.Request, response: falcon.Response, envelope: Struct, pieces: Iterable[bytes]
 ) -> None:
-    """Send a small answer at once, and stream a large one."""
+    """Send `envelope`, with its empty list filled by the encoded `pieces`. Only a large answer is streamed."""
     chunks = joined(source.scheduler.paced(encoding.filled(envelope, pieces)))
     response.cache_control = ["no-store"]  # the answer depends on headers
-    if len(first := next(chunks)) < CHUNK_BYTES:
+    first = next(chunks)
+    if len(first) < CHUNK_BYTES:  # Only the last chunk can be this short, so it is the whole answer.
         response.data = first
     else:
         stream(request, response, _holding_memory(source, chain([first], chunks)), None)

@@ -15,14 +15,17 @@ from common.query.labels import LABEL_NAME
 from facade.api.read.table import FORM
 from facade.coding import type_and_charset
 
-DEFAULT_LINES, MOST_LINES = 100, 5_000
-DEFAULT_VOLUMES, DEFAULT_FIELDS = 100, 1_000
+DEFAULT_LINES = 100
+MOST_LINES = 5_000
+DEFAULT_VOLUMES = 100
+DEFAULT_FIELDS = 1_000
 MOST_ITEMS = 2**32 - 1  # as in Loki; other limits apply long before
 DEFAULT_RANGE_MS = 3_600_000
 MOMENT_NS = 300 * 10**9  # see `Parameters.list_range`
 DEFAULT_POINTS = 250
 FORM_BYTES = 262_144  # a query of 64 KiB fits even if every byte is escaped
-FLAGS_HEADER, CATEGORIZE = "X-Loki-Response-Encoding-Flags", "categorize-labels"
+FLAGS_HEADER = "X-Loki-Response-Encoding-Flags"
+CATEGORIZE = "categorize-labels"
 
 _SECONDS = re.compile(r"-?[0-9]{1,10}(\.[0-9]{0,18})?")  # a whole number with more digits is in nanoseconds
 _NANOSECONDS = re.compile("-?[0-9]{11,19}")
@@ -95,7 +98,8 @@ class Parameters:
         return max(min(self.time_ns("end"), self._now_ns) - self._duration_ms("since", DEFAULT_RANGE_MS) * NS_PER_MS, 0)
 
     def time_range(self) -> TimeRange:
-        start_ns, end_ns = self.start_ns(), self.time_ns("end")
+        start_ns = self.start_ns()
+        end_ns = self.time_ns("end")
         if end_ns < start_ns:
             start, end = (ids.text_of_ms(ns // NS_PER_MS) for ns in (start_ns, end_ns))
             raise RequestError(f"end ({end}) must not be before start ({start})")

@@ -38,8 +38,10 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     Raises:
         ConnectionAbortedError: after the first message, if lines would be missing.
     """
-    pipeline, scheduler = LogPipeline(parser.parse_log(given.query()), services.loki_labels), services.client.scheduler
-    after, limit = ids.previous(ids.first_id_at(given.start_ns())), given.limit()
+    pipeline = LogPipeline(parser.parse_log(given.query()), services.loki_labels)
+    scheduler = services.client.scheduler
+    after = ids.previous(ids.first_id_at(given.start_ns()))
+    limit = given.limit()
     is_categorized = wants_categories(request)
     feed = Feed(
         services.client,
@@ -58,7 +60,8 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
             history = LineScanner(source, pipeline).first(after, "", limit, newest_first=True)
             memory = source.memory.kept_for_sending()
         with memory:
-            sent, pinged_s = {entry.id for entry in history}, time.monotonic()
+            sent = {entry.id for entry in history}
+            pinged_s = time.monotonic()
             yield from (
                 _messages(scheduler.paced(reversed(history)), is_categorized=is_categorized) if history else [PING]
             )

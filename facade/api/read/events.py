@@ -18,8 +18,8 @@ from facade.client.subscriptions import FeedDelivery
 
 RETRY = b"retry: 1000\n\n"
 TRUNCATED = b"event: truncated\n\n"  # without data, which existing clients would take for a message
-TIMER_S = 0.01  # by which a timer may fire early
-OVERLAP_MS = 60_000  # messages of at most this age may be in the history and arrive, too
+TIMER_S = 0.01  # A timer may fire this much too early.
+OVERLAP_MS = 60_000  # A message of up to this age may both be in the history and arrive as a new one.
 
 
 def by_position(
@@ -34,22 +34,27 @@ def by_position(
         check_interval_s: seconds between two checks of the client's token.
         keep_alive_s: longest silence.
     """
-    interval_s, sent_s, is_truncated = min(check_interval_s, keep_alive_s / 2), float("-inf"), False
+    interval_s = min(check_interval_s, keep_alive_s / 2)
+    sent_s = float("-inf")
+    # After a gap in the log, the next message carries a mark, because browsers ignore an event without data.
+    must_mark_gap = False
     with closing(feed.batches(interval_s)) as batches:
         yield RETRY
         for batch in batches:
-            if batch.truncated and not is_truncated:
-                is_truncated = True  # until a message has carried the mark: browsers ignore an event without data
+            if batch.truncated and not must_mark_gap:
+                must_mark_gap = True
                 yield TRUNCATED
             if batch.entries:
-                if is_truncated:
+                if must_mark_gap:
                     yield from _positioned(batch, feed.presenter, truncated=True)
                 else:
                     yield from batch.encoded(_positioned, feed.presenter)
-                sent_s, is_truncated = time.monotonic(), False
+                sent_s = time.monotonic()
+                must_mark_gap = False
             elif time.monotonic() - sent_s >= keep_alive_s - interval_s:
                 position = feed.presenter.seal.sealed(batch.next)
-                yield b": still here\n\n" if is_truncated else b"id: %b\n\n" % position.encode()
+                # While a gap is unmarked, the client keeps its old position, so that a reconnect reports the gap again.
+                yield b": still here\n\n" if must_mark_gap else b"id: %b\n\n" % position.encode()
                 sent_s = time.monotonic()
 
 
@@ -72,9 +77,12 @@ def by_id(
         keep_alive_s: seconds without a message after which a comment is sent.
     """
     late_ms = feed.subscriptions.max_store_ms
+    # The position of the new messages is fixed before the history is read, so that nothing falls between the two.
     with closing(feed.batches(check_interval_s)) as batches:
         cursor = EventCursor(after or ids.first_id(ids.now_ms()), late_ms, ids.now_ms)
         yield RETRY
+
+        # First send the history. Remember its recent ids, because those messages may also arrive as new ones.
         sent: set[str] = set()
         if after is not None:
             overlap_ms = ids.now_ms() - OVERLAP_MS
@@ -86,14 +94,18 @@ def by_id(
                     sent |= {entry.id for entry in page.entries if ids.time_ms(entry.id) > overlap_ms}
                     if page.entries:
                         yield from _identified(FeedDelivery(page.entries, (), ""), feed.presenter, cursor, set())
-                    elif page.next:  # a search that finds nothing for long
+                    elif page.next:  # The search has found nothing for long. Tell the client how far it has come.
                         yield cursor.line(page.next) + b"\n"
+
         sent_s = time.monotonic()
         for batch in batches:
             if batch.truncated:
                 yield TRUNCATED
-            if batch.entries or time.monotonic() - sent_s > keep_alive_s - TIMER_S:
-                yield from _identified(batch, feed.presenter, cursor, sent) if batch.entries else [b": still here\n\n"]
+            if batch.entries:
+                yield from _identified(batch, feed.presenter, cursor, sent)
+                sent_s = time.monotonic()
+            elif time.monotonic() - sent_s > keep_alive_s - TIMER_S:
+                yield b": still here\n\n"
                 sent_s = time.monotonic()
 
 
@@ -133,12 +145,14 @@ class EventCursor:
 
 
 def _positioned(batch: FeedDelivery, presenter: Presenter, *, truncated: bool = False) -> Iterator[bytes]:
+    """The events of a batch, each with its position as its id. If `truncated`, the first one marks a gap."""
     positions = map(presenter.seal.sealed, batch.positions)
     pairs = zip(positions, encoded(presenter.bodies(batch.entries), truncated=truncated), strict=True)
     return joined(b"id: %b\ndata: %b\n\n" % (position.encode(), data) for position, data in pairs)
 
 
 def _identified(batch: FeedDelivery, presenter: Presenter, cursor: EventCursor, skipped: set[str]) -> Iterator[bytes]:
+    """The events of a batch, each with the id of its message, except for the messages whose ids are `skipped`."""
     pairs = zip(batch.entries, batch.encoded(_data, presenter), strict=True)
     return joined(cursor.line(entry.id) + data for entry, data in pairs if entry.id not in skipped)
 

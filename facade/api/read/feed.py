@@ -23,7 +23,7 @@ from facade.client.client import Client
 from facade.client.subscriptions import FeedDelivery, Subscription, Subscriptions, TopicSubscriptions
 from facade.scheduler import Event
 
-WAIT_S = 60  # limit of the parameter `wait`: proxies close a connection that is silent for longer
+WAIT_S = 60  # The parameter `wait` is at most this, because proxies close a connection that is silent for longer.
 POLL_S = 2.0  # a reader that waits asks again after this time, because its signal is lost when a node dies
 PAGE_PARAMETERS = ("position", "since", "limit", "wait", "with", *query.SEARCH)
 STREAM_PARAMETERS = ("position", "since", "with", *query.SEARCH)
@@ -71,8 +71,9 @@ class Feed:
 
     def page(self, limit: int) -> Arrived:
         """The next messages. Nodes are asked until the page is full, nothing is left, or SEARCH_S is over."""
-        page, ends_s = self._read(limit), time.monotonic() + SEARCH_S
-        with suppress(ServiceError):  # what was read until then is a page, too
+        page = self._read(limit)
+        ends_s = time.monotonic() + SEARCH_S
+        with suppress(ServiceError):  # What was read until then is a page, too.
             while page.more and not is_full(page.entries, limit) and time.monotonic() < ends_s and not self.must_end():
                 rest = self._read(limit - len(page.entries))
                 page = replace(rest, entries=page.entries + rest.entries, truncated=page.truncated or rest.truncated)
@@ -83,8 +84,13 @@ class Feed:
         ends_s = time.monotonic() + wait_s
         with self._subscribed() as subscription:
             page = self.page(limit)
-            while not (page.entries or page.truncated) and (left_s := ends_s - time.monotonic()) > 0:
-                if not self._wait(subscription, 0.0 if page.more else min(left_s, POLL_S)):
+            while not (page.entries or page.truncated):
+                remaining_s = ends_s - time.monotonic()
+                if remaining_s <= 0:
+                    break
+                # If the search has not reached the end of the log, there is no reason to wait for new messages.
+                timeout_s = 0.0 if page.more else min(remaining_s, POLL_S)
+                if not self._wait(subscription, timeout_s):
                     break
                 page = self.page(limit)
         return page
@@ -95,7 +101,8 @@ class Feed:
         `on_truncated` is called before the first chunk if the position is in a gap already, since no line may follow.
         """
         page = self._read(PAGE_MESSAGES, each=True)
-        if is_truncated := page.truncated:
+        is_truncated = page.truncated  # True until a line has carried the mark.
+        if is_truncated:
             on_truncated()
         while True:
             pairs = zip(self.presenter.bodies(page.entries), page.positions, strict=True)
@@ -104,11 +111,13 @@ class Feed:
             if not page.more:
                 return
             if self.search and not page.entries:
-                yield b"\n"  # the client gets the headers, and it is noticed if it leaves
-            is_truncated = is_truncated and not page.entries
+                yield b"\n"  # This gives the client the headers, and shows whether it has left.
+            if page.entries:
+                is_truncated = False
             with aborting():
                 page = self._read(PAGE_MESSAGES, each=True)
-            is_truncated = is_truncated or page.truncated
+            if page.truncated:
+                is_truncated = True
 
     def batches(self, interval_s: float) -> Generator[FeedDelivery, None, None]:
         """Messages as they arrive, and an empty batch after `interval_s` without any.
@@ -118,19 +127,25 @@ class Feed:
         return self._following(self._read(PAGE_MESSAGES, each=True), interval_s)
 
     def _following(self, page: Arrived, interval_s: float) -> Generator[FeedDelivery, None, None]:
+        """Yield `page`, and then all later messages.
+
+        The follower alternates between reading pages from the nodes by itself, until it has caught up, and taking the
+        batches that all followers share, until it falls behind and is detached.
+        """
         with self._subscribed() as subscription, aborting():
             while True:
                 yield FeedDelivery(page.entries, page.positions, page.next, page.truncated)
-                read = Position.parse(page.next).named
+                read = Position.parse(page.next).named  # Shared batches may repeat what this page had.
                 while not page.more and subscription.is_attached and self._wait(subscription, interval_s):
                     batch = subscription.take(read) or FeedDelivery((), (), self._position)
                     if not self._can_filter(batch):
-                        break  # a node searches these messages, within its limits
+                        break  # Let a node search these messages, within its limits.
                     batch = batch.matching(self.search, self.client.scheduler)
                     self._position = batch.next
                     yield batch
                 if not self._wait(subscription, 0.0):
                     return
+                # Attach before the read, so that the shared batches continue its page without a gap.
                 subscription.attach()
                 page = self._read(PAGE_MESSAGES, each=True)
 
@@ -143,7 +158,8 @@ class Feed:
 
     def _read(self, limit: int, *, each: bool = False) -> Arrived:
         page = self.client.since(self._position, limit, self.search, each=each, timing=self._timing, first=self._node)
-        self._position, self._node = page.next, page.node if page.more else ""
+        self._position = page.next
+        self._node = page.node if page.more else ""
         self.unmatched += page.unmatched
         return page
 

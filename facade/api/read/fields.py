@@ -26,8 +26,8 @@ def parse(parameters: query.Parameters, *, has_topics: bool = False) -> tuple[qu
     """Which messages are meant, the request to the nodes, and the number of values to list; raises RequestError."""
     query.refuse_unknown(parameters, PARAMETERS)
     given = query.options(parameters)
-    others = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
-    wanted = query.parse(others, has_topics=has_topics)
+    selection = {name: value for name, value in parameters.items() if name not in OWN_PARAMETERS}
+    wanted = query.parse(selection, has_topics=has_topics)
     name = query.field_name(given, "name")
     request = Survey(after=wanted.after, before=wanted.before, search=wanted.search, name=name)
     return wanted, request, query.number(given, "top", TOP)
@@ -44,13 +44,18 @@ def survey(
 ) -> FieldList:
     """The fields of as many of the newest matches as the nodes scan in about SEARCH_S; raises UnavailableError."""
     # A reply has only the frequent values, so counts that are exact in one reply may be approximate in a sum.
-    scan, merger = DividedScan(client, request, Surveyed, timing, probes=False), FieldMerger()
-    is_sample = scan.merge(merger, SEARCH_S, must_end, clock) is not None
-    listed = [
-        _field(name, summary, top, is_partial=is_sample or any(name not in names for names in merger.truncated))
-        for name, summary in most_common(merger.fields).items()
-        if name not in NOTES or request.name
-    ]
+    scan = DividedScan(client, request, Surveyed, timing, probes=False)
+    merger = FieldMerger()
+    cursor = scan.merge(merger, SEARCH_S, must_end, clock)
+    is_sample = cursor is not None  # The scan has ended before the oldest match.
+
+    listed = []
+    for name, summary in most_common(merger.fields).items():
+        if name in NOTES and not request.name:
+            continue  # Internal notes are listed only if the client asks for one by name.
+        # A reply that had too many fields names only some. The counts of any other field may lack that reply's part.
+        is_partial = is_sample or any(name not in names for names in merger.truncated)
+        listed.append(_field(name, summary, top, is_partial=is_partial))
     is_approximate = is_sample or bool(merger.truncated) or len(merger.fields) > FIELD_NAMES
     return FieldList(merger.messages, listed, approximate=is_approximate, unmatched=scan.unmatched())
 

@@ -1,7 +1,9 @@
 """Warns of messages that a search rightly leaves out, but that its author probably wants.
 
-A second search looks for one example, unless the nodes have ruled that out (`nodes.query.omissions`). It is brief, so
-without a hint there may still be such messages.
+For example, `level>=error` misses the lines of an access log that have a status of 500 and no level. An *omission*
+pairs such a narrow term with the condition that was probably *meant*. A second search looks for one message that only
+the latter finds, unless the nodes have ruled that out (`nodes.query.omissions`). It is brief, so without a hint there
+may still be such messages.
 """
 
 import json
@@ -32,7 +34,7 @@ from facade.api.query import Query
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
-SEARCH_S = 1.0  # limit on looking for an example if a search has found nothing; otherwise one short request is made
+SEARCH_S = 1.0  # After a search without matches, an example is sought for this long. Otherwise it gets one request.
 
 _ADD_STATUS = (
     "Some messages with a status of 5xx have no level, as in access logs. "
@@ -43,9 +45,12 @@ _ADD_STATUS = (
 def for_search(client: Client, wanted: Query, must_end: Callable[[], bool], *, has_matches: bool) -> str:
     """The hint for a message in the range that only a narrow term keeps from matching; else ""."""
     staged = staged_of(wanted.search)
-    if not (omissions := omissions_of(staged.condition)):
+    omissions = omissions_of(staged.condition)
+    if not omissions:
         return ""
-    missed = _missed_by_a_term(omissions)  # implied by the rest, but it lets indexes prune
+    # Look for a message that the search does not find, but that it would find if its terms were widened. That implies
+    # `missed`, which is added only because it lets indexes prune.
+    missed = _missed_by_a_term(omissions)
     omissions = list(map(_with_whole_pair, omissions))
     omitted = And((missed, Not(staged.condition), _widened(staged.condition, omissions)))
     limit_s = 0.0 if has_matches else SEARCH_S
@@ -54,7 +59,8 @@ def for_search(client: Client, wanted: Query, must_end: Callable[[], bool], *, h
 
 def for_rule(client: Client, search: Search, must_end: Callable[[], bool]) -> str:
     """The hint for a `service` or `host` that misses any message. Those that a rule waits for may not exist yet."""
-    if not (omissions := omitted_sources(staged_of(search).condition)):
+    omissions = omitted_sources(staged_of(search).condition)
+    if not omissions:
         return ""
     return _hint(client, Query(), _missed_by_a_term(omissions), omissions, must_end, limit_s=0.0)
 
@@ -89,7 +95,10 @@ def _hint(
     *,
     limit_s: float,
 ) -> str:
-    """The hints that apply to the newest omitted message; "" if none is found in time, or if no node answers."""
+    """Search the range of `wanted` for the newest message that is `omitted`, and return the advice that applies to it.
+
+    Returns "" if none is found within `limit_s`, or if no node answers. At least one request is made.
+    """
     if isinstance(omitted, StagedQuery) and not omitted.stages:
         omitted = omitted.condition
     search = Search.of(omitted)
@@ -100,9 +109,10 @@ def _hint(
     with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
         for page in scan:
             if page.entries:
-                example = DecodedMessage(page.entries[0].msg, page.entries[0].fields)
-                shown = (omission for omission in omissions if example.satisfies(omission.missed))
-                return " ".join(dict.fromkeys(map(_advice, shown)))
+                entry = page.entries[0]
+                example = DecodedMessage(entry.msg, entry.fields)
+                advice = [_advice(omission) for omission in omissions if example.satisfies(omission.missed)]
+                return " ".join(dict.fromkeys(advice))  # Several omissions may have the same advice.
             if time.monotonic() >= ends_s or must_end():
                 break
     return ""

@@ -37,9 +37,10 @@ from facade.auth.seal import NO_SEAL, Seal
 from facade.offload import offloaded
 from facade.scheduler import PACE_S, Scheduler, is_abandoned
 
-HIGHLIGHTS_S = 1.0  # limit on the processor time for one page; an ordinary query takes 0.05 s for 1,000 messages
-HIGHLIGHTS_WAIT_S = 3.0  # limit on the time for which one page waits for the thread
+HIGHLIGHTS_S = 1.0  # One page gets this much processor time. An ordinary query takes 0.05 s for 1,000 messages.
+HIGHLIGHTS_WAIT_S = 3.0  # One page waits for the thread at most this long.
 
+# One step of highlighting gives the matching spans that it has found, by the text or field in which they are.
 _Step = dict[Subject, list[Span]]
 
 # All requests share this thread, which starts when it is first needed.
@@ -77,8 +78,9 @@ class Presenter:
         return (self._with_extras(entry, highlighter) for entry in self.scheduler.paced(entries))
 
     def _with_extras(self, entry: Message, highlighter: "Highlighter") -> MessageBody:
+        """The body of a message, with the fields that the search's stages compute, and with the wanted extras."""
         message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
-        shown = message
+        shown = message  # Highlights refer to the fields that the client sees.
         body = message_body(entry, self.default_topic)
         if stages_of(self.search):
             row = after_stages(message, self.search, self.scheduler)
@@ -86,11 +88,13 @@ class Presenter:
             shown = DecodedMessage(entry.msg, canonical(row.fields()))
         if "level" in self.extras:
             body = replace(body, level=message.level or UNSET)
-        if "text" in self.extras and (text := unwrapped(entry.msg)[0]) != entry.msg:
-            body = replace(body, text=text)
+        if "text" in self.extras:
+            text = unwrapped(entry.msg)[0]  # the text inside a wrapper, such as a JSON line
+            if text != entry.msg:
+                body = replace(body, text=text)
         if "matches" in self.extras:
             matches = highlighter.highlights(shown)
-            if body.text is not UNSET:
+            if body.text is not UNSET:  # The unwrapped text has other offsets, so it is highlighted by itself.
                 inner = highlighter.highlights(DecodedMessage(body.text, ""))
                 matches = replace(matches, text=inner.msg, incomplete=inner.incomplete or matches.incomplete)
             body = replace(body, matches=matches)
@@ -134,7 +138,9 @@ class Highlighter:
 
     def highlights(self, message: DecodedMessage) -> Highlights:
         """Where the search matches a message. Once the time is used up, the result says that it is incomplete."""
-        steps, done, is_complete = message.matches(self._terms), list[_Step](), False
+        steps = message.matches(self._terms)  # This is lazy, so the work can be paused or ended between two steps.
+        done: list[_Step] = []
+        is_complete = False
         with suppress(OverrunError):
             if self._cost * message.characters > INLINE_WORK:
                 self._run_in_thread(steps, done)
@@ -142,10 +148,11 @@ class Highlighter:
                 while not self._run_for_a_turn(steps, done):
                     self._scheduler.sleep(0.0)
             is_complete = True
+
         spans: _Step = {}
-        for step in filter(None, done.copy()):  # the thread may still add one
-            for subject, found in step.items():
-                spans.setdefault(subject, []).extend(found)
+        for step in filter(None, done.copy()):  # It is copied, because after a timeout the thread may still add one.
+            for subject, spans_of_step in step.items():
+                spans.setdefault(subject, []).extend(spans_of_step)
         in_fields = {name: merged(spans[name]) for name in spans if isinstance(name, str) and name not in NOTES}
         return Highlights(merged(spans.get(Builtin.TEXT, ())), in_fields, incomplete=not is_complete or UNSET)
 
@@ -160,6 +167,8 @@ class Highlighter:
         return True
 
     def _run_in_thread(self, steps: Iterator[_Step], done: list[_Step]) -> None:
+        """Run all steps in the shared thread; raises OverrunError if the page's time is used up."""
+
         def run() -> None:
             while not self._run_for_a_turn(steps, done):
                 pass

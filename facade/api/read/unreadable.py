@@ -28,11 +28,18 @@ from facade.api.read.presenter import after_stages
 from facade.client.client import Client
 from facade.client.scans import DividedScan
 
-SEARCH_S = 2.0  # limit on looking for an example
+SEARCH_S = 2.0  # An example is sought for at most this long.
 
 
 class _Suspect(NamedTuple):
-    """A query, a number of its stages, the `unreadable_tests` to apply after those, and the hint for what they find."""
+    """A place in a query at which a value may be unreadable, such as "fast" in `took_ms>100`.
+
+    Attributes:
+        query: selects the messages to examine.
+        depth: the number of its stages that run before the tests.
+        tests: for each value that is read there, the condition that finds a message in which it is unreadable.
+        hint_for: makes the hint from the term and an example of its value.
+    """
 
     query: StagedQuery
     depth: int
@@ -61,7 +68,8 @@ def found_in(client: Client, wanted: Query, must_end: Callable[[], bool]) -> str
 
 def for_statistics(client: Client, wanted: Query, field: str, must_end: Callable[[], bool], end: str | None) -> str:
     """Like `for_comparisons`, for a match whose field is no number."""
-    staged, term = staged_of(wanted.search), Unreadable(composed(field), "number")
+    staged = staged_of(wanted.search)
+    term = Unreadable(composed(field), "number")
     suspect = _Suspect(staged, len(staged.stages), {term: term}, _for_skipped)
     return _search(client, _until(wanted, end), [suspect], must_end).hint
 
@@ -79,9 +87,12 @@ def _for_skipped(term: Unreadable, value: str) -> str:
 
 
 def _until(wanted: Query, end: str | None) -> Query:
-    if end and wanted.newest_first:
+    """The part of a query's range that a response with the cursor `end` has covered; all of it without a cursor."""
+    if not end:
+        return wanted
+    if wanted.newest_first:
         return dataclasses.replace(wanted, after=max(wanted.after, ids.first_id(ids.time_ms(end))))
-    return dataclasses.replace(wanted, before=ids.following(end)) if end else wanted
+    return dataclasses.replace(wanted, before=ids.following(end))
 
 
 def _suspects(staged: StagedQuery) -> Iterator[_Suspect]:
@@ -108,11 +119,15 @@ def _search(client: Client, wanted: Query, suspects: Iterable[_Suspect], must_en
         with suppress(ServiceError, CostlyQueryError), DividedScan(client, request, Page, wanted=1) as scan:
             for page in scan:
                 if page.entries:
+                    # Nodes send a message as it is stored, so run the earlier stages again to get the tested value.
                     earlier = Search.of(replace(staged, stages=staged.stages[:depth]))
                     entry = page.entries[0]
                     message = DecodedMessage(entry.msg, entry.fields, entry.topic, entry.id)
                     example = _value_in(after_stages(message, earlier, client.scheduler), tests)
-                    return _Finding(hint_for(*example), has_example=True) if example else _Finding()
+                    if not example:
+                        return _Finding()
+                    term, value = example
+                    return _Finding(hint_for(term, value), has_example=True)
                 if page.next and (time.monotonic() >= ends_s or must_end()):
                     return _Finding(
                         f"Messages before {ids.time_text(page.next)} were not checked for unreadable values."
@@ -128,6 +143,7 @@ def _narrowed(staged: StagedQuery, depth: int, condition: Condition) -> StagedQu
 
 
 def _value_in(row: MessageRow, tests: dict[Unreadable, Condition]) -> tuple[Unreadable, str] | None:
+    """The first term whose value in a row is unreadable, and that value; None if there is none."""
     for term, test in tests.items():
         if row.satisfies(test):
             return term, str(row.field(term.subject) if isinstance(term.subject, str) else row.read(term.subject))

@@ -30,7 +30,8 @@ class Grid(NamedTuple):
 
     def windows(self, range_ms: int, offset_ms: int) -> "RangeWindows":
         """The windows of a range function; raises RequestError for an absurd duration."""
-        points, first_ms = len(self.times_ms), self.times_ms.start - offset_ms - range_ms
+        points = len(self.times_ms)
+        first_ms = self.times_ms.start - offset_ms - range_ms
         length_ms = range_ms + 1 if self.fraction_ns else range_ms
         step_ms = self.times_ms.step if points > 1 else length_ms
         if max(step_ms, range_ms, abs(offset_ms)) > ALL_MS:
@@ -55,7 +56,8 @@ class RangeWindows(NamedTuple):
     @property
     def phases_ms(self) -> tuple[int, ...]:
         """The times within a step at which a window starts or ends."""
-        first_ms, step_ms = self.starts_ms.start, self.starts_ms.step
+        first_ms = self.starts_ms.start
+        step_ms = self.starts_ms.step
         return tuple({first_ms % step_ms, (first_ms + self.length_ms) % step_ms})
 
     def bounds(self) -> tuple[str, str]:

@@ -36,7 +36,10 @@ class Aggregator:
 
     def __init__(self, query: VectorAggregation, paced: PacedLoop, caveats: Caveats) -> None:
         self._caveats = caveats
-        self._function, self._k, self._grouping, self._paced = query.function, query.k, query.grouping, paced
+        self._function = query.function
+        self._k = query.k
+        self._grouping = query.grouping
+        self._paced = paced
         self._group_of = functools.cache(functools.partial(group_of, query.grouping or LabelGrouping(())))
 
     def apply(self, vector: Vector) -> Vector:
