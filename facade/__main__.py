@@ -39,14 +39,16 @@ def main(port: int | None, workers: int | None, path: Path) -> None:
     logs.set_shows_writes(shown=settings.logs_writes)
     connections = process.connections_for_clients(settings.limits.connections)  # no more than there are descriptors
     settings = replace(settings, limits=replace(settings.limits, connections=connections))
-    host, configured = hostport.split(settings.facade.address)
-    own = hostport.join(host, port or configured)
+    host, configured_port = hostport.split(settings.facade.address)
+    own = hostport.join(host, port or configured_port)
     tokens = process.tokens_of(settings, path.parent)
     keys = process.keyring_of(settings, path.parent, settings.serve.host or own)
     hosts = RosterFile.of(settings, path.parent)
     warnings = hostport.facade_warnings(own, authenticates=settings.authenticates_clients)
     certificates = _certificate_files(settings, path.parent, own)
-    listening = worker_processes.listen(host, port or configured)
+
+    # The socket is opened before any worker is forked, so that all workers share it.
+    listening = worker_processes.listen(host, port or configured_port)
     log.info("listening", address=own, tls=certificates is not None)
     for warning in warnings:
         log.warning(warning)
@@ -93,18 +95,19 @@ def _serve(
     stop = scheduler.event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())  # uvloop's own handlers miss a signal before the loop runs
-    shown = list(warnings)  # the status reads this list each time
+    current_warnings = list(warnings)  # the status reads this list each time
     if certificates:
 
         def refresh() -> None:
             certificates.refresh()
-            shown[len(warnings) :] = certificates.warnings
+            current_warnings[:] = [*warnings, *certificates.warnings]
 
         refresh()  # a worker that replaces another one has inherited the certificate of the start
         scheduler.repeat(RELOAD_S, refresh, stop)
+
     scheduler.repeat(idle_memory.CHECK_S, idle_memory.IdleMemory().check, stop)
     facade = Assembly(
-        scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=shown, hosts=hosts, path=path
+        scheduler, settings, stop, own=own, tokens=tokens, keys=keys, warnings=current_warnings, hosts=hosts, path=path
     )
     tls = (lambda: certificates.current.context) if certificates else None
     requests = settings.facade.threads + settings.facade.streams

@@ -29,8 +29,10 @@ _SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
 _SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the block format has no signature
 _SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
 MEMBERS = 16  # limit on the gzip members of a body: zlib copies the rest of the body after each
-_GZIP_BITS, _ZLIB_BITS = 31, 15  # zlib's names for the two formats: gzip, and zlib, which HTTP calls deflate
-_LEVEL = 5  # a page of log lines: 7 % larger than at level 9, in a third of the time
+# These values of `wbits` choose zlib's two formats: gzip, and zlib, which HTTP calls deflate.
+_GZIP_BITS = 31
+_ZLIB_BITS = 15
+_LEVEL = 5  # At this level a page of log lines is 7 % larger than at level 9, and takes a third of the time.
 _PARAMETER = re.compile(r';((?:[^;"\\]+|\\"?|"(?:\\"|[^"])*"?)*)')  # a quoted value may contain semicolons
 _WEIGHT = re.compile(r"q=(0(\.[0-9]{0,3})?|1(\.0{0,3})?)", re.IGNORECASE)
 
@@ -43,8 +45,9 @@ def type_and_charset(content_type: str | None) -> tuple[str, str]:
         name, equals, value = parameter.partition("=")
         if equals and name.strip().lower() == "charset":
             charset = value.strip()
-    is_quoted = len(charset) > 1 and charset[0] == charset[-1] == '"'
-    return media_type.strip().lower(), charset[1:-1].strip() if is_quoted else charset
+    if len(charset) > 1 and charset.startswith('"') and charset.endswith('"'):
+        charset = charset[1:-1].strip()
+    return media_type.strip().lower(), charset
 
 
 def text_of(body: bytes, charset: str = "") -> str:
@@ -86,11 +89,11 @@ def accepts(accept_encoding: str | None, coding: str) -> bool:
 
     A client without the header takes every coding, but most such clients cannot decompress: it counts as False.
     """
-    found: dict[str, float] = {}
+    weights: dict[str, float] = {}
     for part in (accept_encoding or "").split(","):
         name, *parameters = (item.strip() for item in part.split(";"))
-        found[_canonical(name)] = _weight(parameters)
-    return found.get(coding, found.get("*", 0.0)) > 0
+        weights[_canonical(name)] = _weight(parameters)
+    return weights.get(coding, weights.get("*", 0.0)) > 0
 
 
 def detected(body: bytes) -> str | None:
@@ -150,7 +153,8 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
     """The decompressed body. Each decoder stops at the limit, so a bomb takes no more memory than a valid body."""
     with contextlib.suppress(cramjam.OutputLimitExceededError):
         if name in (GZIP, DEFLATE):
-            if len(inflated := _inflated(body, name, limit_bytes)) <= limit_bytes:
+            inflated = _inflated(body, name, limit_bytes)
+            if len(inflated) <= limit_bytes:
                 return inflated
         elif name == SNAPPY and not body.startswith(_SNAPPY_FRAMES):  # shippers use one name for both formats
             return bytes(cramjam.snappy.decompress_raw(body, max_output_size=limit_bytes))
@@ -161,19 +165,19 @@ def _decompressed(body: bytes, name: str, limit_bytes: int) -> bytes:
 
 def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:
     """Deflate, or gzip members one after the other, decompressed up to one byte over the limit."""
-    found = b""
+    inflated = b""
     rest = body
     bits = _GZIP_BITS if name == GZIP else _deflate_bits(body)
     for _ in range(MEMBERS):
         decompressor = zlib.decompressobj(wbits=bits)
-        found += decompressor.decompress(rest, limit_bytes + 1 - len(found))
-        if len(found) > limit_bytes:
-            return found
+        inflated += decompressor.decompress(rest, limit_bytes + 1 - len(inflated))
+        if len(inflated) > limit_bytes:
+            return inflated
         if not decompressor.eof:
             raise RequestError(f"the body is not valid {name}: it is truncated")
         rest = decompressor.unused_data
         if not rest:
-            return found
+            return inflated
         if name != GZIP:
             raise RequestError(f"the body is not valid {name}: {len(rest)} bytes follow its end")
     raise RequestError(f"the body has over {MEMBERS} gzip members")
@@ -181,6 +185,7 @@ def _inflated(body: bytes, name: str, limit_bytes: int) -> bytes:
 
 def _deflate_bits(body: bytes) -> int:
     """The format of a deflate body: zlib's, or, from some clients, the same without head and checksum."""
+    # A zlib header names method 8 in its low four bits, and its first two bytes are a multiple of 31 (RFC 1950).
     is_zlib = len(body) > 1 and body[0] & 15 == 8 and int.from_bytes(body[:2], "big") % 31 == 0  # noqa: PLR2004
     return _ZLIB_BITS if is_zlib else -_ZLIB_BITS
 

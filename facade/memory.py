@@ -42,6 +42,7 @@ class ServerMemory(NamedTuple):
 
     @classmethod
     def of(cls, share_bytes: int) -> "ServerMemory":
+        """The limits for a facade's share. A host is roomy if that share is at least the one in ROOMY."""
         is_roomy = share_bytes >= ROOMY.server
         return cls(
             batch_bytes=share_bytes // 4,
@@ -101,8 +102,12 @@ class MemoryPool:
             shrink(0)
 
     def _grant(self) -> None:
-        while self._waiting and self._waiting[0][0] <= self._free_bytes:
-            size_bytes, granted = self._waiting.popleft()
+        """Admit those who wait, strictly in order, so that small requests cannot starve a large one."""
+        while self._waiting:
+            size_bytes, granted = self._waiting[0]
+            if size_bytes > self._free_bytes:
+                return
+            self._waiting.popleft()
             self._free_bytes -= size_bytes
             granted.set()
 
@@ -144,7 +149,9 @@ class LogqlMemory:
             )
         if self._bytes > small_bytes and not self._has_reserved:
             self._has_reserved = True
-            turn_bytes = pool_bytes // ROOMY_TURNS if math.isinf(limit_bytes) else pool_bytes
+            # On a small host, a large query takes the whole pool. On a roomy one, ROOMY_TURNS of them share it.
+            is_roomy = math.isinf(limit_bytes)
+            turn_bytes = pool_bytes // ROOMY_TURNS if is_roomy else pool_bytes
             self._shrink = self._held.enter_context(self._pool.reserved(turn_bytes, self._must_end))
 
     def start_over(self) -> None:

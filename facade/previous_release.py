@@ -39,12 +39,13 @@ def add_summary(sent: SentSummary, summary: Summary) -> None:
         sent.add_to(summary)
         return
     sent._replace(numbers=()).add_to(summary)
-    counts = Counter[str]()
+    counts = Counter[str]()  # how many numbers each group has
     for part in sent.numbers:
         counts[part.value] += sum(part.weights)
     for part in sent.numbers:
         numbers = summary.numbers[part.value]
         if counts[part.value] > EXACT_NUMBERS:
+            # The node has merged close numbers. Unless all are whole, its sum may also have been rounded.
             numbers.add(part.total, part.lowest, part.points, part.weights)
             numbers.has_close_points = True
             if not all(map(float.is_integer, (part.total, *part.points))):
@@ -89,6 +90,7 @@ def rule_search(search: Search, by: Iterable[str], *, is_computed: bool) -> Sear
     Raises:
         RequestError: the search is too long.
     """
+    # 0.4.0 mentions these subjects in a term that is always true.
     subjects = [Builtin.HOST] if is_computed else [SUBJECTS[name] for name in by if name in SUBJECTS]
     if subjects:
         staged = staged_of(Search(tree=search.tree))
@@ -128,10 +130,11 @@ def with_settings_in_force(reports: list[TopicReport]) -> list[TopicReport]:
 
 
 def _completed(report: TopicReport) -> TopicReport:
-    values = {
-        key: getattr(report if report.declared and key not in report.disputed else UNDECLARED, key)
-        for key in UNDECLARED.__struct_fields__
-    }
+    """A report of 0.4.0, with the settings that such a node applies: each one on which all hosts agree."""
+    values = {}
+    for key in UNDECLARED.__struct_fields__:
+        applies = report.declared and key not in report.disputed
+        values[key] = getattr(report, key) if applies else getattr(UNDECLARED, key)
     in_force = TopicSettings(**values)
     absent = tuple(AbsentHost(address=address, settings=in_force, is_known=False) for address in report.dissenters)
     return replace(report, in_force=in_force, absent=absent)

@@ -94,8 +94,10 @@ def body(status: int, message: str, *, path: str = "", kind: str = ABOUT_BLANK, 
         members = {"type": ABOUT_BLANK, "title": title, "status": "failure", "message": message}
     else:
         members = {"type": kind, "title": title, "status": status, "detail": message, "message": message}
-    context = source.fields() if (source := request_context.current()) else {}
-    return _encoded(members | context | more).encode("utf-8", "replace")
+    context = request_context.current()
+    if context:
+        members |= context.fields()
+    return _encoded(members | more).encode("utf-8", "replace")
 
 
 def headers(status: int) -> list[tuple[str, str]]:

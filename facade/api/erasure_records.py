@@ -56,19 +56,20 @@ def read_by_query(client: Client, within: Topics, timing: Timing) -> list[Erasur
     """The records of the erasures that lie wholly within some topics, the newest first; raises ServiceError."""
     records = list[ErasureRecord]()
     ends = dict[str, _ErasureEnd]()
-    for page in DividedScan(
-        client.internal(ERASURES_TOPIC), Read(after="", limit=1_000, newest_first=True), Page, timing
-    ):
+    request = Read(after="", limit=1_000, newest_first=True)
+    for page in DividedScan(client.internal(ERASURES_TOPIC), request, Page, timing):
         for message in page.entries:
             entry = msgspec.json.decode(message.msg, type=_ErasureBegin | _ErasureEnd)
             if isinstance(entry, _ErasureEnd):
                 ends[entry.id] = entry
             elif _is_within(entry.topics, within):
                 records.append(_record(message.id, entry))
-    return [
-        replace(record, state=ended.state, erased=ended.erased) if (ended := ends.get(record.id)) else record
-        for record in records
-    ]
+
+    # A record without an end stays "unfinished": its erasure is still running, or could not record its end.
+    for index, record in enumerate(records):
+        if end := ends.get(record.id):
+            records[index] = replace(record, state=end.state, erased=end.erased)
+    return records
 
 
 def record_by_ids(client: Client, token: str, message_ids: Sequence[str]) -> None:
@@ -95,6 +96,7 @@ def read_by_id(client: Client, before: str, limit: int, timing: Timing) -> list[
 
 
 def _is_within(topics: list[str], within: Topics) -> bool:
+    """True if a record's topics are all among `within`. A record without topics covers all of them."""
     return within is None or (bool(topics) and set(map(stored_name, topics)) <= set(within))
 
 

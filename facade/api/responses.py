@@ -186,9 +186,9 @@ class _PageMerger(Merger[Page]):
         return len(self.entries) == self._limit or self._bytes >= PAGE_BYTES
 
 
-def is_full(found: Sequence[Message], limit: int) -> bool:
+def is_full(messages: Sequence[Message], limit: int) -> bool:
     """True if a page takes no further message."""
-    return len(found) >= limit or sum(map(content_bytes, found)) >= PAGE_BYTES
+    return len(messages) >= limit or sum(map(content_bytes, messages)) >= PAGE_BYTES
 
 
 def logs(client: Client, scan: DividedScan[Page], first: Page) -> Generator[bytes, None, None]:

@@ -99,7 +99,7 @@ def put(services: Services, request: falcon.Request, response: falcon.Response, 
     search = _validated(services, request)
     entries = _read(services, request)
     old = entries.get(search_name)
-    if old is None or old.search is None:
+    if old is None or old.search is None:  # An entry without a search marks a removed one.
         if sum(entry.search is not None for entry in entries.values()) >= MOST_SEARCHES:
             raise RequestError(f"there are {MOST_SEARCHES:,} saved searches, which is the limit; remove one first")
         response.status = falcon.HTTP_201
@@ -124,15 +124,15 @@ def delete(services: Services, request: falcon.Request, response: falcon.Respons
 def _validated(services: Services, request: falcon.Request) -> StoredSearch:
     """The search in the body, which reads no other topics than the request may."""
     body = json_body.decode(request, SavedSearchRequest, _EXAMPLE)
-    limit = services.client.topics
+    search_topics = services.client.topics
     if body.topic is not None:
-        limit = topics.named_in_body(services, request, query.topic_names({"topic": body.topic}) or [""])
+        search_topics = topics.named_in_body(services, request, query.topic_names({"topic": body.topic}) or [""])
     _check_query(body.query, has_topics=services.has_topics)
     if body.view.keys() & {"q", "topic"}:
         raise RequestError(f"the query and the topic go beside the view, not into it, as in {_EXAMPLE}")
     if len(msgspec.json.encode(body.view)) > VIEW_BYTES:
         raise RequestError(f"the view takes over {VIEW_BYTES:,} bytes, which is the limit")
-    search = StoredSearch(query=body.query, topics=limit, view=body.view, pinned=body.pinned)
+    search = StoredSearch(query=body.query, topics=search_topics, view=body.view, pinned=body.pinned)
     return owners.with_owner(search, request.context.principal) if request.context.principal else search
 
 

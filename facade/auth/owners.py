@@ -38,6 +38,7 @@ def hand_over(client: Client, valid: Sequence[Token], previous: str, name: str, 
 
     If `previous` is another valid token, the searches of earlier tokens with its name stay as they are.
     """
+    # Without `givers`, every search with that owner's name is handed over, whichever token of that name saved it.
     givers = _fingerprints(valid, previous) if previous != name else ()
     receivers = _fingerprints(valid, name)
     names = []

@@ -37,7 +37,8 @@ class Seal:
             return position
         plain = base64.urlsafe_b64decode(position.removeprefix(PREFIX) + "==") + _END
         nonce = secrets.token_bytes(NONCE_BYTES)
-        content = nonce + self._crypt(nonce, plain + bytes(-len(plain) % BLOCK_BYTES))
+        padding = bytes(-len(plain) % BLOCK_BYTES)  # It hides the length, which would tell the number of origins.
+        content = nonce + self._crypt(nonce, plain + padding)
         return Position({}, (Fold(1, content, self._tag(content)),)).text()
 
     def opened(self, text: str) -> str:
@@ -47,6 +48,7 @@ class Seal:
             InvalidMessageError: the text is no position.
             RequestError: it was sealed with another key.
         """
+        # A sealed position looks like one with a single fold, but its digest is longer than that of a real fold.
         folds = Position.parse(text).folds
         if len(folds) != 1 or len(folds[0].digest) != TAG_BYTES:
             return text
@@ -56,7 +58,9 @@ class Seal:
                 "this position was sealed with a position_key that the token file of this server does not have; "
                 "give all servers the same file, or start again from the beginning or from `now`"
             )
-        plain = self._crypt(content[:NONCE_BYTES], content[NONCE_BYTES:]).rpartition(_END)[0]
+        nonce = content[:NONCE_BYTES]
+        padded = self._crypt(nonce, content[NONCE_BYTES:])
+        plain, _, _padding = padded.rpartition(_END)
         return PREFIX + base64.urlsafe_b64encode(plain).decode().rstrip("=")
 
     def _crypt(self, nonce: bytes, data: bytes) -> bytes:

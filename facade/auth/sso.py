@@ -34,7 +34,8 @@ class SingleSignOn:
             UnauthenticatedError: the secret is wrong, or the proxy names no user.
         """
         settings = self._settings
-        if not (secret := _text(header(SECRET_HEADER))):
+        secret = _text(header(SECRET_HEADER))
+        if not secret:
             return None
         if not hmac.compare_digest(digest_of(secret), settings.secret_sha256):
             raise UnauthenticatedError(f"the proxy's {SECRET_HEADER} does not match `[sso] secret_sha256`")
@@ -44,12 +45,18 @@ class SingleSignOn:
                 f"the proxy must name the user in 1 to {USER_CHARACTERS} printable characters, "
                 f"as in `{settings.user_header}: ada@example.org`"
             )
-        groups = {ALL, *map(str.strip, _text(header(settings.groups_header)).split(settings.groups_separator))}
-        return Principal(user, "proxy", tuple(grant for members, grant in self._roles if members & groups))
+
+        named_groups = _text(header(settings.groups_header)).split(settings.groups_separator)
+        groups = {name.strip() for name in named_groups}
+        groups.add(ALL)  # Every user has the roles that are given to all.
+        grants = tuple(grant for role_groups, grant in self._roles if role_groups & groups)
+        return Principal(user, "proxy", grants)
 
 
 def _grant(role: RoleSettings) -> Grant:
-    return Grant(tuple(map(Scope, role.scopes)), None if ALL in role.topics else tuple(map(stored_name, role.topics)))
+    scopes = tuple(map(Scope, role.scopes))
+    topics = None if ALL in role.topics else tuple(map(stored_name, role.topics))
+    return Grant(scopes, topics)
 
 
 def _text(value: str | None) -> str:

@@ -44,8 +44,9 @@ from facade.memory import MemoryPool, ServerMemory
 from facade.scheduler import Scheduler, Semaphore
 
 TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
-COMPARISONS, WAITING_COMPARISONS = 2, 16  # each running one holds a sample in memory
-FEED_READS = 8  # limit on reads by position in flight: a message wakes all their readers, and posts must get through
+COMPARISONS = 2  # At most this many comparisons run at once, because each holds a sample in memory.
+WAITING_COMPARISONS = 16
+FEED_READS = 8  # At most this many reads by position are in flight: a message wakes all readers, and posts must pass.
 ONE_ROUND = RetryPolicy(attempt_timeout_s=0.5, deadline_s=2.0, rounds=1, is_optional=True)
 
 
@@ -65,7 +66,7 @@ class ScanLoad:
 
     def prefer_last(self, node: str) -> None:
         """Note that a node has left a request to another."""
-        self.preferred.sort(key=lambda other: other == node)
+        self.preferred.sort(key=lambda other: other == node)  # The sort is stable, so only this node moves.
 
     def idle(self, nodes: list[str]) -> list[str]:
         """Those of the listed nodes that have no request, in the preferred order. New nodes come last."""

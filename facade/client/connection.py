@@ -70,6 +70,7 @@ class SharedDiscovery(Discovery):
             self._early_ends_s = self._clock() + EARLY_S
 
     async def addresses(self, service: str) -> tuple[str, ...]:
+        """The addresses of a service, from an early lookup, one of this turn of the loop, or else a new one."""
         if self._early and service == LOGGING:
             early = self._early
             self._early = None
@@ -85,7 +86,8 @@ class SharedDiscovery(Discovery):
 
     def _look_up(self, service: str) -> tuple[str, ...]:
         addresses = run(super().addresses(service))
-        if addresses and addresses != self.listed.get(service):  # without any, no other node could answer instead
+        # Requests to nodes that are no longer listed are abandoned, unless no other node could answer instead.
+        if addresses and addresses != self.listed.get(service):
             for address in set(self.listed.get(service, ())) - set(addresses):
                 self._abandon(address)
             self.listed[service] = addresses
@@ -145,7 +147,9 @@ class ClusterConnection:
         """The logging nodes of the last lookup that are not suspected, in random order."""
         listed = self.discovery.listed.get(LOGGING)
         suspects = self.discovery.detector
-        return [address for address in self.log.shuffled(listed) if address not in suspects] if listed else []
+        if not listed:
+            return []
+        return [address for address in self.log.shuffled(listed) if address not in suspects]
 
     def states(self, *, until_ready: bool) -> Iterator[tuple[str, str]]:
         """The address and state of each logging node, or why it has none; with `until_ready`, stops at a ready node."""
@@ -194,7 +198,9 @@ class ClusterConnection:
         """The node of a late reply may no longer be listed. A lookup then abandons the attempt."""
         if not self._waiting_s:
             self._is_waiting.clear()
-        elif self._clock() - next(iter(self._waiting_s.values())) > LATE_S:
+            return
+        oldest_s = next(iter(self._waiting_s.values()))
+        if self._clock() - oldest_s > LATE_S:
             self.addresses(LOGGING)
 
     # The transport and the sleep of `log`: both block the greenlet

@@ -31,12 +31,15 @@ _TOO_MANY = (
 def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[str]:
     """The names of the labels of the selected streams, in ascending order."""
     selected = Translation(query).query
-    of_pushed = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
-    rows = _distinct(source, [of_pushed], [_search(selected, IS_PUSHED)], after, before)
-    found = {name for (encoded,) in rows for name in json.loads(encoded)}
 
-    # In other records, each search continues to the next one with a label that is still missing, so indexes skip most.
-    while missing := sorted(set(source.labels) - found):
+    # For pushed records, one table lists the different sets of names, each as JSON.
+    names_of_stream = either(NO_LABEL, PushReading(Asked.STREAM_NAMES))
+    rows = _distinct(source, [names_of_stream], [_search(selected, IS_PUSHED)], after, before)
+    in_use = {name for (encoded,) in rows for name in json.loads(encoded)}
+
+    # Other records can have only the configured labels. Each search continues to the next record with a label that is
+    # still missing, so indexes skip most records.
+    while missing := sorted(set(source.labels) - in_use):
         has_any = Or(tuple(Contains(Label(name).subject, "") for name in missing))
         request = Read(after=after, before=before, search=_search(selected, Not(IS_PUSHED), has_any), limit=1)
         with closing(source.pages(request, 1)) as pages:
@@ -44,8 +47,8 @@ def names(source: LogSource, query: LogQuery, after: str, before: str) -> list[s
         if not message:
             break
         after = message.id
-        found.update(DecodedMessage(message.msg, message.fields).labels.keys() & missing)
-    return sorted(found)
+        in_use.update(DecodedMessage(message.msg, message.fields).labels.keys() & missing)
+    return sorted(in_use)
 
 
 def values(source: LogSource, label: str, query: LogQuery, after: str, before: str) -> list[str]:
@@ -56,13 +59,17 @@ def values(source: LogSource, label: str, query: LogQuery, after: str, before: s
 
 def streams(source: LogSource, queries: Iterable[LogQuery], after: str, before: str) -> list[dict[str, str]]:
     """The labels of each stream that any of the queries selects."""
+    # A row has a column for each configured label of other records, and a last one with a pushed stream as JSON.
     subjects = [either(Label(name).subject, PushReading(Asked.NOTHING)) for name in source.labels]
     subjects.append(either(NO_LABEL, PushReading(Asked.STREAM)))
     searches = (Translation(query).search for query in queries)
     label_sets = set[tuple[tuple[str, str], ...]]()
     for *of_others, of_pushed in source.paced(_distinct(source, subjects, searches, after, before)):
-        labels = {name: value for name, value in zip(source.labels, of_others, strict=True) if value}
-        label_sets.add(tuple((json.loads(of_pushed) if of_pushed else labels).items()))
+        if of_pushed:
+            labels = json.loads(of_pushed)
+        else:
+            labels = {name: value for name, value in zip(source.labels, of_others, strict=True) if value}
+        label_sets.add(tuple(labels.items()))
     return list(map(dict, sorted(label_sets)))
 
 

@@ -21,10 +21,11 @@ from facade.logql.source import LogSource
 from facade.offload import offloaded
 from facade.scheduler import connection_closed
 
-FORMATTED_LINES = 100_000  # limit on the messages that the facade processes for one pipeline, which takes seconds
-ANSWER_CHARACTERS = 64 * 2**20  # limit on the texts and labels that one request holds
-COPIES = 2  # of a line in memory: the text, and its JSON
-LINE_BYTES, LABEL_BYTES = 400, 80  # the objects of a line and of a label, without their texts
+FORMATTED_LINES = 100_000  # The facade applies one pipeline to at most this many messages, which takes seconds.
+ANSWER_CHARACTERS = 64 * 2**20  # One request holds at most this much in texts and labels.
+COPIES = 2  # A line is in memory twice: as its text, and as JSON.
+LINE_BYTES = 400  # The objects of a line take this much memory, without their texts.
+LABEL_BYTES = 80  # The objects of a label take this much.
 
 
 class StreamEntry(NamedTuple):
@@ -46,6 +47,7 @@ class LineScanner:
         """The first `limit` lines between two ids; "" is no bound."""
         entries = list[StreamEntry]()
         characters = 0
+        # If the facade still filters, there is no telling how many messages it needs for `limit` lines.
         wanted = limit if self._pipeline.translation.is_exact else math.inf
         with closing(self.scan(after, before, wanted, newest_first=newest_first)) as scan:
             for entry in islice(scan, limit):

@@ -29,7 +29,8 @@ def unquoted(literal: str) -> str:
 
 def duration_ms(text: str) -> int:
     """The milliseconds of a duration such as `1h30m`."""
-    if (nanoseconds := durations.typed_ns(text)) is None:
+    nanoseconds = durations.typed_ns(text)
+    if nanoseconds is None:
         raise RequestError(f"expected a duration such as 500ms, 5m or 1h30m, not {text[:100]!r}")
     milliseconds, remainder_ns = divmod(nanoseconds, durations.NS_PER_MS)
     if remainder_ns or nanoseconds > _YEARS * durations.TYPED_NANOSECONDS["y"]:
@@ -39,7 +40,8 @@ def duration_ms(text: str) -> int:
 
 def keys_of_path(path: str) -> tuple[str, ...]:
     """The keys in a JSON path such as `request.headers["User-Agent"]`."""
-    if re.search(r"\[\s*[0-9]+\s*\]", rest := _PATH_STEP.sub("", path)):
+    rest = _PATH_STEP.sub("", path)  # whatever is not a key
+    if re.search(r"\[\s*[0-9]+\s*\]", rest):
         raise UnsupportedError(f"the array index in the json path {path[:100]!r}", "an array is one field")
     if rest or not path:
         raise RequestError(f'expected a json path such as request.headers["User-Agent"], not {path[:100]!r}')
@@ -48,11 +50,12 @@ def keys_of_path(path: str) -> tuple[str, ...]:
 
 def template_of(text: str) -> Template:
     """The texts and placeholders of a Go template. `{{- ` and ` -}}` remove the blanks beside them."""
-    literal, *actions = text.split("{{")
-    if len(actions) > PLACEHOLDERS:
+    # Each piece after a {{ is an action, its }}, and the literal text up to the next action.
+    literal, *pieces = text.split("{{")
+    if len(pieces) > PLACEHOLDERS:
         raise RequestError(f"a template is over the limit of {PLACEHOLDERS} placeholders")
     parts: list[str | Placeholder] = []
-    for piece in actions:
+    for piece in pieces:
         action, closing, following = piece.partition("}}")
         if not closing:
             raise RequestError("a template has {{ without }}; write a label as {{.name}}")
@@ -62,16 +65,18 @@ def template_of(text: str) -> Template:
         if re.search(r"\s-\Z", action):
             following = following.lstrip(_BLANKS)
             action = action[:-1]
-        if not (placeholder := re.fullmatch(r"\.([A-Za-z_]\w*)|__line__", action.strip(), re.ASCII)):
+        placeholder = re.fullmatch(r"\.(?P<label>[A-Za-z_]\w*)|__line__", action.strip(), re.ASCII)
+        if not placeholder:
             raise UnsupportedError(
                 "the template function or action {{" + action[:100] + "}}", "use {{.name}} or {{__line__}}"
             )
-        parts += literal, Placeholder(placeholder[1])
+        parts += literal, Placeholder(placeholder["label"])  # For __line__, the label is None.
         literal = following
     return tuple(part for part in (*parts, literal) if part != "")
 
 
 def _unescaped(escape: re.Match[bytes]) -> bytes:
+    r"""The bytes that one of Go's escapes stands for, such as \n, \u00e9, \xff or \377; raises ValueError."""
     code = escape[1].decode()
     if code in _CHARACTER_ESCAPES:
         return _CHARACTER_ESCAPES[code].encode()
@@ -79,4 +84,6 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
         raise ValueError("unknown escape")
     if code[0] in "uU":
         return chr(int(code[1:], 16)).encode()
-    return bytes([int(code[1:], 16) if code[0] == "x" else int(code, 8)])
+    if code[0] == "x":
+        return bytes([int(code[1:], 16)])
+    return bytes([int(code, 8)])

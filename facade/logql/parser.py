@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     import lark
 
 QUERY_CHARACTERS = 65_536  # variables of dashboards expand to long lists
-TOKENS = 4_000  # they take about 40 ms
-STRINGS = 300  # each may be a regular expression, which takes up to a few milliseconds to compile
-DEPTH = 100  # of the tree, which is evaluated recursively
+TOKENS = 4_000  # A query has at most this many tokens, which take about 40 ms to parse.
+STRINGS = 300  # A query has at most this many. Each may be a regular expression, which takes milliseconds to compile.
+DEPTH = 100  # The tree is at most this deep, because it is evaluated recursively.
 
 _LOG_EXAMPLE = '{app="web"} |= "timeout" | status >= 500'
 _METRIC_EXAMPLE = 'sum by (host) (rate({app="web"}[5m]))'
@@ -34,6 +34,7 @@ def parse(text: str) -> Query:
 
     if len(text) > QUERY_CHARACTERS:
         raise RequestError(f"the query is over the limit of {QUERY_CHARACTERS} characters")
+    # The parser is fed token by token, so that a limit ends the work as soon as it is exceeded.
     parser = _parser().parse_interactive(text)
     counts = Counter[str]()
     try:
@@ -49,7 +50,8 @@ def parse(text: str) -> Query:
         query = cast("Query", parser.feed_eof())  # type: ignore[no-untyped-call]
     except lark.UnexpectedInput as error:
         is_at_end = isinstance(error, lark.UnexpectedToken) and error.token.type == "$END"
-        raise _syntax_error(text, len(text) if is_at_end else error.pos_in_stream or 0) from error
+        position = len(text) if is_at_end else error.pos_in_stream
+        raise _syntax_error(text, position or 0) from error
     _check_depth(query, DEPTH)
     if isinstance(query, LogQuery) and Unwrap in set[type](map(type, query.stages)):
         raise RequestError('unwrap needs a range function, as in sum_over_time({app="web"} | unwrap size [5m])')
@@ -58,7 +60,8 @@ def parse(text: str) -> Query:
 
 def parse_log(text: str) -> LogQuery:
     """Like `parse`, where a metric query is not allowed."""
-    if not isinstance(query := parse(text), LogQuery):
+    query = parse(text)
+    if not isinstance(query, LogQuery):
         raise RequestError(f"expected a log query such as {_LOG_EXAMPLE}, not a metric query")
     return query
 

@@ -47,7 +47,7 @@ class LogPipeline:
         """
         message = DecodedMessage(stored.msg, stored.fields, message_id=stored.id)
         stages: Sequence[PipelineStage]
-        if LAYOUT in message.fields:
+        if LAYOUT in message.fields:  # Only a record from Loki's push route has this field.
             line = LabelledLine.of(message.pushed)
             stages = self.translation.stages_for_pushed
         elif self.translation.refusal:
@@ -92,7 +92,9 @@ class StoredLine(LabelledLine):
     def get(self, label: str) -> str | None:
         if label in self.labels:
             return self.labels[label]
-        return (self._stored(label) or None) if label in self._message_labels else None
+        if label in self._message_labels:  # After a parser, the text stands in for a label such as `msg`.
+            return self._stored(label) or None
+        return None
 
     def _has(self, line_filter: LineFilter) -> bool:
         return filters.holds(filters.line_condition(line_filter, Builtin.TEXT), self._searched_texts)

@@ -18,9 +18,9 @@ from common.files import version_of, write_private
 
 log = structlog.get_logger()
 
-RELOAD_S = 0.5  # between two checks of the files
-EXPIRY_DAYS = 14  # before the end of a certificate at which warnings begin
-REPEAT_S = 3_600.0  # between two log lines with the same warning
+RELOAD_S = 0.5  # The files are checked this often.
+EXPIRY_DAYS = 14  # Warnings begin this many days before a certificate expires.
+REPEAT_S = 3_600.0  # The same warning is logged again after this long.
 NO_CHECK_TIME = 0x200000  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME, for which `ssl` has no name
 HANDSHAKE_ROUNDS = 4  # a handshake needs three at most
 
@@ -84,9 +84,16 @@ class CertificateFiles:
             self._reload(now_s)
         except ConfigError as error:
             failure = f"the TLS files were not reloaded, and the previous certificate stays in use: {error}"
+
+        self.warnings = []
         # A single failure is no warning, because the two files are replaced one after the other.
-        self.warnings = [text for text in (failure if self._failed else "", self._expiry_warning(now_s)) if text]
+        if failure and self._failed:
+            self.warnings.append(failure)
         self._failed = bool(failure)
+        if expiry := self._expiry_warning(now_s):
+            self.warnings.append(expiry)
+
+        # Forget what was logged over REPEAT_S ago, so that it is logged again.
         self._logged_s = {text: at_s for text, at_s in self._logged_s.items() if 0 <= now_s - at_s < REPEAT_S}
         for warning in self.warnings:
             if warning not in self._logged_s:
@@ -100,7 +107,8 @@ class CertificateFiles:
         if versions == self._versions:
             return
         loaded = load(*self._files)
-        if (problem := loaded.time_problem(now_s)) and not self.current.time_problem(now_s):
+        problem = loaded.time_problem(now_s)
+        if problem and not self.current.time_problem(now_s):  # A valid certificate is never replaced by an invalid one.
             raise ConfigError(f"the TLS certificate {self._files[0]} {problem}")
         if loaded.pem != self.current.pem:
             self._previous_pem = self.current.pem
@@ -117,7 +125,8 @@ class CertificateFiles:
 
     def _write_copy(self) -> None:
         """The copy has the previous certificate, too, because another worker may not have reloaded yet."""
-        if self._copy and (text := self.current.pem + self._previous_pem) != self._copied:
+        text = self.current.pem + self._previous_pem
+        if self._copy and text != self._copied:
             with suppress(FatalError):  # a full or read-only disk; commands also accept the configured file
                 write_private(self._copy, text)
                 self._copied = text
@@ -143,11 +152,14 @@ def with_files(settings: config.Config, folder: Path, options: Mapping[str, str 
     tables = msgspec.to_builtins(settings)
     for name, option in options.items():
         if option == "":  # as from an unset shell variable, which must not turn encryption off
-            raise ConfigError(f"--{name.replace('_', '-')} is empty: give a PEM file such as {name[4:]}.pem")
+            raise ConfigError(
+                f"--{name.replace('_', '-')} is empty: give a PEM file such as {name.removeprefix('tls_')}.pem"
+            )
         if option or tables["facade"][name]:
             file = config.expanded(option) if option else folder / tables["facade"][name]
             tables["facade"][name] = str(file.absolute())
-    check(settings := config.check(tables), folder)
+    settings = config.check(tables)
+    check(settings, folder)
     return settings
 
 
@@ -167,11 +179,14 @@ def load(certificate: Path, key: Path) -> Certificate:
     context.set_alpn_protocols(["http/1.1"])
     try:
         context.load_cert_chain(certificate, key, refuse_passphrase)
+        # `ssl` decodes only a certificate that it has verified. So one handshake fetches the certificate, and a second
+        # one, which trusts it, gives its dates.
         der = _handshake(context).getpeercert(binary_form=True) or b""
-        fields: Any = _handshake(context, trusted=der).getpeercert()  # `ssl` decodes only what it has verified
+        fields: Any = _handshake(context, trusted=der).getpeercert()
     except OSError as error:
         raise ConfigError(_explain(error, certificate, key)) from error
-    begins_s, expires_s = (ssl.cert_time_to_seconds(fields[name]) for name in ("notBefore", "notAfter"))
+    begins_s = ssl.cert_time_to_seconds(fields["notBefore"])
+    expires_s = ssl.cert_time_to_seconds(fields["notAfter"])
     return Certificate(context, ssl.DER_cert_to_PEM_cert(der), begins_s, expires_s)
 
 

@@ -104,7 +104,7 @@ class TlsConnection(Connection):
             self._transport.pause_reading()
             self._handshakes.add(self._continue_handshake)
         else:
-            super().buffer_updated(size)
+            super().buffer_updated(size)  # This is plain HTTP. It is parsed only to be refused with an explanation.
 
     def _continue_handshake(self) -> None:
         if self._transport.is_closing():
@@ -132,20 +132,24 @@ class TlsConnection(Connection):
             self._fail("TLS connection failed", error)
             return
         self._flush()
+        # The time for a request begins with its first encrypted byte, even if that gives no text yet.
         if not (self._undecrypted or self._request or self.spare):
             self._began_s = self.clock()
         self._undecrypted = 0 if parts else self._undecrypted + len(data)
         self._parse(b"".join(parts))
-        if not (is_open or self.eof_received()):
-            self.close()
+        if not is_open:
+            has_requests_to_answer = self.eof_received()
+            if not has_requests_to_answer:
+                self.close()
 
     def _read_records(self, data: memoryview, parts: list[bytes]) -> bool:
         """Append the text of each complete record to `parts`; False if the client has sent close_notify."""
-        for start in range(0, len(data) or 1, RECORD_BYTES):
+        for start in range(0, len(data) or 1, RECORD_BYTES):  # Even without data, OpenSSL may still hold a record.
             self._incoming.write(data[start : start + RECORD_BYTES])
             with suppress(ssl.SSLWantReadError):
                 while self._incoming.pending:
-                    if not (part := self._tls.read(RECORD_BYTES)):
+                    part = self._tls.read(RECORD_BYTES)
+                    if not part:
                         return False
                     parts.append(part)
         return True
@@ -186,18 +190,23 @@ class TlsConnection(Connection):
         After a body that is too large, the client gets `receive_s` to finish sending it. Closing earlier resets the
         connection, and Python's clients then report a TLS error instead of the 413.
         """
-        if self._established and not (self._lingering or self._transport.is_closing()):
-            with suppress(ssl.SSLError):
-                self._tls.unwrap()
-            self._flush()
-            error = self.requests[0].error if self.requests else None
-            if error and error.code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and not self._half_closed:
-                self._lingering = True
-                self._drop_requests()
-                self._transport.write_eof()
-                self._read_on()
-                return
-        super().close()
+        if not self._established or self._lingering or self._transport.is_closing():
+            super().close()
+            return
+        with suppress(ssl.SSLError):  # It writes close_notify, and then fails because the client's has not arrived.
+            self._tls.unwrap()
+        self._flush()
+
+        error = self.requests[0].error if self.requests else None
+        was_too_large = error is not None and error.code == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+        if was_too_large and not self._half_closed:
+            # Stop sending, but keep reading and discarding. The deadline in `_is_late` closes the connection.
+            self._lingering = True
+            self._drop_requests()
+            self._transport.write_eof()
+            self._read_on()
+        else:
+            super().close()
 
     # Deadlines
 

@@ -50,12 +50,14 @@ class BoundedTables:
         """The rows for a range, its end excluded; raises ExhaustedError."""
         if self._is_over():
             raise ExhaustedError
+        # One row more than is left shows that the limit is exceeded. A plan with the most stages has no room for that.
+        limited_stages = (*plan.stages, Limit(self._rows_left + 1))[:STAGES]
         request = Tabulate(
             after=ids.last_id(from_ms - 1),
             before=ids.first_id(to_ms),
             search=self._rule.search,
             topics=self._rule.topics,
-            plan=encoded_plan(replace(plan, stages=(*plan.stages, Limit(self._rows_left + 1))[:STAGES])),
+            plan=encoded_plan(replace(plan, stages=limited_stages)),
             now_ms=to_ms if plan.reads_clock else 0,
         )
         try:
@@ -63,7 +65,7 @@ class BoundedTables:
                 rows = list(self.paced(answer.rows()))
                 self.caveats.add(answer.caveats.without_internal())
         except UnavailableError as error:
-            if self._is_over():
+            if self._is_over():  # The table was ended on purpose, so no node has failed.
                 raise ExhaustedError from error
             raise
         self._rows_left -= len(rows)
@@ -82,4 +84,4 @@ def ranges(from_ms: int, to_ms: int, step_ms: int) -> Iterator[tuple[int, int]]:
         begin_ms = max((to_ms - length_ms) // step_ms * step_ms, from_ms)
         yield begin_ms, to_ms
         to_ms = begin_ms
-        length_ms = length_ms * GROWTH
+        length_ms *= GROWTH

@@ -33,7 +33,9 @@ def recent_warning(services: Services, rule: Rule, must_end: Callable[[], bool])
         return warning
     if _has_match(services, recent):  # in an empty range, every field is missing
         warning = table_hints.for_missing_field(services, recent, plan, must_end)
-    return f"Since {ids.text_of_ms(from_ms)}: {warning}" if warning else table_hints.for_stages(plan)
+    if warning:
+        return f"Since {ids.text_of_ms(from_ms)}: {warning}"
+    return table_hints.for_stages(plan)
 
 
 def _has_match(services: Services, recent: query.Query) -> bool:

@@ -37,8 +37,8 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
         UnavailableError: it has ended for another reason.
     """
     scheduler = services.client.scheduler
-    expired = scheduler.event()
-    abandoned = scheduler.event()
+    expired = scheduler.event()  # set at the deadline
+    abandoned = scheduler.event()  # set at the deadline, or when the client leaves
     expired.then(abandoned.set)
 
     def must_end() -> bool:
@@ -46,7 +46,9 @@ def reading(services: Services, request: falcon.Request) -> Iterator[LogSource]:
 
     closed = connection_closed.get() or abandoned
     timer = scheduler.loop.call_later(LONGEST_QUESTION_S, expired.set)
-    token = connection_closed.set(abandoned)  # once it is set, no request to a node or the regex thread continues
+    # Requests to the nodes and the thread for regular expressions stop when `connection_closed` is set. Putting
+    # `abandoned` in its place makes them stop at the deadline too.
+    token = connection_closed.set(abandoned)
     try:
         with closed.calling(abandoned.set), ExitStack() as held:
             held.enter_context(services.client.logql_queries.reserved(1, must_end))

@@ -12,11 +12,12 @@ from facade.logql.metrics.evaluation import Series, sample_text
 
 def streams(entries: Iterable[StreamEntry], *, is_categorized: bool = False) -> Iterator[bytes]:
     """Entries grouped by their fields. If `is_categorized`, each entry lists those that are not its stream's."""
-    by_stream: dict[bytes, list[bytes]] = {}
+    by_stream: dict[bytes, list[bytes]] = {}  # the encoded entries, by the encoded labels of their stream
     for message_id, line in entries:
         stream = dict(sorted(line.labels.items()))
         value: list[object] = [str(ids.time_ns(message_id)), line.text]
         if is_categorized:
+            # Move the labels that are not the stream's own into the entry.
             parsed = {name: stream.pop(name) for name in list(stream) if name in line.parsed}
             metadata = {name: stream.pop(name) for name in list(stream) if name not in line.stream}
             value.append({"structuredMetadata": metadata, "parsed": parsed})
@@ -54,4 +55,5 @@ def filled(envelope: Struct, pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _samples(series: Series) -> list[tuple[float, str]]:
+    """The points of a series as Loki spells them: the time in seconds, whole if possible, and the value as a text."""
     return [(ms / 1_000 if ms % 1_000 else ms // 1_000, sample_text(value)) for ms, value in series.points]

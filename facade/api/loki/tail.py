@@ -43,6 +43,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     after = ids.previous(ids.first_id_at(given.start_ns()))
     limit = given.limit()
     is_categorized = wants_categories(request)
+
     feed = Feed(
         services.client,
         services.subscriptions,
@@ -55,17 +56,20 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
     keeps_nothing = ExitStack()  # lines are sent as they arrive
     live_source = LogSource(services.client, request.context.timing, feed.must_end, services.loki_labels, keeps_nothing)
     live = LineScanner(live_source, pipeline)
+
     with closing(feed.batches(services.check_interval_s)) as batches:
+        # The deadline of a query covers only the reading of the history. Its memory stays reserved until it is sent.
         with reading(services, request) as source:
             history = LineScanner(source, pipeline).first(after, "", limit, newest_first=True)
             memory = source.memory.kept_for_sending()
         with memory:
-            sent = {entry.id for entry in history}
+            sent = {entry.id for entry in history}  # These may arrive as new lines too.
             pinged_s = time.monotonic()
-            yield from (
-                _messages(scheduler.paced(reversed(history)), is_categorized=is_categorized) if history else [PING]
-            )
-        del history  # the stream may stay open for days
+            if history:
+                yield from _messages(scheduler.paced(reversed(history)), is_categorized=is_categorized)
+            else:
+                yield PING  # The response begins only with a first message, so do not wait for a line.
+        del history  # The stream may stay open for days.
         for batch in batches:
             if batch.truncated:
                 raise ConnectionAbortedError("lines were deleted by retention before this client had read them")
@@ -81,6 +85,7 @@ def _follow(services: Services, request: falcon.Request, given: Parameters) -> G
 
 def _messages(entries: Iterable[StreamEntry], *, is_categorized: bool) -> Iterator[bytes]:
     """Messages of limited size. Each line is a stream of its own, so that clients show them in this order."""
+    # Every stream gets a comma before it, and each chunk loses its first one.
     streams = (b"," + b"".join(encoding.streams([entry], is_categorized=is_categorized)) for entry in entries)
     flags = b',"encodingFlags":' + encode([CATEGORIZE]) if is_categorized else b""
     return (b'{"streams":[%b]%b}' % (chunk[1:], flags) for chunk in joined(streams))

@@ -64,8 +64,9 @@ class RangeWindows(NamedTuple):
         """The ids `after` and `before` of a scan that covers all windows."""
         end_ms = self.starts_ms[-1] + self.length_ms
         if self.fraction_ns:
-            end_ms -= 1
-        first, before = (_first_id_after(ms * NS_PER_MS + self.fraction_ns) for ms in (self.starts_ms[0], end_ms))
+            end_ms -= 1  # Take back the millisecond by which the window was widened.
+        first = _first_id_after(self.starts_ms[0] * NS_PER_MS + self.fraction_ns)
+        before = _first_id_after(end_ms * NS_PER_MS + self.fraction_ns)
         return ids.previous(first), before
 
 

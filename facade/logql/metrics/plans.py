@@ -20,7 +20,9 @@ from facade.logql.metrics.grid import RangeWindows
 
 LINE_COUNT = Plan((Stats((Aggregate("lines", "count"),)),))
 
-_NUMBER, _BIN = "\0number", "\0bin"  # computed fields, which must not replace stored ones
+# The names of computed fields begin with a NUL, so that they do not replace stored ones.
+_NUMBER = "\0number"
+_BIN = "\0bin"
 _HIGHEST = Aggregate("number", "max", Value(_NUMBER))
 
 

@@ -68,9 +68,11 @@ class Aggregator:
     def _ranked(self, members: Vector) -> list[Labels]:
         """The first k series, or all of them. NaN is last in both directions."""
         is_descending = self._function in ("topk", "sort_desc")
-        unordered = dict.fromkeys(itertools.compress(members, map(math.isnan, members.values())))
-        comparable = itertools.filterfalse(unordered.__contains__, members)
-        return [*sorted(comparable, key=members.__getitem__, reverse=is_descending), *unordered][: self._k]
+        # NaN cannot be sorted, so those series are set aside. This runs for each series at each point, hence itertools.
+        with_nan = dict.fromkeys(itertools.compress(members, map(math.isnan, members.values())))
+        comparable = itertools.filterfalse(with_nan.__contains__, members)
+        ranked = sorted(comparable, key=members.__getitem__, reverse=is_descending)
+        return [*ranked, *with_nan][: self._k]
 
 
 def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
@@ -83,7 +85,7 @@ def group_of(grouping: LabelGrouping, labels: Labels) -> Labels:
 
 def without_copy_number(labels: Labels) -> Labels:
     """The labels of a series as its user sees them."""
-    copy_numbers = [label for label in labels if label[0] == COPY_NUMBER]
+    copy_numbers = [(name, value) for name, value in labels if name == COPY_NUMBER]
     return labels.difference(copy_numbers) if copy_numbers else labels
 
 
