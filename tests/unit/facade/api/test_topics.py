@@ -128,7 +128,7 @@ def test_a_limited_token_cannot_tell_that_other_topics_exist(facade, method, pat
 
 
 def test_no_read_shows_a_limited_token_anything_of_other_topics(facade):
-    """This is the plainest request of each operation. All other topics have the word `hidden` in their messages."""
+    """Each operation gets its plainest request. All messages of the other topics have the word `hidden`."""
     send = facade()
 
     for method, path, operation in route_walk.operations():
