@@ -48,29 +48,35 @@ def complete(query: str, *, has_topics: bool = False) -> Completions:
     head = query.removesuffix(typed)
     listener = _Listener(head, has_topics=has_topics, has_step=False)
     reading = listener.read()
-    if not listener.has_reached_end:  # an earlier stage may need a step
+    if not listener.has_reached_end:
+        # The parser has stopped early, perhaps at a stage that is valid only with a step of time.
         listener = _Listener(head, has_topics=has_topics, has_step=True)
         reading = listener.read()
+    # Until a stage such as `stats` fixes the columns, the rows are messages, which may have any field.
+    is_on_messages = reading.schema.is_open
 
+    # Names of columns come first, then keywords, stages and functions.
+    prefix = typed.lower()
     suggestions = []
     field_suffix = None
     if listener.name_suffix is not None:
         suffix = ") " if _closes_call(head, reading, has_topics=has_topics) else listener.name_suffix
-        names = [name for name in _names(reading) if name.lower().startswith(typed.lower())]
+        names = [name for name in _names(reading) if name.lower().startswith(prefix)]
         suggestions = [Suggestion(_written(name) + suffix) for name in names]
-        field_suffix = suffix if reading.schema.is_open else None
-    suggestions += [word for word in listener.words if word.text.startswith(typed.lower())]
+        if is_on_messages:
+            field_suffix = suffix
+    suggestions += [word for word in listener.words if word.text.startswith(prefix)]
 
-    # What begins no stage is a filter, or else words of a plain search.
-    is_unnamed = not listener.parts[-1].keyword and reading.schema.is_open
+    # A word that begins no stage is a filter, or else a part of a plain search.
+    is_outside_stage = is_on_messages and not listener.parts[-1].keyword
     first, *others = reading.parts
-    complete_parts = [first, *(part for part in others if part.text)]
+    complete_parts = [first, *(part for part in others if part.text)]  # A stage that is unfinished has no text yet.
     return Completions(
         typed=typed,
         suggestions=list(dict.fromkeys(suggestions)),
         field_suffix=field_suffix,
-        is_filter=listener.is_in_filter or (is_unnamed and not suggestions),
-        fields=made_fields(reading.schema) if reading.schema.is_open else [],
+        is_filter=listener.is_in_filter or (is_outside_stage and not suggestions),
+        fields=made_fields(reading.schema) if is_on_messages else [],
         unfiltered=unfiltered_place(complete_parts, has_topics=has_topics),
     )
 

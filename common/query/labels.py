@@ -59,6 +59,7 @@ class Label(NamedTuple):
         if self.name == DETECTED_LEVEL:
             return [Builtin.LEVEL]
         names = SERVICE_LABELS if self.name == SERVICE_NAME else (self.name, self.or_label or self.name)
+        # Several fields may give one label, as `k8s.pod` and `k8s_pod` do.
         candidates = {field for field in fields if label_name(field) in names and field not in NOTES}
         ordered = sorted(candidates, key=lambda field: (names.index(label_name(field)), _precedence(field)))
         if self.name == SERVICE_NAME and SERVICE_NAME_NOTE in fields:  # it overrules what a line has given

@@ -152,18 +152,22 @@ def level_fields(names: tuple[str, ...]) -> list[str]:
 
 def stated_by_line(line: str) -> Stated:
     """The level in a text. A bare number is not final: it does not overrule the level of a transport, as of syslog."""
-    text, members = unwrapped(without_colours(line))  # a line has the same level whether or not it was split
-    text = without_colours(text)  # a wrapper has escaped them
+    # A wrapper, such as a JSON object, is opened, so that a line has the same level whether or not ingestion split it.
+    text, members = unwrapped(without_colours(line))
+    text = without_colours(text)  # The wrapper had escaped these colours.
     level, is_final = "", False
     if members:
         level, is_final = _stated_by_members(members)
     if not is_final and text[:1] == "<" and (priority := _PRIORITY.match(text)):
+        # The line begins with a priority of syslog, such as `<11>`, whose lowest three bits are its severity.
         text, prefix = split_prefix(text)
         level, is_final = stated_by({"syslog.severity": int(priority[1]) % len(SYSLOG), **prefix})
         text = text.removeprefix(priority[0])
-    if is_final or ('] "' in text and access_line(split_prefix(text)[0])):  # a visitor writes most of such a line
+    # The words of an access log are ignored, because a visitor writes most of such a line, as in `GET /error`.
+    if is_final or ('] "' in text and access_line(split_prefix(text)[0])):
         return Stated(level, is_final=bool(level))
-    if level := _level_of_text(text) or level:
+    level = _level_of_text(text) or level
+    if level:
         return Stated(level, is_final=True)
     return Stated(_level_of_pairs(text) or _level_of_object(text), is_final=False)
 
@@ -204,13 +208,17 @@ def _stated_by_members(members: dict[str, object]) -> Stated:
 
 
 def _level_of_text(text: str) -> str:
+    """The level that a crash report, a word near the start, or a stack trace gives a text; "" if there is none."""
     if crash := _CRASH.match(text, 0, CRASH_CHARACTERS):
         return FATAL if crash[1] else ERROR
     start = text[: 2 * START_CHARACTERS]
     match = _IN_TEXT.match(start, 0, START_CHARACTERS + 30)  # the margin completes the last word
-    if match and match.start(group := match.lastindex or 0) < START_CHARACTERS + 10:
-        return _level_of_word(match[group])
-    return ERROR if "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS) else ""
+    if match:
+        word_group = match.lastindex or 0  # The last group that has matched holds the word for the level.
+        if match.start(word_group) < START_CHARACTERS + 10:
+            return _level_of_word(match[word_group])
+    has_stack_trace = "\n" in text and _HAS_STACK.search(text, 0, CRASH_CHARACTERS)
+    return ERROR if has_stack_trace else ""
 
 
 @functools.lru_cache(maxsize=256)

@@ -12,7 +12,7 @@ from functools import cached_property
 from common.formats import colours
 from common.formats.wrappers import unwrapped
 from common.query import sources, tree
-from common.query.labels import is_in_line, label_of, labels_of
+from common.query.labels import Label, is_in_line, label_of, labels_of
 from common.query.levels import level_of
 from common.query.loki import notes
 from common.query.loki.readings import decode_reading
@@ -47,11 +47,12 @@ class DecodedMessage:
 
     def __init__(self, text: str, fields: str, topic: str = "", message_id: str = "") -> None:
         self.id = message_id
-        self._text, self._topic = text, topic
+        self._text = text
+        self._topic = topic
         self._encoded_fields = fields
         self._has_colours = colours.ESCAPE in text or _ESCAPE_IN_JSON in fields
         self.characters = len(text) + len(fields)
-        self._forms: dict[tuple[str, Normalise], _Normalised] = {}
+        self._normalised_values: dict[tuple[str, Normalise], _Normalised] = {}
         self._locators: dict[Subject, Callable[[int], int]] = {}
 
     @cached_property
@@ -87,7 +88,9 @@ class DecodedMessage:
         return tree.holds(condition, self.passes)
 
     def passes(self, term: Term) -> bool:
+        """True if any of the values that a term tests passes it."""
         match term:
+            # One search in all texts together rules out most words.
             case Contains(Builtin.ANY_TEXT, text) if not self._has_colours and text not in self._all_text:
                 return False
             case Contains(text=text):
@@ -110,14 +113,15 @@ class DecodedMessage:
         return {subject for subject, value in self._tested_by(term).items() if term.accepts(value)}
 
     def matches(self, terms: Iterable[Term]) -> Iterator[dict[Subject, list[Span]]]:
-        """Where some terms match. Spans may overlap.
+        """Yield the spans to highlight for some terms, by the text or field that they lie in. Spans may overlap.
 
-        Each item is one step of the work, and may be empty. RE2 may read the whole rest of a value for one match, so
-        that is a step.
+        Each item is a small step of the work, so that the caller can pause between them. An item may be empty.
         """
+        is_colourless = not self._has_colours
         for term in terms:
             values = self._tested_by(term)
-            if term.subject in sources.FIELDS:  # the field that has the name is marked as a whole
+            if term.subject in sources.FIELDS:
+                # For `@service` and `@host`, the field that has given the name is marked as a whole.
                 yield self._whole_fields(
                     name for name, value in values.items() if isinstance(name, str) and term.accepts(value)
                 )
@@ -125,20 +129,26 @@ class DecodedMessage:
                 yield self._whole_fields(self._with_number(term))
             elif isinstance(term, Regex | WildWord):
                 for subject, value in values.items():
-                    form = self._normalised(value, composed if isinstance(term, Regex) else folded)
-                    for found in itertools.islice(compiled(term.expression).finditer(form.text), SPANS):
-                        start, end = found.span()
-                        yield {
-                            subject: self._in_stored(term, subject, [form.source(start, end)] if start < end else [])
-                        }
-                    yield {}
-            elif (
-                term.subject is Builtin.ANY_TEXT and isinstance(term, Contains) and term.text and not self._has_colours
-            ):
-                yield self._word_spans(term)
+                    yield from self._expression_spans(term, subject, value)
+                    yield {}  # The search that finds no further match is a step, too.
+            elif isinstance(term, Contains) and term.subject is Builtin.ANY_TEXT and term.text and is_colourless:
+                yield self._word_spans(term)  # This is a faster way for the usual search for a word.
             else:
-                found_in = ((subject, self._spans(term, value)) for subject, value in values.items())
-                yield {subject: self._in_stored(term, subject, spans) for subject, spans in found_in if spans}
+                by_subject = {}
+                for subject, value in values.items():
+                    if spans := self._spans(term, value):
+                        by_subject[subject] = self._in_stored(term, subject, spans)
+                yield by_subject
+
+    def _expression_spans(
+        self, term: Regex | WildWord, subject: Subject, value: str
+    ) -> Iterator[dict[Subject, list[Span]]]:
+        """Yield each match in one value as a step of its own, because RE2 may read the whole rest to find it."""
+        normalised = self._normalised(value, composed if isinstance(term, Regex) else folded)
+        for match in itertools.islice(compiled(term.expression).finditer(normalised.text), SPANS):
+            start, end = match.span()
+            spans = [normalised.source(start, end)] if start < end else []
+            yield {subject: self._in_stored(term, subject, spans)}
 
     def _tested_by(self, term: Term) -> dict[Subject, str]:
         """The values of a term's subject, in the form that it accepts."""
@@ -165,15 +175,15 @@ class DecodedMessage:
         return {name: [(0, len(as_text(self.fields[str(name)])))] for name in names}
 
     def _word_spans(self, word: Contains) -> dict[Subject, list[Span]]:
-        """Where a word matches. The search of the fields ends when all its occurrences are found."""
+        """Where a word matches. The search of the fields ends when all its occurrences are value_spans."""
         spans: dict[Subject, list[Span]] = {}
         remaining = self._all_text.count(word.text)
         for subject, value in self._texts.items():
             if remaining <= 0 and "\n" not in word.text:  # else a match across two values may have hidden others
                 break
-            if found := self._spans(word, value):
-                spans[subject] = found
-                remaining -= len(found)
+            if value_spans := self._spans(word, value):
+                spans[subject] = value_spans
+                remaining -= len(value_spans)
         return spans
 
     def _spans(self, term: Term, value: str) -> list[Span]:
@@ -182,19 +192,21 @@ class DecodedMessage:
             return [(0, len(value))] if not isinstance(term, Pattern) and term.accepts(value) else []
         if term.text not in self._folded(value):
             return []
-        form, spans, end = self._normalised(value, folded), list[Span](), 0
-        while len(spans) < SPANS and (start := form.text.find(term.text, end)) >= 0:
+        normalised = self._normalised(value, folded)
+        spans: list[Span] = []
+        end = 0
+        while len(spans) < SPANS and (start := normalised.text.find(term.text, end)) >= 0:
             end = start + len(term.text)
-            spans.append(form.source(start, end))
+            spans.append(normalised.source(start, end))
         return spans
 
     def _folded(self, value: str) -> str:
         return value.lower() if value.isascii() else self._normalised(value, folded).text
 
     def _normalised(self, value: str, normalise: Normalise) -> "_Normalised":
-        if (value, normalise) not in self._forms:
-            self._forms[value, normalise] = _Normalised(value, normalise)
-        return self._forms[value, normalise]
+        if (value, normalise) not in self._normalised_values:
+            self._normalised_values[value, normalise] = _Normalised(value, normalise)
+        return self._normalised_values[value, normalise]
 
     @cached_property
     def fields(self) -> dict[str, FieldValue]:
@@ -229,16 +241,22 @@ class DecodedMessage:
                 return self._values_named(subject)
 
     def _values_named(self, subject: str) -> dict[Subject, str]:
+        """The values of a label of LogQL, or of a field, whose name may be stored in several Unicode compositions."""
         if label := label_of(subject):
-            if label.reading and LAYOUT in self.fields:
-                found = decode_reading(label.reading).of_entry(self.pushed)
-                return {subject: found} if found else {}
-            found = self.labels.get(label.name) or self.labels.get(label.or_label)
-            if label.or_text and not found:
-                unwraps = label.wrapper_start is not None and self._text.startswith(label.wrapper_start)
-                found = unwrapped(self._text)[0] if unwraps else self._text
-            return {subject: found} if found else {}
+            value = self._label_value(label)
+            return {subject: value} if value else {}
         return {name: as_text(value) for name, value in self.fields.items() if composed(name) == subject}
+
+    def _label_value(self, label: Label) -> str | None:
+        if label.reading and LAYOUT in self.fields:  # The message was pushed through Loki's API.
+            return decode_reading(label.reading).of_entry(self.pushed)
+        value = self.labels.get(label.name) or self.labels.get(label.or_label)
+        if value or not label.or_text:
+            return value
+        if label.wrapper_start is not None and self._text.startswith(label.wrapper_start):
+            inner_text, _ = unwrapped(self._text)
+            return inner_text
+        return self._text
 
 
 class _Normalised:

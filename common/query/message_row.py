@@ -19,6 +19,8 @@ from common.query.stages.where import Where
 from common.query.text import NOTES, FieldValue, as_text, composed
 from common.query.tree import And, Builtin, Condition, IsNumber, Not, Or, Subject, Term
 
+_DERIVED_NAMES = (*sources.DERIVED, TIME, ID, NOW)  # They look like names of fields, but their values are computed.
+
 
 def is_found(message: DecodedMessage, search: StagedQuery) -> bool:
     """True if a search finds a message."""
@@ -34,7 +36,7 @@ def matched_subjects(message: DecodedMessage, search: StagedQuery) -> set[Subjec
     """
     row = MessageRow(message)
     matched = row.matched_by(search.condition)
-    origins: dict[Subject, set[Subject]] = {}
+    origins: dict[Subject, set[Subject]] = {}  # For each field that a stage has made, the stored values it comes from.
 
     def stored(subjects: Iterable[Subject]) -> set[Subject]:
         return {origin for subject in subjects for origin in origins.get(subject, (subject,))}
@@ -110,11 +112,7 @@ class MessageRow(Rows):
             value = self.written[subject]
             is_computed = isinstance(value, int | float) and subject not in self.copied
             return float(value or 0) if is_computed else self.field(subject)
-        if (
-            isinstance(subject, str)
-            and dimensions.is_field(subject)
-            and subject not in (*sources.DERIVED, TIME, ID, NOW)
-        ):
+        if isinstance(subject, str) and dimensions.is_field(subject) and subject not in _DERIVED_NAMES:
             return self.field(subject)
         return self._derived(subject)
 
@@ -202,10 +200,12 @@ class MessageRow(Rows):
             return self._message.id
         if subject == dimensions.PATTERN:
             return masking.spelled(self._message.form)
-        if isinstance(subject, str) and (field_name := dimensions.skeleton_field(subject)):
-            text = self._stored_text(Builtin.TEXT) if field_name == dimensions.TEXT else self.field(field_name)
-            return None if text is None else skeleton_of(text)
-        return self._stored_text(sources.DERIVED.get(subject, subject) if isinstance(subject, str) else subject)
+        if isinstance(subject, str):
+            if field_name := dimensions.skeleton_field(subject):  # The subject is `@shape(NAME)`.
+                text = self._stored_text(Builtin.TEXT) if field_name == dimensions.TEXT else self.field(field_name)
+                return None if text is None else skeleton_of(text)
+            subject = sources.DERIVED.get(subject, subject)  # A name such as `@service` stands for a Builtin.
+        return self._stored_text(subject)
 
     def _stored_text(self, subject: Subject) -> str | None:
         return next(iter(self._message.values_of(subject).values()), None)
@@ -214,6 +214,6 @@ class MessageRow(Rows):
         """The stored field whose value a subject has, if there is one."""
         if not isinstance(subject, str) or self._is_changed(subject):
             return self.copied.get(str(subject)) if subject in self.written else None
-        if not dimensions.is_field(subject) or subject in (*sources.DERIVED, TIME, ID, NOW, *NOTES):
+        if not dimensions.is_field(subject) or subject in _DERIVED_NAMES or subject in NOTES:
             return None
         return next((name for name in self._message.fields if composed(name) == subject), None)

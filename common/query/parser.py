@@ -279,13 +279,16 @@ class _TableParser(PipelineParser):
             self.fail("a table needs a stage stats, sort, limit or fields", EXAMPLE)
         if self.has_step and not self.schema.is_grouped:
             self.fail("a step groups the rows of stats, which this query lacks", EXAMPLE)
-        if not self.schema.is_open:
+        if not self.schema.is_open:  # A stage has already fixed the columns.
             return
-        named: dict[str, None] = {}
+        named: dict[str, None] = {}  # This is an ordered set.
         for stage in (*self._searched, *self._planned):
-            read = () if stage.conditions() else stage.reads()
-            named |= dict.fromkeys(subject for subject in read if isinstance(subject, str))
-            named = {name: None for name in named if name in stage.writes() or not stage.changes(name)}
+            if not stage.conditions():  # A field that is only tested by a filter gets no column.
+                named |= dict.fromkeys(subject for subject in stage.reads() if isinstance(subject, str))
+            # A name that the stage changes without writing it is gone, as after `rename`.
+            removed = [name for name in named if name not in stage.writes() and stage.changes(name)]
+            for name in removed:
+                del named[name]
             named |= dict.fromkeys(stage.writes())
         shown = [name for name in named if self.schema.type_of(name).is_shown and not is_internal(name)]
         columns: dict[str, Subject] = {name: name for name in (TIME, *shown)}
@@ -294,6 +297,7 @@ class _TableParser(PipelineParser):
         self.add(SelectFields(tuple(columns.items())))
 
     def _place(self, stage: Stage) -> None:
+        """Put a stage into the search if it is one of the first `extract` stages and filters, else into the plan."""
         if isinstance(stage, Extract):
             extractions = sum(isinstance(other, Extract) for other in (*self._searched, *self._planned))
             if extractions == SEARCH_STAGES:

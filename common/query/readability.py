@@ -16,10 +16,12 @@ _PLURALS = {"number": "numbers", "duration": "durations", "size": "sizes", "addr
 
 def unreadable_tests(condition: Condition) -> dict[Unreadable, Condition]:
     """For each compared subject, its first Unreadable term, and the test for a value that no comparison can read."""
-    used, unreadable = [term for term, _ in tree.terms(condition)], defaultdict[Subject, list[Unreadable]](list)
+    used = [term for term, _ in tree.terms(condition)]
+    unreadable = defaultdict[Subject, list[Unreadable]](list)
     for term in dict.fromkeys(filter(None, map(_unreadable_for, used))):
         unreadable[term.subject].append(term)
-    named = [term for term in used if isinstance(term, tree.Equals)]  # the query deals with these values
+    # A value that the query names, as in `took>5 OR took=none`, is no surprise to its user.
+    named = [term for term in used if isinstance(term, tree.Equals)]
     return {
         terms[0]: And((*terms, *(Not(term) for term in named if term.subject == subject)))
         for subject, terms in unreadable.items()

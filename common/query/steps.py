@@ -65,13 +65,17 @@ def step_at(time_ms: int, step_ms: StepLength, zone: tzinfo | None = None) -> tu
     if isinstance(step_ms, str):
         return _calendar_step_at(time_ms, step_ms, zone or UTC)
     if zone is None or step_ms <= HOUR_MS or step_ms >= ALL_MS:
-        offset = datetime(2025, 1, 1, tzinfo=zone).utcoffset() if zone and step_ms <= HOUR_MS else None
-        begin_ms = time_ms - (time_ms + (offset // timedelta(milliseconds=1) if offset else 0)) % step_ms
+        # All steps are equally long. Short ones are shifted by the zone's offset on one fixed date.
+        offset_ms = 0
+        if zone and step_ms <= HOUR_MS and (offset := datetime(2025, 1, 1, tzinfo=zone).utcoffset()):
+            offset_ms = offset // timedelta(milliseconds=1)
+        begin_ms = time_ms - (time_ms + offset_ms) % step_ms
         return max(begin_ms, 0), begin_ms + step_ms
 
     def start_of(number: int) -> int:
         return round((datetime(1970, 1, 1, tzinfo=zone) + timedelta(milliseconds=number * step_ms)).timestamp() * 1_000)
 
+    # The number of the step in UTC is a first guess, which the zone's offset may have moved either way.
     number = time_ms // step_ms
     while start_of(number) > time_ms:
         number -= 1

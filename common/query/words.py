@@ -26,7 +26,10 @@ _TOKEN = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """All or any of some folded words and groups of them. All of none is no condition."""
+    """A requirement on a value: it contains all of the `items`, or at least one of them.
+
+    An item is a folded word, or a nested requirement. With `needs_all` and no items, every value meets it.
+    """
 
     needs_all: bool
     items: "tuple[str | Words, ...]"
@@ -41,41 +44,63 @@ NO_WORDS = Words(needs_all=True, items=())
 
 @functools.lru_cache(maxsize=1_024)
 def required_by(term: Term) -> Words:
-    """The words that every value which passes a term contains after folding."""
+    """The words that every value which passes a term contains after folding. It is always safe to name fewer."""
     match term:
         case Contains(text=text) | Equals(text=text):
-            return Words(needs_all=True, items=(text,) if text else ())
+            return Words(needs_all=True, items=(text,)) if text else NO_WORDS
         case Wildcard(parts=parts) | WildWord(parts=parts):
-            return Words(needs_all=True, items=tuple(sorted(filter(None, parts), key=len)[-MOST_WORDS:]))
-        case HasElement(parts=parts):
+            longest_parts = sorted(filter(None, parts), key=len)[-MOST_WORDS:]
+            return Words(needs_all=True, items=tuple(longest_parts))
+        case HasElement(parts=parts):  # The value is a JSON array.
             return Words(needs_all=True, items=("[", *arrays.words_of(parts)))
         case Regex(pattern=pattern):
-            tokens = [token for token in _TOKEN.finditer(pattern) if token.lastgroup != "flags"]
-            if all(token[0] not in ("\\", "[") for token in tokens) and pattern.count("(") <= DEEPEST:
-                words = _alternatives(tokens[::-1])
-                return words if sum(1 for _ in words) <= MOST_WORDS else NO_WORDS
+            return _required_by_pattern(pattern)
     return NO_WORDS
 
 
+def _required_by_pattern(pattern: str) -> Words:
+    """The literal texts in a regular expression: `fail(ed|ure):` requires "fai" and ":", and either "e" or "ur"."""
+    tokens = [token for token in _TOKEN.finditer(pattern) if token.lastgroup != "flags"]
+    # A lone backslash or bracket begins syntax that _TOKEN does not know, so the following tokens may be wrong.
+    has_unknown_syntax = any(token[0] in ("\\", "[") for token in tokens)
+    if has_unknown_syntax or pattern.count("(") > DEEPEST:
+        return NO_WORDS
+    words = _alternatives(tokens[::-1])
+    return words if len(list(words)) <= MOST_WORDS else NO_WORDS
+
+
 def _alternatives(tokens: list[re.Match[str]]) -> Words:
-    """Consume reversed tokens up to the end of a group."""
-    branches, items, literal = [], list[str | Words](), ""
+    """The words of one group of a regular expression: all words of any one of its branches.
+
+    `tokens` is a stack, with the next token last. This pops them up to the group's `)`, or to the end of the pattern.
+    """
+    branches = []
+    branch: list[str | Words] = []  # What the current branch requires so far.
+    literal = ""  # The ordinary characters since the last token of another kind.
     while True:
         token = tokens.pop() if tokens else None
-        if token and token.lastgroup == "literal":
-            literal += token[0][-1]
+        kind = token.lastgroup if token else None
+        if token and kind == "literal":
+            literal += token[0][-1]  # This drops the backslash of an escaped character.
             continue
-        # The last character may be repeated, and a letter may be folded together with a combining mark after it.
-        if literal[-1:].isalpha() or (token and token.lastgroup == "repeat"):
+
+        # The literal ends here. Its last character is not certain to occur if a quantifier follows. Nor is a final
+        # letter, because folding may join it with a combining mark that follows it in the value.
+        if kind == "repeat" or literal[-1:].isalpha():
             literal = literal[:-1]
-        items += filter(None, [literal.lower()])
+        if literal:
+            branch.append(literal.lower())
         literal = ""
-        if token and token.lastgroup == "open":
+
+        ends_group = token is None or token[0] == ")"
+        if kind == "open":
             group = _alternatives(tokens)
-            if not (tokens and tokens[-1].lastgroup == "repeat"):
-                items.append(group)
-        elif not token or token[0] in ("|", ")"):
-            branches.append(Words(needs_all=True, items=tuple(items)))
-            items = []
-            if not token or token[0] == ")":
+            may_be_absent = bool(tokens) and tokens[-1].lastgroup == "repeat"
+            if not may_be_absent:
+                branch.append(group)
+        elif ends_group or (token and token[0] == "|"):
+            branches.append(Words(needs_all=True, items=tuple(branch)))
+            branch = []
+            if ends_group:
                 return Words(needs_all=False, items=tuple(branches))
+        # Any other token, such as `.` or `\d`, requires no word.

@@ -3,8 +3,13 @@
 Most fields are dictionary-encoded, so a term tests each distinct value once, and the rows look up the result. With an
 index, it reads only the columns in which it may match, and only the texts whose shapes leave a doubt. Conditions on
 fields come first, and each condition is tested only on the messages that the earlier ones have left undecided.
+
+A *mask* has one boolean for each message of the batch. The mask `wanted` selects the messages whose result matters.
+The *shape* of a text is its lower-case form with "0" for each number and id, and the index has that of each message.
+The fields that have no column of their own are together in the batch's *overflow*.
 """
 
+import enum
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, lru_cache, partial
 from typing import TypeGuard
@@ -27,13 +32,14 @@ from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.batch import Batch, spellings_of
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
-SLICE_BYTES = 1_000_000  # of strings that are tested at once: they stay in the processor's cache
-LONG_WORD = 100  # characters from which RE2 may need quadratic time for a word
-RARE_NUMBER = 5  # characters from which a number is missing in most row groups
+SLICE_BYTES = 1_000_000  # So many bytes of strings are tested at once, because they stay in the processor's cache.
+LONG_WORD = 100  # For a word of at least so many characters, RE2 may need quadratic time.
+RARE_NUMBER = 5  # A number of at least so many characters is missing in most row groups.
 FOLDED_SLICES = 16  # limit on the folded slices of a batch that are kept for the next term of a long search
-MOSTLY = 3 / 4  # testing all texts is faster than picking out this share of them
-OFTEN = 1 / 3  # the same for a word that needs no folding
-SPARSE = 1 / 8  # the same for fields and shapes
+# If more than these shares of the values are wanted, testing all values is faster than picking out the wanted ones.
+MOSTLY = 3 / 4  # for texts
+OFTEN = 1 / 3  # for texts, if the word needs no folding
+SPARSE = 1 / 8  # for fields and shapes
 FEW_KEYWORDS = 4  # looking for more takes as long as the regular expression that requires one of them
 FEW_VALUES = 4  # comparing each row with so many matching values is faster than a lookup
 
@@ -120,16 +126,26 @@ class Evaluator:
     def _test_all_fields(
         self, term: tree.Term, wanted: pa.Array, may_pass: Callable[[str], bool]
     ) -> Iterator[pa.Array]:
-        batch, is_searched = self._batch, partial(_searches_field, term)
-        needs_strings = term.subject is Builtin.ANY_TEXT
+        """Yield a mask for each column of fields in which a term on ANY_TEXT or ANY_VALUE finds something."""
+        batch = self._batch
+        is_searched = partial(_searches_field, term)
+        needs_strings = term.subject is Builtin.ANY_TEXT  # Numbers and booleans are stored as texts, too.
         for name in filter(is_searched, batch.columns):
-            if may_pass(FIELD + name) and (mask := self._test_field(term, batch, name, wanted)).true_count:
-                yield pc.and_(mask, batch.is_text(name)) if needs_strings else mask
-        if may_pass(OVERFLOW_COLUMN) and (mask := self._test_column(term, batch.overflow().values)).true_count:
-            members = batch.overflow()
-            members = members.filter(pc.and_(mask, members.is_text) if needs_strings else mask)
-            searched = pa.array(map(is_searched, members.names.dictionary.to_pylist()), pa.bool_())
-            yield pc.is_in(pa.arange(0, len(batch)), members.rows.filter(searched.take(members.names.indices)))
+            if may_pass(FIELD + name):
+                mask = self._test_field(term, batch, name, wanted)
+                if mask.true_count:
+                    yield pc.and_(mask, batch.is_text(name)) if needs_strings else mask
+
+        if not may_pass(OVERFLOW_COLUMN):
+            return
+        # The overflow has an element for each field of each message, with its row, its name and its value.
+        members = batch.overflow()
+        value_passes = self._test_column(term, members.values)
+        if value_passes.true_count:
+            members = members.filter(pc.and_(value_passes, members.is_text) if needs_strings else value_passes)
+            name_is_searched = pa.array(map(is_searched, members.names.dictionary.to_pylist()), pa.bool_())
+            matching_rows = members.rows.filter(name_is_searched.take(members.names.indices))
+            yield pc.is_in(pa.arange(0, len(batch)), matching_rows)
 
     def _test_named(self, term: tree.Term, name: str, wanted: pa.Array) -> Iterator[pa.Array]:
         if label := label_of(name):
@@ -146,7 +162,10 @@ class Evaluator:
         return self._test_column(term, pushed_subjects.column(self._fields, label, wanted, self._budget, self.evaluate))
 
     def _test_numbers(self, term: tree.IsNumber, wanted: pa.Array) -> pa.Array:
-        batch, index, masks = self._batch, self._index, []
+        """Whether each message has a field whose value is a JSON number, not a string, in one of a term's spellings."""
+        batch = self._batch
+        index = self._index
+        masks = []
 
         def is_subject(name: str) -> bool:
             return term.subject in (Builtin.ANY_TEXT, composed(name))
@@ -165,42 +184,56 @@ class Evaluator:
         return _any_of(len(batch), masks)
 
     def _test_field(self, term: tree.Term, batch: Batch, name: str, wanted: pa.Array) -> pa.Array:
+        """Whether one field of each message passes a term. If few messages are wanted, only their values are read."""
         is_sparse = wanted.true_count < SPARSE * len(wanted)
         if not is_sparse and batch is self._batch and name in batch.columns:
+            # A search for a long number may rule out whole row groups before they are decoded.
             narrowed = self._narrowed(term, FIELD + name, wanted)
             if not narrowed.true_count:
                 return narrowed
             if 2 * narrowed.true_count <= wanted.true_count:
-                wanted, is_sparse = narrowed, True
-        if (column := batch.field_where(name, wanted if is_sparse else None)) is None:
+                wanted = narrowed
+                is_sparse = True
+        column = batch.field_where(name, wanted if is_sparse else None)
+        if column is None:
             return constant(len(wanted), value=False)
         if batch.index and batch.is_whole_part and not is_sparse:
+            # All values of the part are at hand, so later scans can learn from them.
             parsing_terms.note_values(term, name, column, batch.index)
         results = self._test_column(term, column)
         return _spread(results, wanted) if is_sparse else results
 
     def _test_texts(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
+        """Whether the text of each message passes a term. It reads as few texts as their shapes allow."""
         if isinstance(term, tree.Pattern):
             with self._budget:
                 return by_row(masking.fitting(self._forms.dictionary, term.template), self._forms.indices)
         shapes = self._shapes
-        if not self._index and wanted.true_count >= SPARSE * len(wanted):
+        is_sparse = wanted.true_count < SPARSE * len(wanted)
+        if not self._index and not is_sparse:
             return self._test_column(term, self._batch.texts())
+        # The shapes are those of the whole part. They save nothing if they outnumber the messages of this batch.
         if not self._index or shapes is None or len(shapes.dictionary) > len(shapes):
             return self._read_and_test(term, wanted)
-        verdicts = pruning.by_shape(term, shapes.dictionary, self._index)
-        if wanted.true_count < SPARSE * len(wanted):
-            indices = shapes.indices.filter(wanted)
-            passes, is_open = (_spread(by_row(verdict, indices), wanted) for verdict in verdicts)
-        elif _is_verbatim(term) and not verdicts[0].true_count and verdicts[1].true_count > len(shapes.dictionary) / 2:
-            return self._read_and_test(term, wanted)  # a number, which most shapes may have
+
+        # A shape proves a match, or rules it out, or leaves a doubt. Only the texts in doubt are read.
+        shape_passes, shape_in_doubt = pruning.by_shape(term, shapes.dictionary, self._index)
+        if is_sparse:
+            wanted_shapes = shapes.indices.filter(wanted)
+            passes = _spread(by_row(shape_passes, wanted_shapes), wanted)
+            in_doubt = _spread(by_row(shape_in_doubt, wanted_shapes), wanted)
         else:
-            passes, is_open = (by_row(verdict, shapes.indices) for verdict in verdicts)
-            is_open = pc.and_(is_open, wanted)
-        return pc.or_(passes, self._read_and_test(term, is_open)) if is_open.true_count else passes
+            are_most_in_doubt = not shape_passes.true_count and shape_in_doubt.true_count > len(shapes.dictionary) / 2
+            if are_most_in_doubt and _is_verbatim(term):  # The term is a number, which most shapes may have.
+                return self._read_and_test(term, wanted)
+            passes = by_row(shape_passes, shapes.indices)
+            in_doubt = pc.and_(by_row(shape_in_doubt, shapes.indices), wanted)
+        if not in_doubt.true_count:
+            return passes
+        return pc.or_(passes, self._read_and_test(term, in_doubt))
 
     def _read_and_test(self, term: tree.Term, wanted: pa.Array) -> pa.Array:
-        """The results for the wanted texts. Another text has its result, or false."""
+        """Decode the wanted texts and test them. For any other text, the mask has either its result or false."""
         is_dense = wanted.true_count > (OFTEN if _is_verbatim(term) else MOSTLY) * len(wanted)
         if is_dense and not self._keeps_texts:
             wanted = self._narrowed(term, TEXT_COLUMN, wanted)
@@ -315,14 +348,29 @@ def by_row(results: pa.Array, indices: pa.Array) -> pa.Array:
 def _cheapest_first(operands: tuple[tree.Condition, ...]) -> list[tree.Condition]:
     """Simple terms on fields, then words, which shapes often decide, then the others; otherwise in written order."""
 
-    def rank(term: tree.Term) -> int:
-        if _runs_stages(term):
-            return 3
-        if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
-            return 1 if isinstance(term, tree.Contains) and not _is_verbatim(term) else 2
-        return 0 if pruning.is_cheap(term) and term.subject not in (Builtin.SERVICE, Builtin.HOST) else 2
+    def highest_effort(operand: tree.Condition) -> _TermEffort:
+        return max((_effort_of(term) for term, _ in tree.terms(operand)), default=_TermEffort.SIMPLE_FIELD)
 
-    return sorted(operands, key=lambda operand: max((rank(term) for term, _ in tree.terms(operand)), default=0))
+    return sorted(operands, key=highest_effort)
+
+
+class _TermEffort(enum.IntEnum):
+    """The kinds of terms, in the order in which they are tested."""
+
+    SIMPLE_FIELD = enum.auto()
+    WORD = enum.auto()
+    OTHER = enum.auto()
+    LOGQL_STAGES = enum.auto()
+
+
+def _effort_of(term: tree.Term) -> _TermEffort:
+    if _runs_stages(term):
+        return _TermEffort.LOGQL_STAGES
+    if term.subject in (Builtin.TEXT, Builtin.ANY_TEXT):
+        is_word = isinstance(term, tree.Contains) and not _is_verbatim(term)  # Shapes cannot decide a number.
+        return _TermEffort.WORD if is_word else _TermEffort.OTHER
+    may_need_texts = term.subject in (Builtin.SERVICE, Builtin.HOST)
+    return _TermEffort.SIMPLE_FIELD if pruning.is_cheap(term) and not may_need_texts else _TermEffort.OTHER
 
 
 def _runs_stages(term: tree.Term) -> bool:

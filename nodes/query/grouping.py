@@ -85,13 +85,16 @@ class Grouping:
         if self.rows > self.groups and (self._shards or is_large):  # slower, but it needs little more memory
             self._merge_in_shards()
         table = self._merge_partials()
-        self._partials, self.rows, self.groups, self.nbytes = [table], len(table), len(table), table.nbytes
+        self._partials = [table]
+        self.rows = self.groups = len(table)
+        self.nbytes = table.nbytes
         return table
 
     def _merge_partials(self) -> pa.Table:
         """Empty the list of partials into one table. A sample of many rows tells which way is the fastest."""
-        table, self._partials = pa.concat_tables(self._partials, promote_options="default"), []
-        if self.rows == self.groups:
+        table = pa.concat_tables(self._partials, promote_options="default")
+        self._partials = []
+        if self.rows == self.groups:  # Nothing has been added since the last merge.
             return table
         merge = functools.partial(grouped, keys=self.keys, merges=self.merges)
         texts = [key for key in self.keys if table[key].type == pa.string()]
@@ -100,13 +103,19 @@ class Grouping:
         sample = repeats.sample_of(table.select(self.keys))
         if len(merge(sample)) < repeats.DISTINCT_SHARE * len(sample):  # so few groups fit into the processor's cache
             return merge(table)
-        if (may_repeat := repeats.candidates(table, sample.select(texts))) is not None:
+
+        # There are many groups. If most keys are provably unique, as ids are, only the other rows are grouped.
+        may_repeat = repeats.candidates(table, sample.select(texts))
+        if may_repeat is not None:
             groups = merge(table.filter(may_repeat))
             is_unique = len(groups) == may_repeat.true_count
             return table if is_unique else pa.concat_tables([groups, table.filter(pc.invert(may_repeat))])
         if len(table) < PARTITIONED_ROWS:
             return merge(table)
-        slices, table = slices_of(table), None  # each copy is freed when the next one exists
+
+        # Threads divide each slice into partitions by key, and then group each partition, joined from all slices.
+        slices = slices_of(table)
+        del table  # Each copy of the rows is freed as soon as the next one exists.
         slices = threads.each(functools.partial(_partitions, texts=texts), slices)
         return pa.concat_tables(threads.each(merge, map(pa.Table.from_batches, zip(*slices, strict=True))))
 
@@ -123,14 +132,17 @@ class Grouping:
 def grouped(table: pa.Table, keys: Sequence[str], merges: Merges) -> pa.Table:
     """One row for each key, with those of the states that the table has."""
     states = [name for name in table.column_names if name in merges]
+    # Arrow merges the simple states itself. Of a state with a custom merge, it only lists the cells of each group.
     kernels = [(name, "list" if isinstance(merges[name], CustomMerge) else merges[name]) for name in states]
     groups = table.group_by(keys, use_threads=False).aggregate(kernels).rename_columns([*keys, *states])
-    for custom in dict.fromkeys(merge for merge in map(merges.get, states) if isinstance(merge, CustomMerge)):
+    custom_merges = [merge for merge in map(merges.get, states) if isinstance(merge, CustomMerge)]
+    for custom in dict.fromkeys(custom_merges):  # Several states may share one merge.
         lists = {name: groups[name].combine_chunks() for name in states if merges[name] == custom}
-        parts = {name.removeprefix(custom.prefix): cells.flatten() for name, cells in lists.items()}
-        numbers = pc.list_parent_indices(next(iter(lists.values())))
-        for part, merged in custom.merge(parts, Groups(numbers)).items():
-            groups = groups.set_column(groups.column_names.index(custom.prefix + part), custom.prefix + part, merged)
+        cells = {name.removeprefix(custom.prefix): column.flatten() for name, column in lists.items()}
+        group_of_cell = pc.list_parent_indices(next(iter(lists.values())))  # It is the same for all these states.
+        for short_name, merged in custom.merge(cells, Groups(group_of_cell)).items():
+            name = custom.prefix + short_name
+            groups = groups.set_column(groups.column_names.index(name), name, merged)
     return groups
 
 
@@ -143,12 +155,13 @@ def partial_of(keys: Mapping[str, pa.Array], states: Mapping[str, pa.Array], mer
     if any(map(_is_diverse, keys.values())):
         return _ungrouped(keys, states)
     columns = {name: column.dictionary_encode() for name, column in keys.items()}
-    if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:
+    if math.prod(len(column.dictionary) + 1 for column in columns.values()) >= 2**63:  # The codes would overflow.
         return grouped(_ungrouped(keys, states), list(keys), merges)
     codes = _codes(list(columns.values()))
     if not states:
         distinct, totals = codes.unique(), []
     elif all(state.type == pa.bool_() and merges[name] == "sum" for name, state in states.items()):
+        # All states are counts, so the codes need only be counted.
         distinct, sizes = codes.value_counts().flatten()
         totals = [_counts(codes.filter(mask), distinct) if mask.false_count else sizes for mask in states.values()]
     else:
@@ -190,6 +203,7 @@ def without_nulls(column: pa.Array, rows: pa.Array) -> pa.Array:
 
 def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
     """The rows that do not follow the one row of `bounds` in an order."""
+    # The comparison is built from the last sort key to the first: a later key only breaks a tie of an earlier one.
     is_before = pa.scalar(value=True)
     for name, direction in reversed(order):
         column, bound = table[name], bounds[name][0]
@@ -198,7 +212,7 @@ def _up_to(table: pa.Table, bounds: pa.Table, order: Order) -> pa.Table:
         elif bound.is_valid:
             precedes = (pc.less if direction == "ascending" else pc.greater)(column, bound)
             is_before = pc.or_kleene(precedes, pc.and_kleene(pc.equal(column, bound), is_before))
-        else:
+        else:  # Nulls come last, so every value precedes a null bound.
             is_before = pc.or_kleene(column.is_valid(), is_before)
     rows = table.filter(is_before)
     release_spilled_pages()

@@ -1,4 +1,8 @@
-"""Labels (`common.query.labels`) for whole columns, and from indexes."""
+"""Computes the labels of LogQL (`common.query.labels`) for whole columns, and from indexes.
+
+The *sources* of a label are the fields that may give its value, and perhaps the level or the text. For each message,
+the first source with a non-empty value counts, and otherwise the label's default.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -40,40 +44,59 @@ def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
 
 
 def axis(label: Label, source_axes: list[int], cube: Cube) -> tuple[list[str], bytes] | None:
-    """The values and codes of a further axis for a cube that has all sources of a label; None if too many."""
-    candidates = [label.default, *(value for at in source_axes for value in cube.values[at])]
-    values = list(dict.fromkeys(filter(None, candidates)))
+    """Derive a label for each combination of a cube, which is a table of counts by the values of some fields.
+
+    Args:
+        label: the one to derive.
+        source_axes: the numbers of the cube's axes that have its sources, in the order of precedence.
+        cube: each of its axes has a list of values, and for each combination a one-byte code, which is an index into
+            that list. The code after the last index stands for an absent value.
+
+    Returns: the values and the codes of such an axis for the label; None if it has too many values.
+    """
+    candidates = [label.default, *(value for source in source_axes for value in cube.values[source])]
+    values = list(dict.fromkeys(filter(None, candidates)))  # An empty value counts as absent.
     if len(values) > MOST_VALUES:
         return None
-    numbers, absent = {value: code for code, value in enumerate(values)}, len(values)
+    code_of = {value: code for code, value in enumerate(values)}
+    absent = len(values)
     codes = bytes([absent]) * len(cube.counts)
-    for rank, at in enumerate(source_axes):
-        table = bytes(numbers.get(value, absent) for value in cube.values[at]).ljust(256, bytes([absent]))
-        fallbacks = cube.codes[at].translate(table)
+    for rank, source in enumerate(source_axes):
+        # Convert the codes of this source to those of the label. They fill in the combinations without a value.
+        conversion = bytes(code_of.get(value, absent) for value in cube.values[source]).ljust(256, bytes([absent]))
+        fallbacks = cube.codes[source].translate(conversion)
         if rank == 0:
             codes = fallbacks
         elif absent in codes:
             codes = bytes(other if code == absent else code for code, other in zip(codes, fallbacks, strict=True))
-    return values, codes.replace(bytes([absent]), bytes([numbers[label.default]])) if label.default else codes
+    if label.default:
+        codes = codes.replace(bytes([absent]), bytes([code_of[label.default]]))
+    return values, codes
 
 
 def _is_always_set(field: str, part: PartIndex) -> bool:
     """True if a cube shows that each message of a part has a value in a field, and none is empty."""
 
     def prove() -> bool:
-        if not (found := part.cube([field])):
+        named_cube = part.cube([field])
+        if not named_cube:
             return False
-        names, cube = found
-        at = 1 + names.index(field)
-        return "" not in cube.values[at] and len(cube.values[at]) not in cube.codes[at]
+        names, cube = named_cube
+        at = 1 + names.index(field)  # The first axis has the levels.
+        absent_code = len(cube.values[at])
+        return "" not in cube.values[at] and absent_code not in cube.codes[at]
 
     return part.is_proven(f"{field} is always set", prove)
 
 
 def _source_columns(batch: Batch, label: Label) -> Iterator[pa.Array]:
+    """Yield the column of each source of a label, and then its default. Each is read only when it is asked for."""
     sources = sources_in(batch.index, label) if batch.index else None
-    for source in label.sources(batch.names()) if sources is None else sources:
+    if sources is None:
+        sources = label.sources(batch.names())
+    for source in sources:
         if source is Builtin.TEXT and label.wrapper_start is not None:
+            # Of a text that wraps a message, as a JSON object may, that message counts.
             texts = batch.texts()
             wrappers = pc.if_else(pc.starts_with(texts, label.wrapper_start), texts, None)
             yield pc.coalesce(inner_texts(wrappers), texts)

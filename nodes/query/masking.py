@@ -1,4 +1,9 @@
-"""The forms of `common.query.masking`, for whole batches."""
+"""Computes the forms of `common.query.masking` for whole batches.
+
+The *form* of a message is its text with numbers, ids, paths and the like masked. It depends only on the text's *shape*,
+which is the text in lower case with "0" for each number and id. The index of a file has the shapes, and they are few,
+so each is masked once, and no text is read.
+"""
 
 from collections.abc import Callable
 
@@ -12,8 +17,9 @@ from nodes.query.staged import StagedBatch
 from nodes.storage.batch import Batch
 from nodes.storage.index import shapes_of
 
-SLICE_BYTES = 500_000  # of texts whose shapes are made at once, which holds the interpreter lock
-CACHE_BYTES, ENTRY_BYTES = 8_000_000, 150  # limit on the _FormCache; its memory for a shape, besides the characters
+SLICE_BYTES = 500_000  # Shapes are computed for so many bytes of text at once, because that holds the interpreter lock.
+CACHE_BYTES = 8_000_000  # The _FormCache is emptied when it exceeds this size.
+ENTRY_BYTES = 150  # It needs this much for each shape, besides the characters.
 
 _LINE_BREAK = r"\n|\\n"  # also as a wrapper escapes it
 
@@ -42,31 +48,38 @@ _CACHE = _FormCache()
 
 
 def of_batch(batch: Batch, mask: pa.Array | None = None) -> pa.Array:
-    """The form of each message, or of at least one that a mask selects, as a dictionary array without unused values."""
-    mask = mask if mask is not None and mask.false_count else None
-    stored = batch.stored if isinstance(batch, StagedBatch) else batch  # as the term `@pattern` sees it
-    found = _of_stored_texts(stored, mask)
-    if not (columns := [column for column in map(stored.field, masking.ERROR_FIELDS) if column is not None]):
-        return found
-    errors = pc.coalesce(
-        *((column if mask is None else column.filter(mask)).cast(pa.string()) for column in columns), ""
-    )
-    return _joined(found, errors.dictionary_encode(), masking.with_error)
+    """The form of each message, as a dictionary array without unused values.
+
+    With a mask, it has only the selected messages, of which there must be at least one.
+    """
+    if mask is not None and not mask.false_count:
+        mask = None
+    stored = batch.stored if isinstance(batch, StagedBatch) else batch  # Stages do not change the form of a message.
+    text_forms = _of_stored_texts(stored, mask)
+
+    # The form of a message also includes that of its error, which is in the first of the ERROR_FIELDS that it has.
+    error_columns = [column for column in map(stored.field, masking.ERROR_FIELDS) if column is not None]
+    if not error_columns:
+        return text_forms
+    if mask is not None:
+        error_columns = [column.filter(mask) for column in error_columns]
+    errors = pc.coalesce(*(column.cast(pa.string()) for column in error_columns), "")
+    return _joined(text_forms, errors.dictionary_encode(), masking.with_error)
 
 
 def with_causes(batch: Batch, mask: pa.Array) -> pa.Array:
     """Like `of_batch`, with the root cause of each message, as `causes.cause_of` finds it."""
     forms = of_batch(batch, mask)
     stored = batch.stored if isinstance(batch, StagedBatch) else batch
-    found = []
+    cause_columns = []
     shapes = stored.shapes()  # they spare reading the texts, if none has several lines
     if shapes is None or pc.match_substring_regex(shapes.dictionary, _LINE_BREAK).true_count:
-        found.append(_causes(stored.texts_where(mask), causes.cause_in_text))
+        cause_columns.append(_causes(stored.texts_where(mask), causes.cause_in_text))
     stacks = [column for column in map(stored.field, causes.STACK_FIELDS) if column is not None]
-    found += (_causes(stack.filter(mask).cast(pa.string()), causes.cause_in_trace) for stack in stacks)
-    if all(column.null_count == len(column) for column in found):
+    cause_columns += (_causes(stack.filter(mask).cast(pa.string()), causes.cause_in_trace) for stack in stacks)
+    if all(column.null_count == len(column) for column in cause_columns):
         return forms
-    return _joined(forms, pc.coalesce(*found, "").dictionary_encode(), masking.with_cause)
+    return _joined(forms, pc.coalesce(*cause_columns, "").dictionary_encode(), masking.with_cause)
 
 
 def _causes(texts: pa.Array, cause_in: Callable[[str], str]) -> pa.Array:
@@ -78,13 +91,14 @@ def _causes(texts: pa.Array, cause_in: Callable[[str], str]) -> pa.Array:
     traces = texts.filter(has_lines)
     shapes = _shapes(traces).indices.dictionary_encode()
     examples = traces.take(pc.index_in(shapes.dictionary, shapes.dictionary_decode()))
-    found = pa.array([cause_in(example.as_py()) or None for example in examples], pa.string())
-    return pc.replace_with_mask(result, has_lines, found.take(shapes.indices))
+    cause_by_shape = pa.array([cause_in(example.as_py()) or None for example in examples], pa.string())
+    return pc.replace_with_mask(result, has_lines, cause_by_shape.take(shapes.indices))
 
 
 def _joined(forms: pa.Array, texts: pa.Array, join: Callable[[str, str], str]) -> pa.Array:
     """Each form joined with the form of its text. All are dictionary arrays."""
     others = of_texts(texts.dictionary).take(texts.indices)
+    # Each pair of a form and another form becomes one number, so that Python joins only the distinct pairs.
     size = len(others.dictionary)
     pairs = pc.add(pc.multiply(forms.indices, pa.scalar(size, pa.int64())), others.indices).dictionary_encode()
     starts, ends = forms.dictionary.to_pylist(), others.dictionary.to_pylist()

@@ -1,4 +1,11 @@
-"""Uses the index of a part to skip rows and columns that cannot match. It never skips a possible match."""
+"""Uses the index of a part of a file to skip rows and columns that cannot match. It never skips a possible match.
+
+A *term* is a leaf of a search's condition, and its *subject* is what it tests: a field, the text, the level, and so on.
+Each `may_…` function returns False only if the index proves that nothing matches. True promises nothing.
+
+The index lists the values of each field that has few. For other columns it has the *shapes*, which are the distinct
+values with "0" for each number and id, and filters that tell which numbers and ids are absent.
+"""
 
 import functools
 import re
@@ -25,8 +32,9 @@ from nodes.query.pushed import subjects as pushed_subjects
 from nodes.storage.index import FIELD, OVERFLOW_COLUMN, TEXT_COLUMN, PartIndex
 
 # Work on an index has no time budget, so it is bounded instead.
-MOST_WORDS = 200  # of a search that uses indexes; a term counts as at least one
-PYTHON_COST, PYTHON_VALUES = 32, 32  # limits on a term that is tested on each value of a field, and on those values
+MOST_WORDS = 200  # A search with more words uses no index. A term counts as at least one word.
+PYTHON_COST = 32  # Only a term of up to this cost is tested in Python on the listed values of a field.
+PYTHON_VALUES = 32  # And it is tested only if the field has at most this many values.
 
 KeyT = TypeVar("KeyT")
 T = TypeVar("T")
@@ -112,15 +120,18 @@ def all_match(condition: tree.Condition, part: PartIndex) -> bool:
 
 
 def all_pass(term: tree.Term, part: PartIndex) -> bool:
-    """Like `all_match`, for a term. The usual case is a term on the one service of a run."""
+    """True if the index shows that every message of a part passes a term, as when all are from the wanted service."""
     subject = term.subject
     if isinstance(term, tree.IsNumber) or not is_cheap(term):  # the index does not know the types of values
         return False
     if isinstance(subject, str):
-        values = _values_everywhere(subject, part) if subject.isascii() and not label_of(subject) else []
+        # A label, or a name that has several Unicode compositions, may stand for more than one field.
+        if not subject.isascii() or label_of(subject):
+            return False
+        values = _values_everywhere(subject, part)
         return bool(values) and all(map(term.passes, values))
     if subject in (Builtin.SERVICE, Builtin.HOST) and (fields := sources.fields_in(part, subject)):
-        field = fields[0]  # it overrules the others
+        field = fields[0]  # It overrules the others, provided that it gives each message a name.
         names = [name_in(field, value) for value in _values_everywhere(field, part)]
         return bool(names) and all(name and not is_denial(field, name) and term.passes(name) for name in names)
     return False
@@ -137,20 +148,30 @@ def _values_everywhere(field: str, part: PartIndex) -> list[str]:
 @_once_per_part
 def may_pass(term: tree.Term, part: PartIndex) -> bool:
     """False if no message of a part passes a term."""
+    subject = term.subject
     if isinstance(term, tree.IsNumber):
         return bool(columns_for(term, part))
-    if label := label_of(term.subject):
+    if label := label_of(subject):
         return _may_pass_label(term, label, part)
-    if isinstance(subject := term.subject, str):
+    if isinstance(subject, str):
         return may_pass_field(term, subject, part)
     if subject in (Builtin.SERVICE, Builtin.HOST):
-        in_text = tree.Contains(Builtin.TEXT, term.text if isinstance(term, tree.Equals) else "")
-        in_fields = any(_may_name(term, field, part) for field in sources.fields_in(part, subject))
-        return in_fields or (sources.needs_texts(part, subject) and may_pass(in_text, part))
+        return _may_pass_service_or_host(term, part)
     if subject in (Builtin.LEVEL, Builtin.TOPIC):
         values = part.levels() if subject is Builtin.LEVEL else [shown_name(part.topic)]
         return not is_cheap(term) or any(map(term.accepts, values))
-    return bool(columns_for(term, part))
+    return bool(columns_for(term, part))  # The term tests the text, or all texts.
+
+
+def _may_pass_service_or_host(term: tree.Term, part: PartIndex) -> bool:
+    """False if neither the fields nor the texts of a part give a name that passes a term."""
+    if any(_may_name(term, field, part) for field in sources.fields_in(part, term.subject)):
+        return True
+    if not sources.needs_texts(part, term.subject):
+        return False
+    # A name that comes from a text is a piece of that text. For other terms than equality, any text may do.
+    name = term.text if isinstance(term, tree.Equals) else ""
+    return may_pass(tree.Contains(Builtin.TEXT, name), part)
 
 
 @_once_per_part
@@ -196,9 +217,13 @@ def _may_name(term: tree.Term, field: str, part: PartIndex) -> bool:
     """False if no service or host that a field names passes a term."""
     if field not in part.entry.fields or not is_cheap(term):
         return True
-    if not (known := part.values(field)).is_complete or len(known.values) > PYTHON_VALUES:
-        return not isinstance(term, tree.Equals) or may_pass_field(tree.Contains(field, term.text), field, part)
-    return any((name := name_in(field, value)) is not None and term.passes(name) for value in known.values)
+    known = part.values(field)
+    if known.is_complete and len(known.values) <= PYTHON_VALUES:
+        names = (name_in(field, value) for value in known.values)
+        return any(name is not None and term.passes(name) for name in names)
+    if isinstance(term, tree.Equals):  # The name is a piece of the field's value.
+        return may_pass_field(tree.Contains(field, term.text), field, part)
+    return True
 
 
 @functools.lru_cache(maxsize=1_024)
@@ -261,7 +286,9 @@ def _columns_with_number(term: tree.IsNumber, part: PartIndex) -> list[str]:
     """The columns of fields, and the overflow, that may have a value with the spelling of a number."""
     entry = part.entry
     names = (name for name in entry.fields if term.subject is Builtin.ANY_TEXT or term.subject == composed(name))
-    columns = [FIELD + name for name in names] + [OVERFLOW_COLUMN] * (entry.overflow_names != [])
+    columns = [FIELD + name for name in names]
+    if entry.may_have_overflow:
+        columns.append(OVERFLOW_COLUMN)
     return [
         column
         for spelling in dict.fromkeys(term.spellings)

@@ -1,4 +1,8 @@
-"""Checks during a scan that its comparisons can read all values, which spares the facade a search for an example."""
+"""Checks during a scan that its comparisons can read all values.
+
+`took>5` silently misses a message with `took=fast`, because that value is *unreadable* as a number. A facade warns of
+this with an example, for which it needs a second search. It skips that search if the scan reports that there is none.
+"""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -28,18 +32,25 @@ class ReadabilityCheck:
 
     def __init__(self, request: BaseScan) -> None:
         staged = staged_of(request.search)
-        self._tests = {pair for condition in _conditions(request) for pair in unreadable_tests(condition).items()}
-        self._tests.update(pair for stage in staged.stages for pair in stage.unreadable_tests().items())
-        suspects = tree.Or(tuple(unreadable_tests(staged.condition).values()))
-        self._left_out = tree.And((suspects, lenient(staged.condition)))
-        extracted = Counter(name for stage in staged.stages for name in stage.writes())
+        # Each pair has a term that finds unreadable values, and the full condition under which such a value counts.
+        self._tests: set[tuple[tree.Unreadable, tree.Condition]] = set()
+        for condition in _conditions(request):
+            self._tests.update(unreadable_tests(condition).items())
+        for stage in staged.stages:
+            self._tests.update(stage.unreadable_tests().items())
+
+        # These are the messages that the search may miss only because it cannot read one of their values.
+        has_unreadable_value = tree.Or(tuple(unreadable_tests(staged.condition).values()))
+        self._left_out = tree.And((has_unreadable_value, lenient(staged.condition)))
+
+        writes_by_field = Counter(name for stage in staged.stages for name in stage.writes())
         can_tell = (
             isinstance(request, Read | Count | Tabulate)
             and all(isinstance(stage, Extract | Where) for stage in staged.stages)
-            and max(extracted.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
+            and max(writes_by_field.values(), default=1) == 1  # otherwise a stage may replace an unreadable value
             and not any(isinstance(term, tree.Unreadable) for term, _ in tree.terms(staged.conditions))
         )
-        self.is_readable = can_tell if self._tests else None
+        self.is_readable = can_tell if self._tests else None  # False makes the facade run its own search.
 
     def add_skipped(self, part: PartIndex) -> None:
         """Note a part that its index has ruled out, maybe because its values are unreadable."""

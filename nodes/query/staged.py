@@ -79,14 +79,17 @@ class StagedBatch(Batch):
         self._keeps_stored = False
 
     def field(self, name: str) -> pa.Array | None:
+        """The values of a field or a label after the stages; None if no message has it."""
         if written := self.written.get(composed(name)):
             return written.texts
         if label := label_of(name):
             return labels.first_values(len(self), self._label_columns(label))
-        spelled = columns_named(self.stored, name) if self._is_stored(name) else []
-        if len(spelled) > 1:
-            return pc.coalesce(*(column.cast(pa.string()) for column in spelled))
-        return spelled[0] if spelled else None
+        if not self._is_stored(name):
+            return None
+        stored_columns = columns_named(self.stored, name)  # There is one for each Unicode composition of the name.
+        if len(stored_columns) > 1:
+            return pc.coalesce(*(column.cast(pa.string()) for column in stored_columns))
+        return stored_columns[0] if stored_columns else None
 
     def numbers_in(self, name: str) -> Callable[[], pa.Array]:
         """`WrittenField.is_number` for a field as it is now. Few queries call it."""

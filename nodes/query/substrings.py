@@ -11,9 +11,10 @@ import re2
 from common.query.arrow import strings
 from common.query.words import Words
 
-KEYWORD_CHARACTERS = range(3, 25)  # a shorter word rules out too little, and the beginning of a longer one is enough
+SHORTEST_KEYWORD = 3  # A word with fewer characters rules out too little.
+LONGEST_KEYWORD = 24  # Of a longer word, the beginning is enough.
 BLOCK_VALUES = 64
-FEW_VALUES = 512  # are tested in the time that compiling another expression takes
+FEW_VALUES = 512  # So many values are tested in the time that compiling another expression takes.
 
 # Printable ASCII without letters, and without ; < = > and `, which Unicode composition can make or consume.
 _UNAFFECTED = re.compile(r"[ -:?@\[-_{-~]*")
@@ -24,6 +25,7 @@ def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
     """A mask of the strings that contain any of some words, and of their neighbours; None if it would save no time."""
     if len(values) <= FEW_VALUES:
         return None
+    # Keeping only every 64th offset turns the same bytes into an array of long strings, without a copy.
     offsets = strings.offsets_of(values)
     starts = offsets[:-1:BLOCK_VALUES]
     bounds = pa.py_buffer(starts.tobytes() + offsets[-1:].tobytes())
@@ -31,6 +33,7 @@ def candidates(values: pa.Array, words: tuple[str, ...]) -> pa.Array | None:
     hits = pc.match_substring_regex(blocks, options=_any_word(words))
     if hits.true_count > hits.false_count:
         return None
+    # Each block becomes 64 bits that are all 1 or all 0. Read as booleans, they are the mask of its strings.
     bits = pc.if_else(hits, *_BLOCK_BITS).buffers()[1] if hits.true_count else pa.py_buffer(bytes(8 * len(hits)))
     return pa.Array.from_buffers(pa.bool_(), len(values), [None, bits])
 
@@ -40,7 +43,7 @@ def finder(word: str) -> Callable[[memoryview], object]:
     """A search whose result is true at least for all bytes that contain an ASCII word."""
     options = re2.Options()
     options.encoding, options.literal = re2.Options.Encoding.LATIN1, True
-    search: Callable[[memoryview], object] = re2.compile(word[: KEYWORD_CHARACTERS[-1]].encode(), options).search
+    search: Callable[[memoryview], object] = re2.compile(word[:LONGEST_KEYWORD].encode(), options).search
     return search
 
 
@@ -52,13 +55,16 @@ def needs_folding(word: str) -> bool:
 def keywords(required: Words | str) -> tuple[str, ...]:
     """Keywords of which every matching value contains at least one; () if they would be too short to help."""
     if isinstance(required, str):
-        return (required[: KEYWORD_CHARACTERS[-1]],) if len(required) >= KEYWORD_CHARACTERS[0] else ()
-    choices = list(map(keywords, required.items))
+        return (required[:LONGEST_KEYWORD],) if len(required) >= SHORTEST_KEYWORD else ()
+    by_item = list(map(keywords, required.items))
     if required.needs_all:
-        return max(filter(None, choices), key=lambda some: min(map(len, some)), default=())
-    return tuple(word for some in choices for word in some) if all(choices) else ()
+        # The keywords of any one item suffice. The best item is that whose shortest keyword is longest.
+        return max(filter(None, by_item), key=lambda item_keywords: min(map(len, item_keywords)), default=())
+    if not all(by_item):  # A value may match through an alternative that has no keyword.
+        return ()
+    return tuple(word for item_keywords in by_item for word in item_keywords)
 
 
 @functools.lru_cache(maxsize=256)
 def _any_word(words: tuple[str, ...]) -> pc.MatchSubstringOptions:
-    return pc.MatchSubstringOptions("|".join(re2.escape(word[: KEYWORD_CHARACTERS[-1]]) for word in words))
+    return pc.MatchSubstringOptions("|".join(re2.escape(word[:LONGEST_KEYWORD]) for word in words))

@@ -42,7 +42,7 @@ class Batch(ABC):
     Attributes:
         columns: the names of the fields that have a column of their own. All others are in `overflow`.
         index: of the part of a file that has these messages, and maybe others.
-        is_whole_part: it has no others.
+        is_whole_part: the batch has all messages of that part, so the counts in the index describe it exactly.
         allows_threads: another thread may read it. Otherwise it needs the connection of the snapshot's thread.
         caches_texts: decoded texts may stay in a cache. Clear it if `messages` will not be called.
     """
@@ -85,7 +85,7 @@ class Batch(ABC):
         return times_of(self.ids())
 
     def time_bounds(self) -> tuple[int, int]:
-        """Times between which all of these lie, both inclusive."""
+        """An earliest and a latest time, both inclusive, between which the times of all messages lie."""
         times = self.times()
         return times[0].as_py(), times[-1].as_py()
 
@@ -132,9 +132,10 @@ class Batch(ABC):
         yield mask, self.texts()
 
     def narrowed(self, mask: pa.Array, _column: str, _finds: Callable[[memoryview], object], /) -> pa.Array:
-        """The mask, maybe without some messages whose values lie in stored bytes in which a search finds nothing.
+        """Clear the mask for messages that can be ruled out without decoding a column. A batch need not do so.
 
-        The column has the texts or one field, and is named as in an index.
+        `_finds` searches stored bytes, which hold the values of many messages. If it finds nothing, none of them can
+        match. The column has the texts or one field, and is named as in an index.
         """
         return mask
 
@@ -189,7 +190,8 @@ class JsonBatch(Batch):
     def __init__(
         self, length: int, strings: Callable[[str], pa.Array], messages: Callable[[Sequence[int]], list[Message]]
     ) -> None:
-        self._length, self._messages = length, messages
+        self._length = length
+        self._messages = messages
         self._array = array = cache(strings)
         self._members = cache(lambda: split(array("fields"))[0])
         self._fields: dict[str, pa.Array | None] = {}
@@ -240,6 +242,7 @@ class MessageBatch(JsonBatch):
 
 def times_of(message_ids: pa.Array) -> pa.Array:
     """The times in some ids, in milliseconds since 1970."""
+    # The time is the first 12 hexadecimal digits of an id. Drop all that follows them, and the dash among them.
     digits = pc.binary_replace_slice(pc.binary_replace_slice(message_ids, 13, 36, ""), 8, 9, "")
     return pc.binary_replace_slice(digits, 0, 0, "0x").cast(pa.int64())
 

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 ISO, SPACED, EPOCH, DIGITS = STYLES = ("iso", "spaced", "epoch", "digits")
 MOST_DIGITS = 6
-TICKS = 4_096  # of a millisecond in an id
-TICK_NS = 244  # the time in an id is rounded down by up to this
+TICKS = 4_096  # An id divides each millisecond into this many ticks.
+TICK_NS = 244  # The time in an id is rounded down by up to one tick.
 
 _EPOCH = datetime.fromtimestamp(0, UTC).replace(tzinfo=None)
 _SECONDS = [f":{second:02}." for second in range(60)]
@@ -60,14 +60,15 @@ class Clock(NamedTuple):
 
     def rest_of(self, value: str, time_ns: int) -> str | None:
         """The rest with which this clock spells a value; None if `find` would not give this clock."""
-        start, length = _start(self.style, self.zone, time_ns), _length(self.style, self.digits)
+        start = _start(self.style, self.zone, time_ns)
+        length = _length(self.style, self.digits)
         rest = value[length : len(value) - len(self.zone)]
-        is_spelled = value == start[:length] + rest + self.zone and bool(rest) == self.has_rest
-        return (
-            rest
-            if is_spelled and (not rest or (self.digits == MOST_DIGITS and rest.isascii() and rest.isdigit()))
-            else None
-        )
+        if value != start[:length] + rest + self.zone or bool(rest) != self.has_rest:
+            return None
+        # After fewer than MOST_DIGITS, a rest may mean that a longer clock fits, which only `find` can tell.
+        if rest and not (self.digits == MOST_DIGITS and rest.isascii() and rest.isdigit()):
+            return None
+        return rest
 
     def may_contain(self, word: str) -> bool:
         """False if this clock can never produce a word, which is given in lower case."""
@@ -92,29 +93,35 @@ def find(value: str, time_ns: int) -> tuple[Clock, str] | None:
 
 
 def find_alike(values: Sequence[str], times_ns: Sequence[int]) -> tuple[list[Clock | None], Sequence[str]]:
-    """`find` for values that differ only in the digits before their zone. A value without a clock is its own rest."""
-    style, zone = _style_and_zone(values[0])
+    """`find` for many values, which must differ only in their digits before the zone.
+
+    Returns: the clock of each value, and its rest. A value that is not its record's time has None, and is its own rest.
+    """
+    style, zone = _style_and_zone(values[0])  # They are the same for all values, and so is the length.
     if not style:
         return [None] * len(values), values
-    end = len(values[0]) - len(zone)
-    candidates = [digits for digits in (MOST_DIGITS, 3, 0) if _length(style, digits) <= end]
-    starts = _starts(style, zone, times_ns, candidates[0])
+    zone_start = len(values[0]) - len(zone)
+    # The more digits a clock spells, the less must be stored. So each value gets the longest one that agrees with it.
+    precisions = [digits for digits in (MOST_DIGITS, 3, 0) if _length(style, digits) <= zone_start]
+    spelled_times = _starts(style, zone, times_ns, precisions[0])
     clocks: list[Clock | None] = [None] * len(values)
     rests = list(values)
-    rows: Sequence[int] = range(len(values))
-    for digits in candidates:
+    unresolved_rows: Sequence[int] = range(len(values))
+    for digits in precisions:
         length = _length(style, digits)
-        clock = Clock(style, digits, length < end, zone)
-        if len(rows) == len(values) and all(map(str.startswith, values, starts)):
-            rests = [value[length:end] for value in values] if clock.has_rest else [""] * len(values)
+        clock = Clock(style, digits, has_rest=length < zone_start, zone=zone)
+        if len(unresolved_rows) == len(values) and all(map(str.startswith, values, spelled_times)):
+            # In the usual case, all values agree with the first clock, and the loop below is not needed.
+            rests = [value[length:zone_start] for value in values] if clock.has_rest else [""] * len(values)
             return [clock] * len(values), rests
-        others = []
-        for row in rows:
-            if values[row].startswith(starts[row][:length]):
-                clocks[row], rests[row] = clock, values[row][length:end]
+        disagreeing_rows = []
+        for row in unresolved_rows:
+            if values[row].startswith(spelled_times[row][:length]):
+                clocks[row] = clock
+                rests[row] = values[row][length:zone_start]
             else:
-                others.append(row)
-        rows = others
+                disagreeing_rows.append(row)
+        unresolved_rows = disagreeing_rows
     return clocks, rests
 
 
@@ -124,11 +131,13 @@ def may_be_in_time(word: str) -> bool:
 
 
 def _style_and_zone(value: str) -> tuple[str, str]:
-    """Both are "" for a value that is no time."""
+    """The style and the zone in which a value spells a time. Both are "" for a value that is no time."""
     if iso := _ISO.fullmatch(value):
-        return ISO if iso[1] == "T" else SPACED, iso[2]
+        separator, zone = iso.groups()
+        return (ISO if separator == "T" else SPACED), zone
     if number := _NUMBER.fullmatch(value):
-        return EPOCH if number[1] else DIGITS, ""
+        point = number[1]
+        return (EPOCH if point else DIGITS), ""
     return "", ""
 
 
@@ -141,7 +150,7 @@ def _start(style: str, zone: str, time_ns: int) -> str:
 
 
 def _starts(style: str, zone: str, times_ns: Sequence[int], digits: int) -> list[str]:
-    """The same for many times, with 0, 3 or 6 digits."""
+    """Some times as their ids have them, without the zone, and with 0, 3 or 6 `digits` of their fractions."""
     seconds = [time_ns // 1_000_000_000 for time_ns in times_ns]
     by_second = {second: _whole_seconds(style, zone, second) for second in set(seconds)}
     whole = map(by_second.__getitem__, seconds)

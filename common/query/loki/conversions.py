@@ -71,12 +71,13 @@ def number(text: str) -> float:
 
 
 def nanoseconds(text: str) -> int:
-    """A duration such as `1m30s`; raises ValueError."""
-    sign, amounts = (text[0], text[1:]) if text.startswith(("+", "-")) else ("", text)
-    if amounts == "0":
+    """The length of a duration such as `1m30s`, as Go reads it; raises ValueError with Go's reason."""
+    amounts = text[1:] if text.startswith(("+", "-")) else text
+    if amounts == "0":  # Only this amount needs no unit.
         return 0
-    total, position = 0, 0
-    while position < len(amounts) or not position:
+    total = 0
+    position = 0
+    while True:  # The first round also refuses an empty text.
         part = _AMOUNT_AND_UNIT.match(amounts, position)
         if not part or len(part[1]) > _LONGEST_AMOUNT:
             raise ValueError(f"time: invalid duration {_quoted(text)}")
@@ -85,11 +86,14 @@ def nanoseconds(text: str) -> int:
             raise ValueError(f"time: missing unit in duration {_quoted(text)}")
         if unit not in _NANOSECONDS:
             raise ValueError(f"time: unknown unit {_quoted(unit)} in duration {_quoted(text)}")
-        total += int((int(amount) if amount.isdigit() else Fraction(amount)) * _NANOSECONDS[unit])
+        exact_amount = int(amount) if amount.isdigit() else Fraction(amount)  # A float would round.
+        total += int(exact_amount * _NANOSECONDS[unit])
         position = part.end()
-    if total >= 2**63:
+        if position == len(amounts):
+            break
+    if total >= 2**63:  # Go has 64 bits for a duration.
         raise ValueError(f"time: invalid duration {_quoted(text)}")
-    return -total if sign == "-" else total
+    return -total if text.startswith("-") else total
 
 
 def size(text: str) -> int:

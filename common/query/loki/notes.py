@@ -128,12 +128,15 @@ class PushedEntry(NamedTuple):
 
 
 def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level: str) -> PushedEntry:
-    """What was pushed, given a record that has a LAYOUT, and its normalised level or ""."""
+    """The line and the labels that were pushed, given a record that has a LAYOUT, and its normalised level or ""."""
     labels_part, line_part = halves(as_text(fields[LAYOUT]))
-    labels, layout = decode_labels(labels_part), decode_line(line_part)
+    labels = decode_labels(labels_part)
+    layout = decode_line(line_part)
+    # The number of splits is limited, so that the last value may itself contain line breaks.
     remainders = as_text(fields.get(REMAINDER, "")).split("\n", layout.remainders - 1)
 
     def filled(part: Part) -> str:
+        """A literal part as it is, or the stored value that belongs into a hole."""
         if isinstance(part, str):
             return part
         rest = remainders[part.position] if has_remainder(part.hole) and part.position < len(remainders) else ""
@@ -141,12 +144,14 @@ def restore(message_id: str, text: str, fields: Mapping[str, FieldValue], level:
             return part.hole.spelled(ids.time_ns(message_id), rest)
         if part.hole is Hole.REMAINDER:
             return rest
-        if part.hole in (Hole.TEXT, Hole.TEXT_AND_BREAK):
-            value = text if part.hole is Hole.TEXT else f"{text}\n"
+        if part.hole is Hole.TEXT:
+            value = text
+        elif part.hole is Hole.TEXT_AND_BREAK:
+            value = f"{text}\n"
         else:
             value = as_text(fields.get(part.field, ""))
         if part.hole is Hole.ARRAY:
-            return value[1:-1]
+            return value[1:-1]  # The layout already has the brackets.
         return escaped(value) if part.is_escaped else value
 
     stream = {name: filled(part) for name, part in labels.stream.items()}
@@ -229,10 +234,13 @@ def sample_members(literals: Sequence[str]) -> list[JsonMember] | None:
     """
     if any(MARKER in literal for literal in literals):
         return None
-    sample = literals[0] + "".join(f"{MARKER}{number}{literal}" for number, literal in enumerate(literals[1:]))
+    before_holes, *after_holes = literals
+    sample = before_holes + "".join(f"{MARKER}{number}{literal}" for number, literal in enumerate(after_holes))
     members, error = parsers.parse_json(sample)
-    numbers = [number for member in members if (number := hole_number(member)) is not None]
-    return members if not error and numbers == list(range(len(literals) - 1)) else None
+    if error:
+        return None
+    hole_numbers = [number for number in map(hole_number, members) if number is not None]
+    return members if hole_numbers == list(range(len(after_holes))) else None
 
 
 def hole_number(member: JsonMember) -> int | None:
@@ -248,24 +256,36 @@ def members_of_holes(members: Sequence[JsonMember]) -> list[JsonMember]:
 
 
 def _decode_line(part: str) -> LineLayout:
+    """`decode_line` without its caches."""
     try:
         literals, holes = _split_line(part.translate(_SWAPPED_QUOTES))
-    except ValueError:  # an import may bring any note
-        literals, holes = ["", ""], [Hole.TEXT]
+    except ValueError:  # An import may bring any note. An invalid one stands for a line that is just the text.
+        literals = ["", ""]
+        holes = [Hole.TEXT]
+
+    # A layout does not name the field of a hole. The JSON around the hole tells it: it is the path of that member.
     members = sample_members(literals)
-    of_holes: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
-    sources, remainders = [], 0
-    for hole, member in zip(holes, of_holes, strict=True):
+    hole_members: Sequence[JsonMember | None] = [None] * len(holes) if members is None else members_of_holes(members)
+    sources = []
+    remainders = 0
+    for hole, member in zip(holes, hole_members, strict=True):
         if hole is Hole.REMAINDER or isinstance(hole, Clock):
             sources.append(HoleSource(hole, position=remainders))
-            remainders += has_remainder(hole)
+            if has_remainder(hole):
+                remainders += 1
+        elif member is None:
+            sources.append(HoleSource(hole))
         else:
-            field = ".".join(member.path) + (EXTRACTED if hole is Hole.RENAMED else "") if member else ""
-            sources.append(HoleSource(hole, field, is_escaped=bool(member and member.kind is JsonType.STRING)))
+            field = ".".join(member.path)
+            if hole is Hole.RENAMED:
+                field += EXTRACTED
+            sources.append(HoleSource(hole, field, is_escaped=member.kind is JsonType.STRING))
+
     parts: list[Part] = [literals[0]]
     for source, literal in zip(sources, literals[1:], strict=True):
         parts += source, literal
-    return LineLayout(tuple(filter(None, parts)), sources, remainders, members, parsers.members_by_label(members or ()))
+    nonempty_parts: tuple[Part, ...] = tuple(filter(None, parts))
+    return LineLayout(nonempty_parts, sources, remainders, members, parsers.members_by_label(members or ()))
 
 
 _short_line = functools.lru_cache(maxsize=CACHED_LAYOUTS)(_decode_line)
@@ -291,7 +311,8 @@ def _split_line(line: str) -> tuple[list[str], list[Hole | Clock]]:
     """The inverse of `encode_line`."""
     expansions = {abbreviation: text for text, abbreviation in _ABBREVIATIONS}
     first, *rest = _HOLE.split(_HOLE.sub(lambda hole: expansions.get(hole[0], hole[0]), line))
-    pieces, holes = [[first]], list[Hole | Clock]()
+    pieces = [[first]]  # Each literal is a list of pieces, because `$$` may interrupt it.
+    holes: list[Hole | Clock] = []
     for letter, literal in zip(rest[::2], rest[1::2], strict=True):
         if letter == "$":
             pieces[-1] += "$", literal

@@ -92,11 +92,11 @@ def members_by_path(line: str) -> dict[tuple[str, ...], JsonMember]:
 
 def members_by_label(members: Iterable[JsonMember]) -> dict[str, JsonMember]:
     """The member from which `| json` makes each label: the first with its name. It skips arrays and null."""
-    found: dict[str, JsonMember] = {}
+    by_label: dict[str, JsonMember] = {}
     for member in members:
         if member.kind in (JsonType.STRING, JsonType.SCALAR) and (name := name_of_path(member.path)):
-            found.setdefault(name, member)
-    return found
+            by_label.setdefault(name, member)
+    return by_label
 
 
 def value_of(member: JsonMember) -> str:
@@ -169,8 +169,10 @@ def _read_line(line: str, *, checks_ends: bool = True) -> ParsedJson:
     try:
         _read_object(line, start, (), members)
     except _MistakeError as mistake:
-        if checks_ends and mistake.outermost and _end_of_block(line, mistake.outermost[0], "}") is None:
-            return ParsedJson(members[: mistake.outermost[1]], NO_OBJECT)
+        if checks_ends and mistake.outermost:
+            object_start, members_before = mistake.outermost
+            if _end_of_block(line, object_start, "}") is None:
+                return ParsedJson(members[:members_before], NO_OBJECT)
         return ParsedJson(members, str(mistake))
     return ParsedJson(members, "")
 
@@ -188,7 +190,7 @@ def _read_object(line: str, start: int, path: tuple[str, ...], members: list[Jso
         elif position < len(line) and line[position] != "}":
             raise _MistakeError(NO_OBJECT)
         if position == len(line):
-            raise _MistakeError(_NO_ARRAY)  # sic
+            raise _MistakeError(_NO_ARRAY)  # Loki gives this reason, although no array is involved.
     return position + 1
 
 
@@ -208,26 +210,37 @@ def _read_key(line: str, start: int) -> tuple[str, int]:
 
 
 def _read_value(line: str, start: int, path: tuple[str, ...], members: list[JsonMember]) -> int:
-    """Add the value at `start` with its members, and return its end."""
+    """Add the JSON value at `start` to `members`, with its own members if it is an object, and return its end.
+
+    A value that cannot be read is added as INVALID, with Loki's reason in place of its text.
+    """
     if line[start] == "{":
         return _read_inner_object(line, start, path, members)
-    kind, source, end = JsonType.INVALID, _NO_VALUE, len(line)
+
     if line[start] == '"':
-        if quoted := _STRING.match(line, start):
-            kind, source, end = JsonType.STRING, quoted[1], quoted.end()
-        else:
-            source = _NO_STRING
-    elif line[start] == "[":
-        if array_end := _end_of_block(line, start, "]"):
-            kind, source, end = JsonType.ARRAY, line[start:array_end], array_end
-        else:
-            source = _NO_ARRAY
+        quoted = _STRING.match(line, start)
+        if not quoted:
+            members.append(JsonMember(path, JsonType.INVALID, _NO_STRING))
+            return len(line)
+        members.append(JsonMember(path, JsonType.STRING, quoted[1]))
+        return quoted.end()
+
+    if line[start] == "[":  # The elements of an array are not read.
+        array_end = _end_of_block(line, start, "]")
+        if array_end is None:
+            members.append(JsonMember(path, JsonType.INVALID, _NO_ARRAY))
+            return len(line)
+        members.append(JsonMember(path, JsonType.ARRAY, line[start:array_end]))
+        return array_end
+
+    end = _BARE_VALUE.match(line, start).end()  # type: ignore[union-attr]
+    word = line[start:end]
+    if word == "null":
+        members.append(JsonMember(path, JsonType.NULL, word))
+    elif word in ("true", "false") or line[start] in "-0123456789":  # Only the first character of a number is checked.
+        members.append(JsonMember(path, JsonType.SCALAR, word))
     else:
-        end = _BARE_VALUE.match(line, start).end()  # type: ignore[union-attr]
-        if line[start:end] in ("true", "false", "null") or line[start] in "-0123456789":
-            source = line[start:end]
-            kind = JsonType.NULL if source == "null" else JsonType.SCALAR
-    members.append(JsonMember(path, kind, source))
+        members.append(JsonMember(path, JsonType.INVALID, _NO_VALUE))
     return end
 
 

@@ -1,5 +1,8 @@
 """Merges similar forms into templates, such as "user ann left" and "user bob left" into "user <*> left". Pure.
 
+A *form* is a message text in which VALUE stands for each number, id or path. A *template* is a form in which ANY_WORD
+also stands for the words that vary. A *place* is the number of a word within a form.
+
 Forms with the same punctuation are divided by the word that varies least, again and again, until the rest differs only
 in a few words that vary much. Any two templates differ in a word at which they were divided, so no form fits both.
 """
@@ -12,11 +15,11 @@ from typing import Any, NamedTuple
 from common.query.levels import LEVELS, WARN
 from common.query.masking import ANY_WORD, VALUE, split
 
-FEWEST_VALUES = 4  # different words at one place from which it counts as variable
-FIXED_SHARE = 0.6  # of the words of a template, besides its values, do not vary
-TROUBLE_SHARE = 0.1  # a place at which more of the words name trouble tells kinds of messages apart
-OPEN_VALUES = 10  # different words at one place from which another one is no news
-USUAL_GROWTH = 2  # another word is news anyway if it is so many times as frequent as any similar one
+FEWEST_VALUES = 4  # A place counts as variable if it has at least this many different words.
+FIXED_SHARE = 0.6  # At least this share of a template's words, not counting its values, must not vary.
+TROUBLE_SHARE = 0.1  # A place is not variable if a larger share of its words are such as "failed".
+OPEN_VALUES = 10  # If this many earlier forms fit a template, a further one is expected, and is not reported as new.
+USUAL_GROWTH = 2  # It is reported anyway if it is more than this many times as frequent as each of the earlier ones.
 
 Paced = Callable[[Iterable[Any]], Iterable[Any]]  # lets other work run between items
 
@@ -31,6 +34,13 @@ class Seen(NamedTuple):
 
     messages: int
     level: int
+
+
+class _Variation(NamedTuple):
+    """How the words at one place differ among some forms. The order of the attributes is that of sorting."""
+
+    is_variable: bool
+    different_words: int
 
 
 def names_trouble(text: str) -> bool:
@@ -51,39 +61,53 @@ def punctuation(form: str) -> str:
 def merged(
     forms: Iterable[str], paced: Paced = iter, *, fewest: int = FEWEST_VALUES, fixed_share: float = FIXED_SHARE
 ) -> Iterator[tuple[str, list[str]]]:
-    """Templates, each with all of some different forms that fit it. Their order does not change the result.
+    """Yield templates, each with the forms that fit it. A form that merges with no other is its own template.
 
-    A place counts as variable if it has at least `fewest` different words. `fixed_share` of the words must not vary.
+    Args:
+        forms: they must be distinct. Their order does not change the result.
+        paced: wraps each long loop.
+        fewest: a place counts as variable if it has at least this many different words.
+        fixed_share: at least this share of a template's words must not vary.
     """
     by_punctuation = defaultdict(list)
     for form in paced(forms):
         by_punctuation[punctuation(form)].append(form)
     for similar in paced(by_punctuation.values()):
-        words = {form: split(form)[1::2] for form in paced(similar)}
-        pending = [(similar, list(range(len(words[similar[0]]))))]
+        words = {form: split(form)[1::2] for form in paced(similar)}  # `split` alternates separators and words.
+        all_places = list(range(len(words[similar[0]])))
+        pending = [(similar, all_places)]  # Groups of forms, each with the places at which its forms may differ.
         while pending:
             group, places = pending.pop()
             if len(group) < fewest:
                 yield from ((form, [form]) for form in group)
                 continue
-            columns = ((place, {words[form][place] for form in group}) for place in paced(places))
-            varying = {place: (len(seen), _is_variable(seen, fewest)) for place, seen in columns if len(seen) > 1}
-            fixed = sum(word != VALUE for place, word in enumerate(words[group[0]]) if place not in varying)
-            if all(is_variable for _, is_variable in varying.values()) and fixed >= fixed_share * (
-                fixed + len(varying)
-            ):
-                pieces = split(group[0])
+
+            varying: dict[int, _Variation] = {}
+            for place in paced(places):
+                different_words = {words[form][place] for form in group}
+                if len(different_words) > 1:
+                    varying[place] = _Variation(_is_variable(different_words, fewest), len(different_words))
+            example = group[0]
+            fixed_words = sum(word != VALUE for place, word in enumerate(words[example]) if place not in varying)
+            has_enough_fixed = fixed_words >= fixed_share * (fixed_words + len(varying))
+            if has_enough_fixed and all(variation.is_variable for variation in varying.values()):
+                pieces = split(example)
                 for place in varying:
                     pieces[2 * place + 1] = ANY_WORD
                 yield "".join(pieces), group
                 continue
-            divider, parts = min(varying, key=lambda place: varying[place][::-1]), defaultdict(list)
+
+            # One template would be too general. Divide the group at the place that most likely tells kinds of
+            # messages apart: preferably one that is not variable, and then the one with the fewest words.
+            divider = min(varying, key=varying.__getitem__)
+            by_word = defaultdict(list)
             for form in paced(group):
-                parts[words[form][divider]].append(form)
-            pending += [(part, list(varying)) for part in parts.values()]
+                by_word[words[form][divider]].append(form)
+            pending += [(subgroup, list(varying)) for subgroup in by_word.values()]
 
 
 def _is_variable(words: set[str], fewest: int) -> bool:
+    """True if the different words at one place look like names or other data, and not like kinds of messages."""
     if len(words) < fewest:
         return False
     return len(words) > 1_000 or sum(map(names_trouble, words)) <= TROUBLE_SHARE * len(words)  # noqa: PLR2004
@@ -96,16 +120,22 @@ def new_among(
 
     No `earlier` form fits these templates. An unseen form is not new if it differs only in a word that often varies.
     """
-    for template, members in merged([*recent, *(form for form in earlier if form not in recent)], paced):
-        old = [earlier[form] for form in members if form in earlier]
-        if not old:
+    all_forms = [*recent, *(form for form in earlier if form not in recent)]
+    for template, members in merged(all_forms, paced):
+        seen_earlier = [earlier[form] for form in members if form in earlier]
+        if not seen_earlier:
             yield template, members
             continue
-        level, most = max(seen.level for seen in old), max(seen.messages for seen in old)
-        is_trouble = level >= LEVELS.index(WARN) or names_trouble(template)
-        # Words that occurred only once show that further ones are to be expected.
-        is_open = len(old) >= OPEN_VALUES and (not is_trouble or any(seen.messages == 1 for seen in old))
+
+        # The template is known, so its unseen forms are judged one by one.
+        highest_level = max(seen.level for seen in seen_earlier)
+        most_messages = max(seen.messages for seen in seen_earlier)
+        is_trouble = highest_level >= LEVELS.index(WARN) or names_trouble(template)
+        expects_further_words = len(seen_earlier) >= OPEN_VALUES
+        if expects_further_words and is_trouble:
+            # A new word in an error matters more. It is expected only if some earlier word occurred just once.
+            expects_further_words = any(seen.messages == 1 for seen in seen_earlier)
         for form in paced(form for form in members if form not in earlier):
-            is_usual = recent[form].level <= level and recent[form].messages <= USUAL_GROWTH * most
-            if not (is_open and is_usual) or adds_trouble(form, template):
+            is_usual = recent[form].level <= highest_level and recent[form].messages <= USUAL_GROWTH * most_messages
+            if not (expects_further_words and is_usual) or adds_trouble(form, template):
                 yield form, [form]

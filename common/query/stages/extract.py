@@ -86,12 +86,16 @@ class Extract(RowStage, frozen=True):
     def captures(self, value: str) -> list[str] | None:
         """The text of each group in a value; None if it does not fit."""
         regex = compiled(self.expression, captures=True)
-        value = without_colours(value) if self.ignores_colours else value
-        inner = unwrapped(value)[0] if self.source is Builtin.TEXT else value
-        inner = without_colours(inner) if self.ignores_colours else inner  # its wrapper has escaped them
+        if self.ignores_colours:
+            value = without_colours(value)
+        inner = value
+        if self.source is Builtin.TEXT:  # The text may be a wrapper around the real message, such as Docker's JSON.
+            inner, _ = unwrapped(value)
+        if self.ignores_colours:
+            inner = without_colours(inner)  # The wrapper had escaped these colours.
         for candidate in dict.fromkeys((inner, value)):
-            if found := regex.search(composed(candidate).encode()):  # bytes need no offsets
-                return [text.decode() if text else "" for text in found.groups()]
+            if match := regex.search(composed(candidate).encode()):  # bytes need no offsets
+                return [text.decode() if text else "" for text in match.groups()]
         return None
 
     def fields(self, value: str) -> dict[str, str]:
@@ -163,14 +167,18 @@ def parse_pattern(parser: StageParser, build: Callable[[Subject, str], Extract],
 
 
 def _parse_source(parser: StageParser) -> Subject:
+    """Consume `from NAME` if that follows. The default is the text, which is the column `msg` after `stats`."""
+    is_on_messages = parser.schema.is_open
     parser.expect("from")
     if not parser.take(rf"\s*(?i:from){KEYWORD_END}\s*"):
-        return Builtin.TEXT if parser.schema.is_open else "msg"
-    if bare := parser.take(rf"{LETTER}(?:[./-]*{LETTER})*(?![^\s|])"):
-        return Builtin.TEXT if bare[0] == "msg" and parser.schema.is_open else composed(bare[0])
-    if name := composed(parser.quoted() or ""):
-        return name
-    return parser.fail("expected the name of a field after from", '| extract "/orders/<order>" from path')
+        return Builtin.TEXT if is_on_messages else "msg"
+    bare_name = parser.take(rf"{LETTER}(?:[./-]*{LETTER})*(?![^\s|])")
+    if bare_name:
+        return Builtin.TEXT if is_on_messages and bare_name[0] == "msg" else composed(bare_name[0])
+    quoted_name = parser.quoted()  # In quotes, even "msg" is a field.
+    if not quoted_name:
+        parser.fail("expected the name of a field after from", '| extract "/orders/<order>" from path')
+    return composed(quoted_name)
 
 
 def from_template(source: Subject, template: str) -> Extract:
@@ -178,17 +186,25 @@ def from_template(source: Subject, template: str) -> Extract:
 
     A placeholder ends at the first occurrence of the text after it, and never takes a line break.
     """
-    first, *rest = re.split(rf"<({FIELD_NAME}|\*)>", re.sub(r"(?<= )<[_*]>\Z", "", template))
-    pattern, names = _literal(first) if first else "(?m)^", list[str]()
-    for index, (name, following) in enumerate(zip(rest[::2], rest[1::2], strict=True), 1):
-        is_last = 2 * index == len(rest)
+    # A final ` <_>` or ` <*>` only skips the rest of the line, so it is dropped. Its blank stays.
+    template = re.sub(r"(?<= )<[_*]>\Z", "", template)
+    prefix, *pieces = re.split(rf"<({FIELD_NAME}|\*)>", template)
+    placeholders = list(zip(pieces[::2], pieces[1::2], strict=True))  # Each name with the text that follows it.
+    pattern = _literal(prefix) if prefix else "(?m)^"
+    names: list[str] = []
+    for number, (name, following) in enumerate(placeholders, 1):
+        is_last = number == len(placeholders)
         if not (following or is_last):
             raise ValueError("two placeholders need a text between them")
-        value, end = ".*?", _literal(following)
-        if is_last and following in ("", " "):  # the rest of the line; a word, also at the end of the line
-            value, end = rf"[^{following}\r\n]*", ""
-        elif following == " ":  # the same meaning, but RE2 need not backtrack
-            value = r"[^ \n]*"
+        end = _literal(following)
+        if is_last and following in ("", " "):
+            # Without a blank, it takes the rest of the line. With one, it takes a word, which may also end the line.
+            value = rf"[^{following}\r\n]*"
+            end = ""
+        elif following == " ":
+            value = r"[^ \n]*"  # This means the same as `.*?` here, but RE2 need not backtrack.
+        else:
+            value = ".*?"
         if name not in _SKIPPED:
             value = f"(?P<g{len(names)}>{value})"
             names.append(name)

@@ -87,6 +87,7 @@ class ConditionParser:
         return And(tuple(operands)) if len(operands) > 1 else operands[0]
 
     def _operand(self, depth: int) -> Condition:
+        """Consume a negation, a condition in parentheses, or a term. `depth` counts those around it."""
         self.take(r"\s*")
         start = self.position
         if depth > DEPTH:
@@ -117,30 +118,37 @@ class ConditionParser:
             self.fail(f"a query has at most {TERMS} terms and values in lists", 'host~"^web-(1|2|3)$"')
 
     def _term(self) -> Condition:
+        """Consume a word, a quoted phrase, or a test of a field, such as `status>=500` or `"user id"=7`."""
         start = self.position
         if self.take(_LOOSE_OPERATOR):
             self.fail("an operator follows a field name without a space", "status>=500", start)
         subject: Subject
-        if name := self.take(_NAME):
-            subject = self._builtins.get(name[0], composed(name[0]))
-        elif (phrase := self.quoted()) is not None:
-            subject = composed(phrase)
+        bare_name = self.take(_NAME)  # It matches only before an operator.
+        if bare_name:
+            subject = self._builtins.get(bare_name[0], composed(bare_name[0]))
         else:
-            return self._bare_word()
-        if not (operator := self.take(_OPERATOR)):
+            phrase = self.quoted()
+            if phrase is None:
+                return self._bare_word()
+            subject = composed(phrase)
+        operator_match = self.take(_OPERATOR)
+        if not operator_match:  # Then the quotes hold a phrase to search for, and not the name of a field.
             return numbers.word(folded(str(subject)))
+
+        operator = operator_match[0]
         if self.take(f"(?=[=~<>])|{_WORD_END}"):
-            self.fail(f"expected a value after {operator[0]}", 'host=web-1, or "a==b" in quotes to search the text')
-        relation = operator[0].removeprefix("!")
-        if name and subject == "@pattern" and relation == "=":
+            self.fail(f"expected a value after {operator}", 'host=web-1, or "a==b" in quotes to search the text')
+        relation = operator.removeprefix("!")
+        # Only bare names are special. In quotes, "@pattern" and "@level" are ordinary fields.
+        if bare_name and subject == "@pattern" and relation == "=":
             condition = self._pattern()
-        elif name and subject == LEVEL:
+        elif bare_name and subject == LEVEL:
             condition = self._stored_or_derived_level(relation)
         else:
             condition = self._condition(subject, relation)
         if not self.take(self._word_end):
             self.fail("expected a space after the closing quote", r'msg="say \"hello\"" host=web-1')
-        return Not(condition) if operator[0].startswith("!") else condition
+        return Not(condition) if operator.startswith("!") else condition
 
     def _condition(self, subject: Subject, relation: str) -> Condition:
         """Consume what follows an operator: a value, or after `=` a list of values in parentheses."""
@@ -177,8 +185,9 @@ class ConditionParser:
         except QueryError:
             self.position = start
             return self._condition(LEVEL, relation)
-        if relation in RELATIONS:
+        if relation in RELATIONS:  # `<`, `>` and their kin compare levels.
             return derived
+        # The value is parsed again for the stored field. The level counts only for a message without that field.
         self.position = start
         return Or((self._condition(LEVEL, relation), And((Not(Contains(LEVEL, "")), derived))))
 
@@ -187,7 +196,8 @@ class ConditionParser:
 
         Several stars alone are literal. A single one matches every message, as in every release with queries.
         """
-        start, word = self.position, self._word()
+        start = self.position
+        word = self._word()
         if word == "*":
             return EVERYTHING
         parts = tuple(folded(part) for part in word.split("*") if part)
@@ -199,21 +209,29 @@ class ConditionParser:
             self.fail("this word is too long for its wildcards; in quotes, * is an ordinary character", "time*t", start)
 
     def _equality(self, subject: Subject) -> Condition:
+        """Consume one value after `=`. A `*` is a wildcard in a bare value, or directly outside the quotes."""
         start = self.position
         if self.take(r"[(']"):
             self.fail("expected a value, bare or in double quotes", _LIST_EXAMPLE, start)
-        before = [""] if self.take(r'\*(?=")') else []
-        if (text := self.quoted()) is None:
+        # `parts` are the texts between the wildcards: `web*` gives ["web", ""].
+        has_leading_star = self.take(r'\*(?=")')
+        text = self.quoted()
+        if text is None:
             parts = re.split(r"\*+", self._word())
         else:
-            parts = [*before, text, *([""] if self.take(r"\*") else [])]
+            parts = ["", text] if has_leading_star else [text]
+            if self.take(r"\*"):
+                parts.append("")
         if len(parts) == 1:
             value = self._level(parts[0], start) if subject is Builtin.LEVEL else folded(parts[0])
             return membership.widened(numbers.equality(subject, value))
-        return membership.widened(Wildcard(subject, tuple(map(folded, parts)))) if any(parts) else Contains(subject, "")
+        if not any(parts):  # `name=*` only asks that the value exists.
+            return Contains(subject, "")
+        return membership.widened(Wildcard(subject, tuple(map(folded, parts))))
 
     def _pattern(self) -> Condition:
-        start, text = self.position, self.quoted()
+        start = self.position
+        text = self.quoted()
         if text is None or len(template := masking.parsed(text)) > masking.FORM_CHARACTERS:
             reason = f"expected a pattern of at most {masking.FORM_CHARACTERS} characters in double quotes"
             self.fail(reason, '@pattern="took <*> ms"', start)
@@ -231,9 +249,11 @@ class ConditionParser:
         return term if operator == "=" else Not(term)
 
     def _regex(self, subject: Subject) -> Condition:
-        start, example = self.position, 'msg~"fail(ed|ure)"'
+        example = 'msg~"fail(ed|ure)"'
+        start = self.position
         pattern = self.quoted(is_raw=True)
-        pattern = self._word() if pattern is None else pattern
+        if pattern is None:
+            pattern = self._word()
         if len(pattern) > PATTERN_CHARACTERS:
             self.fail(f"a regular expression has at most {PATTERN_CHARACTERS} characters", example, start)
         try:
@@ -242,15 +262,19 @@ class ConditionParser:
             self.fail(f"RE2 does not accept this regular expression ({error})", example, start)
 
     def _comparison(self, subject: Subject, relation: Any) -> Condition:
+        """Consume the level, number, duration or size after `<`, `<=`, `>` or `>=`."""
         start = self.position
         value = self.quoted() or self._word()
-        if subject is Builtin.LEVEL:
-            bound, holds = levels.LEVELS.index(self._level(value, start)), RELATIONS[relation]
+        if subject is Builtin.LEVEL:  # The condition lists all levels that satisfy the comparison.
+            bound = levels.LEVELS.index(self._level(value, start))
+            holds = RELATIONS[relation]
             return Or(tuple(Equals(subject, level) for rank, level in enumerate(levels.LEVELS) if holds(rank, bound)))
-        if re.fullmatch(NUMBER, number := value.strip(quantities.BLANKS)):
+        number = value.strip(quantities.BLANKS)
+        if re.fullmatch(NUMBER, number):
             return Compare(subject, relation, number)
         for kind in ("duration", "size"):
-            if (amount := quantities.READERS[kind](value)) is not None and math.isfinite(amount):
+            amount = quantities.READERS[kind](value)
+            if amount is not None and math.isfinite(amount):
                 return CompareQuantity(subject, relation, kind, amount)
         example = 'took_ms<2.5, dur>1m30s, size>10MB, or "a<b" in quotes to search the text'
         return self.fail(f"expected a number, a duration or a size after {relation}", example, start)
@@ -266,16 +290,20 @@ class ConditionParser:
         start = self.position
         if not self.take('"'):
             return None
-        if not (match := self.take(r'(?s)((?:[^"\\]|\\.)*)"')):
+        match = self.take(r'(?s)((?:[^"\\]|\\.)*)"')
+        if not match:
             self.fail("this quote is not closed", '"disk full"', start)
-        text = match[1] if is_raw else _ESCAPES.sub(lambda escapes: json.loads(f'"{escapes[0]}"'), match[1])
+        text = match[1]
+        if not is_raw:  # Consecutive escapes are decoded together, because two may form a surrogate pair.
+            text = _ESCAPES.sub(lambda escapes: json.loads(f'"{escapes[0]}"'), text)
         if re.search("[\ud800-\udfff]", text):
             self.fail("an escape is half of a surrogate pair", r'"\ud83d\ude00"', start)
         return text
 
     def _word(self) -> str:
         """Consume everything up to a space, or up to a closing parenthesis that the word has not opened."""
-        start, depth = self.position, 0
+        start = self.position
+        depth = 0  # The number of parentheses that the word has opened and not closed.
         ordinary = r"[^\s()\\,]+" if self._is_in_list else r"[^\s()\\]+"
         while piece := self.take(rf"\\[()]|{ordinary}|[\\(]" + (r"|\)" if depth else "")):
             depth += {"(": 1, ")": -1}.get(piece[0], 0)

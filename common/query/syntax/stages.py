@@ -219,6 +219,7 @@ class StageParser(ConditionParser, ABC):
         return Constant(round(operand.seconds * _PER_SECOND[unit], 9))
 
     def _factor(self) -> Formula | _Duration:
+        """Consume one operand of a product: a number, a duration, a negation, parentheses, a call or a name."""
         self.take(r"\s*")
         self._count_factor()
         if number := self.take(NUMBER + _NAME_END):
@@ -396,20 +397,25 @@ class StageParser(ConditionParser, ABC):
         operator = self.take(r"\s*(!=|!~|<=|>=|==|[=~<>])\s*")
         if not operator:
             raise mistake
-        if self._query.endswith("-", 0, start) and isinstance(left, Arithmetic):
+        follows_minus = self._query.endswith("-", 0, start)  # That minus has already been read as NOT.
+        if follows_minus and isinstance(left, Arithmetic):
             reason = "a minus here would negate the whole comparison; write NOT for that, or else subtract from 0"
             self.fail(reason, "| where 0 - (a + b) < -2", start - 1)
         relation = operator[1].replace("==", "=")
         if expressions.gives_text(left):
             return self._test(self.intermediate(left, start), relation)
+
+        # If the left side is only the name of a column, the mistake of the plain term is the better message.
         is_name = isinstance(left, Value) and not left.function and left.source != NOW
-        is_column = is_name and self._query[start] != "("  # then the mistake of the plain term is the better message
+        is_column = is_name and self._query[start] != "("
         try:
             right = self._sum()
         except QueryError as error:
             raise (mistake if is_column else error) from None
         if "~" in relation or (is_column and isinstance(right, Constant | _Duration)):
             raise mistake
+
+        # A term can only compare a column with a constant. So `left - right` becomes a hidden column, compared with 0.
         difference = cast("Formula", self._operation("-", left, right))
         if expressions.mixes_units(difference, self.schema):
             self.fail("this compares seconds with milliseconds", "| where now() - last > 1000 * slowest", start)

@@ -74,8 +74,8 @@ def read(records: PushedRecords, reading: PushReading) -> pa.Array:  # noqa: PLR
 def _passing(records: PushedRecords, stages: Stages) -> pa.Array:
     """Whether each record passes all filters. Once most are rejected, only the others are processed further."""
     pipeline = _Pipeline(records)
-    selected = columns.constant(len(records), value=True)  # the records of `pipeline`
-    passes = selected  # among those
+    selected = columns.constant(len(records), value=True)  # A mask over `records`: those that `pipeline` still has.
+    passes = selected  # A mask over the selected records: those that have passed all filters so far.
     for index, stage in enumerate(stages):
         if not isinstance(stage, LineFilter | LabelFilter):
             continue
@@ -199,6 +199,7 @@ class _Pipeline:
         return None
 
     def _renamed(self, earlier: Stages, assignments: tuple[tuple[str, object], ...], name: str) -> pa.Array | None:
+        """A label after `| label_format target=source`; None unless one plain renaming alone affects it."""
         involved = [assignment for assignment in assignments if name in assignment]
         target, source = involved[0]
         if len(involved) > 1 or not isinstance(source, str):
@@ -210,30 +211,38 @@ class _Pipeline:
         return first_present(self.label(earlier, source), self.label(earlier, target))
 
     def _parsed(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array | None:
-        """A parser fills the labels that are still absent, and adds EXTRACTED to the name of one that was sent."""
+        """A label after a parser such as `| json`; None if it must be computed record by record.
+
+        A parser fills only the labels that are still absent. If it finds `app`, and the shipper has sent a label `app`,
+        it fills `app_extracted` instead.
+        """
         plain_name = name.removesuffix(EXTRACTED)
-        moves = (stage for stage in earlier if isinstance(stage, LabelFormat | Drop | Keep))
-        if any(may_change(stage, label) for stage in moves for label in (name, plain_name)):
+        # There is no rule by column if an earlier stage has renamed or dropped either of the two labels.
+        renames_and_drops = (stage for stage in earlier if isinstance(stage, LabelFormat | Drop | Keep))
+        if any(may_change(stage, label) for stage in renames_and_drops for label in (name, plain_name)):
             return None
         before = self.label(earlier, name)
-        if isinstance(parser, FieldParser) and parser.paths:
-            is_simple = (
-                parser.kind == "json" and name == plain_name and [label for label, _ in parser.paths].count(name) == 1
-            )
-            return self._at_path(earlier, dict(parser.paths)[name], name) if is_simple else None
+
+        if isinstance(parser, FieldParser) and parser.paths:  # It has the form `| json name="path"`.
+            paths = [path for label, path in parser.paths if label == name]
+            is_simple = parser.kind == "json" and name == plain_name and len(paths) == 1
+            return self._at_path(earlier, paths[0], name) if is_simple else None
         if not before.null_count:
             return before
         if isinstance(parser, FieldParser) and parser.keeps_empty:
             return None
-        found = self._found(earlier, parser, name)
-        if plain_name != name:
-            displaced = columns.only(self._found(earlier, parser, plain_name), self.label((), plain_name).is_valid())
-            if pc.and_(found.is_valid(), displaced.is_valid()).true_count:  # the first in the line counts
-                return None
-            found = first_present(found, displaced)
-        return first_present(before, found)
 
-    def _found(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array:
+        parsed = self._values_in_lines(earlier, parser, name)
+        if plain_name != name:
+            # `app_extracted` also gets the `app` in the line of each record that was sent with a label `app`.
+            was_sent = self.label((), plain_name).is_valid()
+            displaced = columns.only(self._values_in_lines(earlier, parser, plain_name), was_sent)
+            if pc.and_(parsed.is_valid(), displaced.is_valid()).true_count:
+                return None  # A line has both, and the first counts. Columns do not tell which that is.
+            parsed = first_present(parsed, displaced)
+        return first_present(before, parsed)
+
+    def _values_in_lines(self, earlier: Stages, parser: FieldParser | TextParser, name: str) -> pa.Array:
         """The values that a parser finds under a name."""
         if parser.kind == "json":
             return self._json_lines(earlier).value_named(name)
@@ -253,11 +262,13 @@ class _Pipeline:
         return first_present(self.label((), name), found, self.label(earlier, name), empty)
 
     def _error(self, earlier: Stages, stage: PipelineStage) -> pa.Array | None:
+        """The label `__error__` after a stage; None if it must be computed record by record."""
         before = columns.plain(self.label(earlier, ERROR))
         if isinstance(stage, LabelFilter):
             if _reads_own_error(stage):
                 return None
-            return pc.coalesce(before, pc.if_else(self._test(earlier, stage)[1], FILTER_ERROR, before))
+            _, is_unreadable = self._test(earlier, stage)
+            return pc.coalesce(before, pc.if_else(is_unreadable, FILTER_ERROR, before))  # An earlier error stays.
         if not isinstance(stage, FieldParser):
             return None
         if stage.kind == "logfmt":
@@ -272,7 +283,11 @@ class _Pipeline:
         return pc.if_else(fails, JSON_ERROR, before)
 
     def _test(self, earlier: Stages, label_filter: LabelFilter) -> tuple[pa.Array, pa.Array]:
-        """Two masks: a record passes a filter; one of the comparisons that were tried could not read its value."""
+        """Apply a filter on labels that follows some stages.
+
+        Returns: two masks. The first says that a record passes. The second says that a comparison could not read its
+            value, which sets the label `__error__`.
+        """
         match label_filter:
             case LabelMatcher(name):
                 results = mapped(
@@ -285,7 +300,7 @@ class _Pipeline:
                 if label_filter.is_strict:
                     return results.fill_null(fill_value=False), self._constant(value=False)
                 fails = pc.and_(values.is_valid(), results.is_null())
-                return pc.coalesce(results, fails), fails
+                return pc.coalesce(results, fails), fails  # A record with an unreadable value passes, with its error.
         if _reads_own_error(label_filter):
             results = self._records.for_each(PushReading(Asked.PASSES, stages=(*earlier, label_filter)).of_entry)
             return results.is_valid(), self._constant(value=False)
@@ -293,9 +308,11 @@ class _Pipeline:
         for operand in label_filter.operands[1:]:
             next_passes, next_fails = self._test(earlier, operand)
             if label_filter.operator == "and":
-                passes, fails = pc.and_(passes, next_passes), pc.or_(fails, next_fails)
-            else:
-                passes, fails = pc.or_(passes, next_passes), pc.or_(fails, pc.and_not(next_fails, passes))
+                fails = pc.or_(fails, next_fails)
+                passes = pc.and_(passes, next_passes)
+            else:  # `or` does not try this operand for a record that has passed already, so it cannot fail there.
+                fails = pc.or_(fails, pc.and_not(next_fails, passes))
+                passes = pc.or_(passes, next_passes)
         return passes, fails
 
     def _json_lines(self, earlier: Stages) -> parsing.JsonLines:

@@ -1,5 +1,8 @@
 """The pushed records of a batch as their layouts describe them: lines, labels and JSON members, as columns.
 
+The *layout* of a record from Loki's push route lists its labels, and has its line with a *hole* in place of each stored
+value. A *part* of a layout is either a literal text, or the HoleSource that says where such a value is stored.
+
 A batch has few layouts. So each question is answered once for each layout, which names the stored column with the
 values. All arrays here have an element for each selected record, and null for an absent value.
 """
@@ -66,11 +69,9 @@ class PushedRecords:
 
     def subset(self, is_kept: pa.Array) -> "PushedRecords":
         """Some of these records."""
-        return (
-            PushedRecords(self._batch, self._mask_of(is_kept), self.budget, self._search)
-            if is_kept.false_count
-            else self
-        )
+        if not is_kept.false_count:
+            return self
+        return PushedRecords(self._batch, self._mask_of(is_kept), self.budget, self._search)
 
     def slices(self) -> Iterator["PushedRecords"]:
         """These records in consecutive groups, each of which has no more layouts than their cache can keep."""
@@ -108,20 +109,31 @@ class PushedRecords:
         parts: Sequence[Part | None],
         convert: Callable[[HoleSource, pa.Array], pa.Array] | None = None,
     ) -> pa.Array:
-        """For each record, the stored value of the part that is given for its layout. `convert` changes a column."""
-        numbers = {part: number for number, part in enumerate(dict.fromkeys(parts))}
-        choices = layouts.by_record([numbers[part] for part in parts], pa.int32())
-        literals = pa.array([part if isinstance(part, str) else None for part in numbers], pa.string())
-        of_literals = columns.only(choices, literals.is_valid().take(choices))
-        values = pa.DictionaryArray.from_arrays(of_literals, literals.fill_null(""))
-        for source, number in numbers.items():
-            if isinstance(source, HoleSource):
-                column = (
-                    self._stored(source)
-                    if len(numbers) == 1
-                    else columns.only(self._stored(source), pc.equal(choices, number))
-                )
-                values = first_present(values, convert(source, column) if convert else column)
+        """The value of one label or member for each record, given where each layout has it.
+
+        Args:
+            layouts: of these records.
+            parts: one for each distinct layout: a literal text, the source of a stored value, or None for no value.
+            convert: is applied to the stored values of each source.
+        """
+        part_numbers = {part: number for number, part in enumerate(dict.fromkeys(parts))}
+        number_by_record = layouts.by_record([part_numbers[part] for part in parts], pa.int32())
+
+        # Begin with the records whose part is a literal text. All others are null.
+        literals = pa.array([part if isinstance(part, str) else None for part in part_numbers], pa.string())
+        literal_numbers = columns.only(number_by_record, literals.is_valid().take(number_by_record))
+        values = pa.DictionaryArray.from_arrays(literal_numbers, literals.fill_null(""))
+
+        # Then each source fills in the records that use it.
+        for source, number in part_numbers.items():
+            if not isinstance(source, HoleSource):
+                continue
+            column = self._stored(source)
+            if len(part_numbers) > 1:
+                column = columns.only(column, pc.equal(number_by_record, number))
+            if convert:
+                column = convert(source, column)
+            values = first_present(values, column)
         return values
 
     @property
@@ -138,9 +150,11 @@ class PushedRecords:
             return self._joined(self.layouts.distinct[0], None)
         if len(self.layouts.distinct) > max(FEW_LAYOUTS, len(self) // ROWS_PER_LAYOUT):
             return self.for_each(lambda entry: entry.line)
+        # Sort the records by layout, join the lines of each layout at once, and restore the original order.
         order = pc.sort_indices(self.layouts.codes)
         counts = pc.value_counts(self.layouts.codes.take(order)).field("counts").to_pylist()
-        pieces, start = [], 0
+        pieces = []
+        start = 0
         for layout, count in zip(self.layouts.distinct, counts, strict=True):
             pieces.append(self._joined(layout, order.slice(start, count)))
             start += count
@@ -280,13 +294,16 @@ def mapped(values: pa.Array, compute: Callable[[str], object], kind: pa.DataType
 
 def combined(named: dict[str, pa.Array], length: int, compute: Callable[[dict[str, str]], str]) -> pa.Array:
     """The result of a function for the values that each row has in some columns, as a dictionary array."""
-    numbers, size = pa.repeat(pa.scalar(0, pa.int32()), length), 1
+    # Number the distinct combinations of values, column by column, so that `compute` is called only once for each.
+    numbers = pa.repeat(pa.scalar(0, pa.int32()), length)
+    size = 1
     for values in named.values():
         encoded = values.dictionary_encode()
         codes = encoded.indices.cast(pa.int64()).fill_null(len(encoded.dictionary))
         pairs = pc.add(pc.multiply(numbers.cast(pa.int64()), len(encoded.dictionary) + 1), codes).dictionary_encode()
-        numbers, size = pairs.indices, len(pairs.dictionary)
-    examples = pc.inverse_permutation(numbers, max_index=size - 1, output_type=pa.int32())
+        numbers = pairs.indices
+        size = len(pairs.dictionary)
+    examples = pc.inverse_permutation(numbers, max_index=size - 1, output_type=pa.int32())  # one row of each
     rows: Iterable[tuple[str | None, ...]] = (
         zip(*(values.take(examples).to_pylist() for values in named.values()), strict=True) if named else [()]
     )

@@ -1,4 +1,9 @@
-"""The values of a label whose subject has a reading, in batches and parts that may have both kinds of records."""
+"""The values of a label of LogQL, for batches and for the indexes of parts.
+
+A label has two definitions. For an ordinary record, it is a stored field (`nodes.query.labels`). A record that was
+*pushed* through Loki's API has the field LAYOUT, which tells how to restore its line and its labels. For such a record,
+the label's `reading` says what to compute from those. A batch may have both kinds of records.
+"""
 
 from collections import Counter
 from collections.abc import Callable
@@ -30,25 +35,28 @@ def column(
     stored = batch.stored if isinstance(batch, StagedBatch) else batch
     plain = label._replace(reading="")
 
-    def of_others() -> pa.Array:
+    def of_unpushed() -> pa.Array:
         return batch.field(plain.subject) if isinstance(batch, StagedBatch) else labels.column(batch, plain)
 
-    may_have_pushed = label.reading and not (stored.index and stored.index.lacks(LAYOUT))
-    if not may_have_pushed or (layouts := stored.field(LAYOUT)) is None:
-        return of_others()
+    if not label.reading or (stored.index and stored.index.lacks(LAYOUT)):
+        return of_unpushed()
+    layouts = stored.field(LAYOUT)
+    if layouts is None:
+        return of_unpushed()
     is_pushed = pc.and_(layouts.is_valid(), wanted)
     if not is_pushed.true_count:
-        return of_others()
+        return of_unpushed()
     values = _of_pushed(stored, label, is_pushed, budget, search)
     if is_pushed.true_count == wanted.true_count:
         return values
-    return labels.coalesced(values, columns.only(of_others(), layouts.is_null()))
+    return labels.coalesced(values, columns.only(of_unpushed(), layouts.is_null()))
 
 
 def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
-    """`labels.sources_in` for any label; None if no fields give its value in all messages of a part."""
+    """The fields from which a label takes its value in a part, by precedence; None if stored fields cannot tell it."""
     if not label.reading or part.lacks(LAYOUT):
         return labels.sources_in(part, label)
+    # Fields can replace a reading only if it asks for this label as it was sent, and all records were pushed.
     reading = decode_reading(label.reading)
     if reading.stages or reading.label != label.name or not part.has_everywhere(LAYOUT):
         return None
@@ -57,16 +65,28 @@ def sources_in(part: PartIndex, label: Label) -> list[Subject] | None:
     if reading.asked is not Asked.LABEL:
         return None
     fields = _sent_fields(part, label.name, lambda layout: layout.metadata | layout.stream)
-    return [*fields, Builtin.LEVEL] if fields is not None and label.name == DETECTED_LEVEL else fields
+    if fields is not None and label.name == DETECTED_LEVEL:
+        return [*fields, Builtin.LEVEL]  # A record that was sent without this label gets its derived level.
+    return fields
 
 
 def may_have_value(part: PartIndex, label: Label) -> bool:
-    """False if the layouts of a part show that none of its pushed records gives a label a value."""
+    """False if the layouts of a part show that none of its pushed records gives a label a value.
+
+    They can show that only for the reading IN_CLOCK, which asks whether the timestamp in a line contains a word.
+    """
     reading = decode_reading(label.reading)
-    if reading.asked is not Asked.IN_CLOCK or not (found := part.cube([LAYOUT])):
+    if reading.asked is not Asked.IN_CLOCK:
         return True
-    layouts = (notes.decode_line(notes.halves(note)[1]) for note in found[1].values[1 + found[0].index(LAYOUT)])
-    holes = {source.hole for layout in layouts for source in layout.sources}
+    named_cube = part.cube([LAYOUT])
+    if not named_cube:
+        return True
+    field_names, cube = named_cube
+    axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
+    holes: set[notes.Hole | Clock] = set()
+    for layout in cube.values[axis]:
+        _, line_half = notes.halves(layout)
+        holes.update(source.hole for source in notes.decode_line(line_half).sources)
     return any(isinstance(hole, Clock) and hole.may_contain(reading.label) for hole in holes)
 
 
@@ -84,24 +104,37 @@ def _of_pushed(batch: Batch, label: Label, mask: pa.Array, budget: TimeBudget, s
 def _sent_fields(
     part: PartIndex, name: str, labels_of: Callable[[notes.LabelLayout], dict[str, notes.Part]]
 ) -> list[Subject] | None:
-    """The fields that have the value of a sent label, if no record has one of them for another reason."""
-    if not (found := part.cube([LAYOUT])):
+    """The fields that hold the label `name` as shippers sent it, in a part in which all records were pushed.
+
+    A field may also come from the line itself, and is then no label. So this returns None unless the index proves that
+    each record with one of these fields has sent it as a label. `labels_of` selects the labels of a layout that count.
+    """
+    named_cube = part.cube([LAYOUT])  # It counts the records by their layout.
+    if not named_cube:
         return None
-    axis, cube = 1 + found[0].index(LAYOUT), found[1]
-    records = Counter[int]()
+    field_names, cube = named_cube
+    axis = 1 + field_names.index(LAYOUT)  # The first axis has the levels.
+    records_by_layout = Counter[int]()
     for code, count in zip(cube.codes[axis], cube.counts, strict=True):
-        records[code] += count
-    names = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
-    used, senders = set[str](), Counter[str]()  # the fields that some record takes; how many records have sent each
-    for code, count in records.items():
-        sent = labels_of(notes.decode_labels(notes.halves(cube.values[axis][code])[0]))
+        records_by_layout[code] += count
+
+    # Loki copies `service_name` from another label if it was not sent.
+    candidates = (name, *LOKI_SERVICE_LABELS) if name == SERVICE_NAME else (name,)
+    used_fields = set[str]()  # Those from which some record takes the label.
+    records_sending = Counter[str]()  # By field: how many records have sent it as a label.
+    for code, count in records_by_layout.items():
+        labels_half, _ = notes.halves(cube.values[axis][code])
+        sent = labels_of(notes.decode_labels(labels_half))
         value = sent.get(name)
-        if isinstance(value, HoleSource) and value.field in names:
-            used.add(value.field)
-        elif value not in (None, DEFAULTS.get(name)):
+        if isinstance(value, HoleSource) and value.field in candidates:
+            used_fields.add(value.field)
+        elif value not in (None, DEFAULTS.get(name)):  # The value is in the layout itself, or in some other field.
             return None
-        for field in names:
-            senders[field] += count * (sent.get(field) == HoleSource(notes.Hole.FIELD, field))
-    if all(field in part.entry.fields and part.values(field).messages == senders[field] for field in used):
-        return [field for field in names if field in used]
-    return None
+        for field in candidates:
+            if sent.get(field) == HoleSource(notes.Hole.FIELD, field):
+                records_sending[field] += count
+
+    for field in used_fields:
+        if field not in part.entry.fields or part.values(field).messages != records_sending[field]:
+            return None
+    return [field for field in candidates if field in used_fields]

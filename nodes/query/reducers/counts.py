@@ -1,4 +1,9 @@
-"""Counts the matching messages in each step of time. A batch is sorted by id, so each step is one slice of it."""
+"""Counts the matching messages in each step of time. A batch is sorted by id, so each step is one slice of it.
+
+A request may divide each step into *groups* (`by`, `by_level` or `group`), and may ask for statistics of a numeric
+field (`of`). Steps are finished in the order of time, so only the *current* step has a large state. Where possible, the
+counts come from a *cube*: a table of counts by time, level and fields in the index of a part of a file.
+"""
 
 import functools
 import heapq
@@ -29,11 +34,11 @@ from nodes.query.steps import Steps
 from nodes.storage.batch import Batch, columns_named
 from nodes.storage.index import GRAINS_MS, PartIndex
 
-POINT_BYTES = 12  # of one point of a distribution in a reply
-PART_BYTES = 24  # of a distribution in a reply, besides its points and its value
+POINT_BYTES = 12  # One point of a distribution takes this much of a reply.
+PART_BYTES = 24  # A distribution takes this much of a reply, besides its points and its value.
 SORTED_VALUES = 100_000  # a reply ends when a step has more values to sort by a statistic
-FEW_VALUES = 200  # of a batch in one step are added up in Python, because a call to Arrow would take longer
-FEW_KEYS = 24  # of any length stay below SENT_BYTES
+FEW_VALUES = 200  # Up to so many values of a batch in one step are added up in Python, which is faster than Arrow.
+FEW_KEYS = 24  # So many keys of any length stay below SENT_BYTES.
 
 _MERGES = {"messages": "sum"}
 _ORDER = [("messages", "descending"), ("group", "ascending")]
@@ -98,52 +103,73 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         self._values = grouping.Grouping(["group"], _MERGES, self._workspace)  # not in its summary yet either
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchSteps | CubeSteps:
-        request, prepared = self.request, None
-        if batch.index and batch.is_whole_part and (counted := self._cube_steps(batch.index)) is not None:
-            if not (counted and request.of):
-                return counted
-            prepared = self._from_cubes([counted])
-        if not (mask := searching.matching(batch, request.search, limits)).true_count:
+        """Count the matches of one batch by step and group, and collect their numbers for statistics."""
+        request = self.request
+        counted = None
+        cube_steps = self._cube_steps(batch.index) if batch.index and batch.is_whole_part else None
+        if cube_steps is not None:
+            if not cube_steps or not request.of:
+                return cube_steps
+            counted = self._from_cubes([cube_steps])  # The cube has the counts, but statistics still need the rows.
+
+        mask = searching.matching(batch, request.search, limits)
+        if not mask.true_count:
             return _BatchSteps()
         groups = _groups(batch, request, mask)
-        prepared = prepared or self._count(batch, mask, groups)
-        if not (request.of and (named := columns_named(batch, request.of))):
-            return prepared
-        return prepared._replace(rows=aggregates.rows_of(dimensions.first_of(named, mask), groups))
+        if counted is None:
+            counted = self._count(batch, mask, groups)
+        number_columns = columns_named(batch, request.of) if request.of else []
+        if not number_columns:
+            return counted
+        return counted._replace(rows=aggregates.rows_of(dimensions.first_of(number_columns, mask), groups))
 
     def merge(self, prepared: Sequence[_BatchSteps | CubeSteps]) -> str | None:
+        """Add the batches of one window, step by step. Returns a cursor if the reply ends inside the window."""
         batches = [steps for steps in prepared if isinstance(steps, _BatchSteps)]
-        batches.append(self._from_cubes(steps for steps in prepared if isinstance(steps, list)))
+        from_cubes = (steps for steps in prepared if isinstance(steps, list))
+        batches.append(self._from_cubes(from_cubes))
         if not (self.request.is_grouped or self.request.of):
             return self._add_totals(batches)
-        # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read.
         last_step_ms = max((steps.starts[-1] for steps in batches if steps.starts), default=None)
         for begin_ms, matches in heapq.merge(*map(_BatchSteps.by_step, batches), key=itemgetter(0)):
             if begin_ms != self._begin_ms:
+                # A late reply ends between two steps, so that no step is sent in pieces. It keeps what has been read,
+                # except for the last step of the last window, which may continue in the next window.
                 is_late = (self.is_last_window and begin_ms == last_step_ms) or self.limits.is_very_late()
-                if self._begin_ms is not None and (self.is_full() or self.is_overdue or is_late):
+                has_a_step = self._begin_ms is not None  # Without one, the reply would make no progress.
+                if has_a_step and (self.is_full() or self.is_overdue or is_late):
                     return ids.last_id(begin_ms - 1)
                 self._start_step(begin_ms)
             self._add_to_step(matches)
         return None
 
     def finish(self, cursor: str | None) -> Counted:
-        if self._totals:
+        """The reply, which covers the range up to `cursor`, or all of it if that is None."""
+        if self._totals:  # The request has neither groups nor statistics.
             totals = tuple(itertools.starmap(StepCount, sorted(self._totals.items())[:PAGE_MESSAGES]))
-            sent = {messages: SentSummary(messages) for messages in set(self._totals.values())}
-            self._finished = {begin_ms: sent[messages] for begin_ms, messages, _ in totals}
+            # Steps with equal counts share one summary, which saves creating thousands of them.
+            summary_of = {messages: SentSummary(messages) for messages in set(self._totals.values())}
+            self._finished = {begin_ms: summary_of[messages] for begin_ms, messages, _ in totals}
             return Counted(steps=totals, summaries=tuple(self._finished.values()), next=cursor, node="")
+
+        # The facade may merge the last step with a part of it from another reply, or merge similar patterns. It then
+        # needs more than the top values, because their order may change.
         request = self.request
         may_be_merged = cursor or request.after or request.before or PATTERN in request.group
-        limit = SENT_VALUES if may_be_merged or not self._values.rows else max(request.top, COUNTED_VALUES)
-        self._finish_step(limit, self._final_form(cursor))
-        listed = 0 if self.request.group else COUNTED_VALUES
-        steps = (StepCount(begin_ms, step.messages, step.values[:listed]) for begin_ms, step in self._finished.items())
-        summaries, histograms = tuple(self._finished.values()), tuple(self._histograms)
+        has_many_values = self._values.rows > 0
+        most_values = max(request.top, COUNTED_VALUES) if has_many_values and not may_be_merged else SENT_VALUES
+        self._finish_step(most_values, self._final_form(cursor))
+
+        # `steps` repeats the first values of each summary, unless these are the keys of several dimensions.
+        repeated = 0 if request.group else COUNTED_VALUES
+        steps = tuple(
+            StepCount(begin_ms, summary.messages, summary.values[:repeated])
+            for begin_ms, summary in self._finished.items()
+        )
         return Counted(
-            steps=tuple(steps),
-            summaries=summaries,
-            histograms=histograms,
+            steps=steps,
+            summaries=tuple(self._finished.values()),
+            histograms=tuple(self._histograms),
             caveats=tuple(self._caveats),
             next=cursor,
             node="",
@@ -197,28 +223,30 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         return counts
 
     def _count(self, batch: Batch, mask: pa.Array, groups: pa.Array | None) -> _BatchSteps:
-        """Count the matches by step and group, in one step more than a reply can have."""
+        """Count the matches by step and group. One step more than a reply can have is kept, to tell where it ends."""
         first_ms, last_ms = batch.time_bounds()
         begin_ms, end_ms = self._steps.at(first_ms)
-        starts, messages = [begin_ms], [mask.true_count]
-        if last_ms >= end_ms:
+        starts = [begin_ms]
+        messages = [mask.true_count]
+        if last_ms >= end_ms:  # The batch spans several steps. Each is one run of equal starts.
             encoded = self._encoded_starts(batch, mask)
             starts, ends = (array[: PAGE_MESSAGES + 1].to_pylist() for array in (encoded.values, encoded.run_ends))
             messages = list(map(sub, ends, [0, *ends]))
         if groups is None:
             return _BatchSteps(starts, messages)
-        length = sum(messages)
+
+        length = sum(messages)  # The matches beyond these steps are left to the next reply.
         keys = {"step": pc.run_end_decode(encoded[:length])} if len(starts) > 1 else {}
         states = {"messages": constant(length, value=True)}
         partial = grouping.partial_of(keys | {"group": groups[:length]}, states, _MERGES).drop_null()
-        bounds = [0]
+        bounds = [0]  # The first row of each step in `partial`.
         if len(starts) > 1:
             partial = partial.sort_by("step")
             bounds = pc.search_sorted(partial["step"].combine_chunks(), pa.array(starts, pa.int64())).to_pylist()
         return _BatchSteps(starts, messages, self._sliced(partial.select(["group", "messages"]), bounds))
 
     def _encoded_starts(self, batch: Batch, mask: pa.Array) -> pa.RunEndEncodedArray:
-        """The same as in Steps, for the matches. A cube tells where each step ends, which saves decoding the times."""
+        """The start of the step of each match. A cube tells where each step ends, which saves decoding the times."""
         if not (batch.index and batch.is_whole_part and (sizes := self._step_sizes.steps(batch.index))):
             return self._steps.encoded_starts(batch.times().filter(mask) if mask.false_count else batch.times())
         starts, ends = list[int](), list[int]()
@@ -233,14 +261,20 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         return pa.RunEndEncodedArray.from_arrays(pa.array(ends, pa.int32()), pa.array(starts, pa.int64()))
 
     def _sliced(self, partial: pa.Table, starts: Sequence[int]) -> Iterator[dict[str, int] | pa.Table]:
-        """The groups of each step. A statistic can rank any value first, so then the summary needs them all."""
-        pairs, first = list[tuple[str, int]](), 0  # rows are converted for many steps at once
+        """Yield the groups of each step, given the first row of each: as a dict if they are few, else as a table.
+
+        With `sort`, it is always a dict: a statistic can rank any value first, so the summary needs them all.
+        """
+        # Converting rows to Python costs much for each call, so `pairs` has those of several steps, from row `first`.
+        pairs: list[tuple[str, int]] = []
+        first = 0
         for start, stop in itertools.pairwise([*starts, len(partial)]):
             if stop - start > FEW_VALUES and not self.request.sort:
                 yield partial[start:stop]
                 continue
             if stop > first + len(pairs):
-                pairs, first = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True)), start
+                pairs = list(zip(*partial[start : stop + FEW_VALUES].to_pydict().values(), strict=True))
+                first = start
             counts: dict[str, int] = {}
             for value, count in pairs[start - first : stop - first]:
                 counts[value] = counts.get(value, 0) + count
@@ -255,9 +289,12 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
         return ids.last_id(sorted(self._totals)[PAGE_MESSAGES] - 1) if len(self._totals) > PAGE_MESSAGES else None
 
     def _start_step(self, begin_ms: int) -> None:
-        current, request = self._current, self.request
+        """Finish the current step, if there is one, and begin the next."""
+        current = self._current
+        request = self.request
         is_plain = not (request.of or request.bins or self._values.rows) and len(current.values.counts) <= FEW_KEYS
         if is_plain and self._finished and self._begin_ms is not None:  # a shortcut for thousands of short steps
+            # The most frequent value comes first, and equally frequent ones are in alphabetical order.
             values = sorted(sorted(current.values.counts.items()), key=itemgetter(1), reverse=True)
             self._keep(
                 self._begin_ms, SentSummary(current.messages, tuple(values[: request.top]), len(values) > request.top)
@@ -266,8 +303,10 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             current.values.counts.clear()
         else:
             final = self._final_form(ids.last_id(max(begin_ms - 1, 0)))
+            # The first step keeps more values, because the facade may merge it with its part in the previous reply.
             self._finish_step(request.top if self._finished else SENT_VALUES, final)
-            self._current, self._numbers = Summary.for_count(request.sort, request.bins), aggregates.NumberTable()
+            self._current = Summary.for_count(request.sort, request.bins)
+            self._numbers = aggregates.NumberTable()
         self._begin_ms = begin_ms
 
     def _add_to_step(self, matches: _StepSlice) -> None:
@@ -289,40 +328,47 @@ class CountReducer(ParallelReducer[Count, _BatchSteps | CubeSteps], answers=Coun
             counts.clear()
 
     def _final_form(self, cursor: str | None) -> FinalSteps | None:
-        """`Count.final`, if the current step is scanned up to a cursor, and no other reply has a part of it."""
-        request, final = self.request, self.request.final
+        """How the facade will list the current step, if this reply has all of it up to `cursor`; else None.
+
+        Such a step is never merged, so the node can reduce it to what is listed.
+        """
+        request = self.request
+        final = request.final  # Its range is that of the whole question, of which this request may be a split.
         if not final or self._begin_ms is None:
             return None
         begin_ms, end_ms = self._steps.at(self._begin_ms)
         has_start = request.after == final.after or request.after < ids.first_id(begin_ms)
         last_id = ids.last_id(min(end_ms - 1, ids.HIGHEST_MS))
-        has_end = cursor >= last_id if cursor else request.before == final.before or request.before > last_id
+        has_end = cursor >= last_id if cursor else (request.before == final.before or request.before > last_id)
         return final if has_start and has_end else None
 
     def _finish_step(self, limit: int, final: FinalSteps | None) -> None:
-        if self._begin_ms is not None:
-            if self._values.rows:
-                self._move_values_to_arrow()
-                first = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
-                counts = list(zip(first["group"], first["messages"], strict=True))
-                self._current.values.add(counts, has_more=self._values.groups > limit)
-                self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
-            if final:
-                self._current.drop(final.unlisted)
-                limit = final.top
-            if self.request.of and not self.request.sort:  # Arrow then adds up the rest
-                self._current.values.keep(limit)
-            self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
-            if not final:
-                self._fit_points()
-            percents = final.percents if final else ()
-            sent = SentSummary.of(self._current, limit, has_keys=bool(self.request.group), percents=percents)
-            self._keep(self._begin_ms, sent)
-            if self.request.of:
-                self._caveats.append(SentCaveats.of(self._current))
-            if histogram := self._current.histogram:
-                self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
-                self._bytes += POINT_BYTES * len(histogram.cells)
+        """Add the current step to the reply, with at most `limit` values, or reduced to its `final` form."""
+        if self._begin_ms is None:
+            return
+        if self._values.rows:  # The step had too many values for Python. Only the most frequent ones come back.
+            self._move_values_to_arrow()
+            first = grouping.first_rows(self._values.merged(), _ORDER, limit).to_pydict()
+            counts = list(zip(first["group"], first["messages"], strict=True))
+            self._current.values.add(counts, has_more=self._values.groups > limit)
+            self._values = grouping.Grouping(["group"], _MERGES, self._workspace)
+        if final:
+            self._current.drop(final.unlisted)
+            limit = final.top
+        if self.request.of and not self.request.sort:
+            # The listed values are already known, so Arrow can add up the numbers of all others as one rest.
+            self._current.values.keep(limit)
+        self._numbers.add_to(self._current, is_grouped=self.request.is_grouped)
+        if not final:
+            self._fit_points()
+        percents = final.percents if final else ()
+        sent = SentSummary.of(self._current, limit, has_keys=bool(self.request.group), percents=percents)
+        self._keep(self._begin_ms, sent)
+        if self.request.of:
+            self._caveats.append(SentCaveats.of(self._current))
+        if histogram := self._current.histogram:
+            self._histograms.append(SentHistogram(histogram.exponent, tuple(histogram.cells.items())))
+            self._bytes += POINT_BYTES * len(histogram.cells)
 
     def _fit_points(self) -> None:
         """The last resort if one window of the scan has added more points than a frame can have."""

@@ -1,5 +1,9 @@
 """Counts the matches of a part from one of its cubes, without reading a row.
 
+A *cube* is a table of counts in the index of a part of a file. Each of its *combinations* is an interval of time, a
+level and the values of some fields, with the number of messages that have these. An *axis* is one column of that table,
+as a list of values and a one-byte *code* for each combination. The first axis has the levels.
+
 A cube has some hundred combinations, for which a call to Arrow costs more than the work. So a set of them is an integer
 with one byte for each, and a term is evaluated by `bytes.translate`.
 """
@@ -37,7 +41,7 @@ class CubeCounter:
     Args:
         step_at: returns the start and the end of the step that contains a time.
         dimensions: by which matches are grouped.
-        includes_ends: as in `common.query.plan.WindowPlan`. The counts may then list a step twice.
+        includes_ends: a step includes its end instead of its start, as in LogQL. The counts may then list a step twice.
     """
 
     def __init__(
@@ -50,81 +54,101 @@ class CubeCounter:
     ) -> None:
         self._step_at = step_at
         self._includes_ends = includes_ends
+        # The subject of each dimension, and whether it groups by the skeletons of its values.
         self._dimensions = [(_subject_of(name), bool(skeleton_field(name))) for name in dimensions]
         self._condition = condition_of(search)
         terms = [term for term, _ in tree.terms(self._condition)]
         self._tests = {term: functools.lru_cache(KEPT_VALUES)(term.passes) for term in terms}
+
+        # A cube needs an axis for all that the terms test and the dimensions group by. Labels of LogQL, the service
+        # and the host (the sources) are derived from fields, which differ from part to part.
         self._subjects = {*(term.subject for term in terms), *map(_subject_of, dimensions)}
         self._labels = list(filter(None, map(label_of, self._subjects)))
         self._fields = [subject for subject in self._subjects if isinstance(subject, str) and not label_of(subject)]
         self._sources = self._subjects.intersection(SUBJECTS.values())
+
         self._is_possible = (
             pruning.uses_indexes(search)
             and all(map(pruning.is_cheap, terms))
             and not any(isinstance(term, tree.IsNumber) for term in terms)  # a cube knows no types
-            and not any(map(may_read_text, self._subjects))
-            and all(map(str.isascii, self._fields))
+            and not any(map(may_read_text, self._subjects))  # a cube has no texts
+            and all(map(str.isascii, self._fields))  # another name may be stored in several Unicode compositions
         )
         self._counted: dict[PartIndex, CubeSteps | None] = {}
 
     def steps(self, part: PartIndex) -> CubeSteps | None:
         """The counts of the whole part; None if no cube can answer the request."""
-        if len(counted := self._counted) > KEPT_PARTS:
-            counted = self._counted = {}  # other threads may still use the old one
+        counted = self._counted
+        if len(counted) > KEPT_PARTS:
+            counted = self._counted = {}  # It is replaced and not cleared, because other threads may still use it.
         if self._is_possible and part not in counted:
-            found = self._cube_of(part)
-            counted[part] = found and self._count(*found)
+            axes_and_cube = self._cube_of(part)
+            counted[part] = self._count(*axes_and_cube) if axes_and_cube else None
         return counted.get(part)
 
     def _cube_of(self, part: PartIndex) -> tuple[list[tree.Subject], Cube] | None:
-        """A cube with an axis for each subject that the part has, and the subjects of its axes; None if it has none."""
+        """A cube with an axis for each needed subject that occurs in a part, and the subjects of its axes in order.
+
+        Returns None if the index has no such cube.
+        """
+        # Choose a stored cube that has the fields themselves, and those from which sources and labels are derived.
         needed: list[tree.Subject] = [name for name in self._fields if not part.lacks(name)]
         needed += [name for source in self._sources for name in sources.fields_in(part, source)]
         label_sources: dict[Label, list[tree.Subject]] = {}
         for label in self._labels:
-            if (subjects := pushed_subjects.sources_in(part, label)) is None:
+            subjects = pushed_subjects.sources_in(part, label)
+            if subjects is None:
                 return None
             label_sources[label] = subjects
             needed += subjects
-        found = part.cube([name for name in needed if isinstance(name, str)])
-        if not found or any(sources.needs_texts(part, source) for source in self._sources):
+        named_cube = part.cube([name for name in needed if isinstance(name, str)])
+        if not named_cube or any(sources.needs_texts(part, source) for source in self._sources):
             return None
-        if Builtin.LEVEL in (*self._subjects, *needed) and not part.has_current_levels():
+        needs_levels = Builtin.LEVEL in self._subjects or Builtin.LEVEL in needed
+        if needs_levels and not part.has_current_levels():  # An earlier release may have derived other levels.
             return None
 
-        names, stored = found
-        axes: list[tree.Subject] = [Builtin.LEVEL, *names]
-        derived = {source: sources.axis(source, names, stored) for source in self._sources}
-        if Builtin.TOPIC in self._subjects:
+        # Compute a further axis, as its values and its codes, for each subject that is not stored.
+        field_names, stored = named_cube
+        stored_axes: list[tree.Subject] = [Builtin.LEVEL, *field_names]
+        derived = {source: sources.axis(source, field_names, stored) for source in self._sources}
+        if Builtin.TOPIC in self._subjects:  # A part has one topic, so each combination has the code 0.
             derived[Builtin.TOPIC] = [shown_name(part.topic)], bytes(len(stored.counts))
         for label, subjects in label_sources.items():
-            derived[label.subject] = labels.axis(label, list(map(axes.index, subjects)), stored)
-        if None in derived.values():
+            derived[label.subject] = labels.axis(label, list(map(stored_axes.index, subjects)), stored)
+        if None in derived.values():  # An axis has too many values for codes of one byte.
             return None
         if not derived:
-            return axes, stored
+            return stored_axes, stored
         values, codes = zip(*filter(None, derived.values()), strict=True)
-        return [*axes, *derived], replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
+        extended = replace(stored, values=[*stored.values, *values], codes=[*stored.codes, *codes])
+        return [*stored_axes, *derived], extended
 
     def _count(self, axes: list[tree.Subject], cube: Cube) -> CubeSteps | None:
+        """The matches in a cube by step and group; None if its intervals are too coarse for the steps."""
+        # Assign each interval to its step. The combinations are sorted by interval, so those of a step are consecutive.
         end_ms = 0
-        stops: dict[int, int] = {}  # the index at which the combinations of each step end
-        edges: dict[int, int] = {}  # the same for the intervals that may have messages of the step before theirs
+        stops: dict[int, int] = {}  # By the start of a step: the index at which its combinations end.
+        # With `includes_ends`, a message precisely on the start of a step belongs to the step before. For each step
+        # that may have such messages, this has the index at which the combinations of its first interval end.
+        edges: dict[int, int] = {}
         for first_ms, last_ms, stop in cube.cells:
             if first_ms >= end_ms:
                 begin_ms, end_ms = self._step_at(first_ms)
                 if self._includes_ends and first_ms == begin_ms:
                     edges[begin_ms] = stop
-            if last_ms >= end_ms:
+            if last_ms >= end_ms:  # The interval reaches into the next step.
                 return None
             stops[begin_ms] = stop
         if edges and (cube.on_minute is None or any(begin_ms % MINUTE_MS for begin_ms in edges)):
-            return None
-        matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))
+            return None  # A cube counts such messages only for whole minutes, and one of 0.4.0 not at all.
+
+        matches = self._select(self._condition, axes, cube).to_bytes(len(cube.counts))  # 1 or 0 for each combination
         codes, groups = self._groups(axes, cube)
         steps: CubeSteps = []
         for begin_ms, span, counts in self._shares(cube, stops, edges):
-            if 0 not in (within := matches[span]):
+            within = matches[span]
+            if 0 not in within:
                 totals = _totals(codes[span], counts, groups)
             elif 1 in within:
                 totals = _totals(itertools.compress(codes[span], within), itertools.compress(counts, within), groups)
@@ -137,11 +161,12 @@ class CubeCounter:
     def _shares(
         self, cube: Cube, stops: dict[int, int], edges: dict[int, int]
     ) -> Iterator[tuple[int, slice, list[int]]]:
-        """The start of a step, some combinations, and how many messages each of them gives that step."""
+        """Yield the start of a step, a slice of the combinations, and how many messages each gives to that step."""
         start = 0
         for begin_ms, stop in stops.items():
             counts = cube.counts[start:stop]
             if begin_ms in edges and cube.on_minute:
+                # Move the messages that lie precisely on the start of this step to the step before.
                 earlier = list(map(cube.on_minute.get, range(start, edges[begin_ms]), itertools.repeat(0)))
                 yield self._step_at(begin_ms - 1)[0], slice(start, edges[begin_ms]), earlier
                 counts[: len(earlier)] = map(operator.sub, counts, earlier)
@@ -149,7 +174,10 @@ class CubeCounter:
             start = stop
 
     def _select(self, condition: tree.Condition, axes: list[tree.Subject], cube: Cube) -> int:
-        """The combinations that meet a condition. A subject that is not among the axes is absent."""
+        """The combinations that meet a condition, as an integer with a byte of 1 or 0 for each.
+
+        No message has a subject that is not among the axes, so a term on it is false.
+        """
         match condition:
             case tree.And((operand,)):
                 return self._select(operand, axes, cube)
@@ -165,23 +193,29 @@ class CubeCounter:
         if condition.subject not in axes:
             return 0
         axis = axes.index(condition.subject)
+        # Each value is tested once. `translate` then replaces each code by its result, and that of no value by 0.
         accepted = bytes(map(self._tests[condition], cube.values[axis]))
         return int.from_bytes(cube.codes[axis].translate(accepted.ljust(256, b"\0")))
 
     def _groups(self, axes: list[tree.Subject], cube: Cube) -> tuple[Sequence[int], list[Group]]:
-        """For each combination an index into a list of groups, and that list, in which a group may repeat."""
-        columns: list[tuple[bytes, list[str | None]]] = []
+        """For each combination an index into a list of groups, and that list, in which a group may repeat.
+
+        Without dimensions, there is one group, and there are no indices.
+        """
+        columns: list[tuple[bytes, list[str | None]]] = []  # The codes and the values of each dimension.
         for subject, by_skeleton in self._dimensions:
             if subject in axes:
-                values = cube.values[axis := axes.index(subject)]
-                columns.append((cube.codes[axis], [*(map(skeleton_of, values) if by_skeleton else values), None]))
-            else:
+                axis = axes.index(subject)
+                values = map(skeleton_of, cube.values[axis]) if by_skeleton else cube.values[axis]
+                columns.append((cube.codes[axis], [*values, None]))  # The last code stands for an absent value.
+            else:  # No message of the part has this subject.
                 columns.append((bytes(len(cube.counts)), [None]))
         if not columns:
             return b"", [()]
-        if len(columns) == 1:
-            return columns[0][0], list(zip(columns[0][1]))
-        numbers = defaultdict[Group, int](itertools.count().__next__)
+        if len(columns) == 1:  # The codes of a single dimension can serve as the indices.
+            ((only_codes, only_values),) = columns
+            return only_codes, list(zip(only_values))
+        numbers = defaultdict[Group, int](itertools.count().__next__)  # A new group gets the next number.
         groups = zip(*(map(values.__getitem__, codes) for codes, values in columns), strict=True)
         return list(map(numbers.__getitem__, groups)), list(numbers)
 
@@ -208,4 +242,5 @@ def _subject_of(dimension: str) -> tree.Subject:
         return Builtin.LEVEL
     if dimension == TOPIC:
         return Builtin.TOPIC
-    return name if (name := skeleton_field(dimension)) not in ("", TEXT) else Builtin.TEXT
+    field = skeleton_field(dimension)
+    return Builtin.TEXT if field in ("", TEXT) else field  # Patterns and `@shape(msg)` are computed from the text.

@@ -55,16 +55,25 @@ class FieldReducer(Reducer[Survey], answers=Survey):
             return False
         if name := self.request.name:
             return part.lacks(name) or bool(self._indexed(part, name))
-        return part.entry.overflow_names == []
+        return not part.entry.may_have_overflow
 
     def _add_field(self, name: str, batch: Batch, mask: pa.Array) -> None:
+        """Count the values of one field in the messages that a mask selects."""
         fields = self._fields
-        if batch.index and batch.is_whole_part and not mask.false_count and (known := self._indexed(batch.index, name)):
-            fields[name].messages += known.messages
-            fields[name].values.add(list(zip(known.values, known.counts, strict=True)), has_more=known.has_more)
-            return
-        for column in sources.columns_of(batch, name) if self.request.name else [batch.field(name)]:
-            if column is not None and len(values := column.filter(mask).drop_null()):
+        if batch.index and batch.is_whole_part and not mask.false_count:  # The index describes exactly these messages.
+            indexed = self._indexed(batch.index, name)
+            if indexed:
+                fields[name].messages += indexed.messages
+                counts = list(zip(indexed.values, indexed.counts, strict=True))
+                fields[name].values.add(counts, has_more=indexed.has_more)
+                return
+        # A name in the request may also be `@service`, `@host` or a label. Any other name is that of a stored field.
+        columns = sources.columns_of(batch, name) if self.request.name else [batch.field(name)]
+        for column in columns:
+            if column is None:
+                continue
+            values = column.filter(mask).drop_null()
+            if len(values):
                 fields[name].messages += len(values)
                 groups = aggregates.groups(values.dictionary_encode(), keeps_empty=True)
                 aggregates.add_values(fields[name].values, groups)

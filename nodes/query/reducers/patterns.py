@@ -1,4 +1,8 @@
-"""Counts the matching messages by their form. A reply has every form of the range that it covers, however rare."""
+"""Counts the matching messages by their form. A reply has every form of the range that it covers, however rare.
+
+The *form* of a message is its text with the numbers, ids and paths masked (`common.query.masking`). The *trend* of a
+form is its number of messages in each step of time. The scan goes from the newest messages to the oldest.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -17,8 +21,9 @@ from nodes.query.limits import ScanLimits
 from nodes.query.reducers.base import ParallelReducer, WindowOverflowError
 from nodes.storage.batch import Batch
 
-MOST_BYTES = 3 * PAGE_BYTES  # of the forms in a reply
-FORM_BYTES, STEP_BYTES = 70, 14  # in a reply: of a form without its text, and of one step of its trend
+MOST_BYTES = 3 * PAGE_BYTES  # The forms may take this much of a reply.
+FORM_BYTES = 70  # A form takes this much of a reply, besides its text and its trend.
+STEP_BYTES = 14  # Each step of its trend takes this much.
 
 _LEVELS = pa.array(LEVELS)
 _TOTALS = {"messages": "sum", "level": "max", "first_ms": "min"}
@@ -44,20 +49,31 @@ class PatternReducer(ParallelReducer[Classify, _BatchForms | None], answers=Clas
         self._table = _FormTable()
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _BatchForms | None:
-        if not (mask := searching.matching(batch, self.request.search, limits)).true_count:
+        """Count the matches of one batch by form, step and level; None if it has none."""
+        mask = searching.matching(batch, self.request.search, limits)
+        if not mask.true_count:
             return None
-        forms, newer = masking.of_batch(batch, mask), self._table
+        forms = masking.of_batch(batch, mask)
+        newer = self._table  # It has the windows that are merged already, whose messages are all newer.
         times = batch.times().filter(mask) if self.request.dated else pa.repeat(0, len(forms))
-        first_ms, last_ms, last_ids = times[0].as_py(), times[-1].as_py(), dict[str, str]()
+        first_ms = times[0].as_py()
+        last_ms = times[-1].as_py()
         step_ms = trend_step_ms(first_ms, max(last_ms, newer.last_ms))
         totals = _totals(forms.indices, batch.levels().filter(mask).dictionary_encode(), times, step_ms)
-        if self.request.dated and (is_new := pc.invert(pc.is_in(forms.dictionary, newer.forms))).true_count:
-            last_rows = pc.inverse_permutation(forms.indices, max_index=len(is_new) - 1)  # a batch is sorted by id
-            newest = batch.ids().take(pc.indices_nonzero(mask).take(last_rows.filter(is_new)))
-            last_ids = dict(zip(forms.dictionary.filter(is_new).to_pylist(), newest.to_pylist(), strict=True))
+
+        # The reply names the newest message of each form. Ids are slow to read, so they are read only for new forms.
+        last_ids: dict[str, str] = {}
+        if self.request.dated:
+            is_new = pc.invert(pc.is_in(forms.dictionary, newer.forms))
+            if is_new.true_count:
+                # This gives the last match of each form, which is its newest, because a batch is sorted by id.
+                last_rows = pc.inverse_permutation(forms.indices, max_index=len(is_new) - 1)
+                newest = batch.ids().take(pc.indices_nonzero(mask).take(last_rows.filter(is_new)))
+                last_ids = dict(zip(forms.dictionary.filter(is_new).to_pylist(), newest.to_pylist(), strict=True))
         return _BatchForms(forms.dictionary, totals, last_ids, first_ms, last_ms)
 
     def merge(self, prepared: Sequence[_BatchForms | None]) -> None:
+        # The window is added to a copy, so that the reply has none of it if it does not fit.
         table = replace(self._table, last_ids=self._table.last_ids.copy())
         for counted in filter(None, prepared):
             table.add(counted)
@@ -87,10 +103,13 @@ class _FormTable:
     step_ms: int = 1_000
 
     def add(self, counted: _BatchForms) -> None:
-        self.first_ms, self.last_ms = min(self.first_ms, counted.first_ms), max(self.last_ms, counted.last_ms)
+        self.first_ms = min(self.first_ms, counted.first_ms)
+        self.last_ms = max(self.last_ms, counted.last_ms)
         self.step_ms = trend_step_ms(self.first_ms, self.last_ms)
+        # Encoding both lists together keeps the numbers of the known forms, and appends the new ones.
         numbered = pa.concat_arrays([self.forms, counted.forms]).dictionary_encode()
-        numbers, self.forms = numbered.indices[len(self.forms) :], numbered.dictionary
+        numbers = numbered.indices[len(self.forms) :]
+        self.forms = numbered.dictionary
         self.pieces += (counted.totals.set_column(0, "form", numbers.take(counted.totals["form"])),)
         for form, message_id in counted.last_ids.items():
             self.last_ids[form] = max(message_id, self.last_ids.get(form, ""))

@@ -1,1 +1,7 @@
-"""Computes the tables that `common.query.plan` defines."""
+"""Computes the tables that `common.query.plan` defines.
+
+A table is computed in two phases. During the scan, `reducer` applies the first stages to each batch, until one needs
+all rows. If that stage is `stats`, `aggregation` reduces each batch to *partials*: groups with states that can be
+merged. Otherwise `listing` collects the messages. After the scan, `result` runs the remaining stages on the collected
+rows, `answer` turns them into pages, and `pages` keeps those until the facade fetches them.
+"""

@@ -59,14 +59,17 @@ class MessageList:
         return self._selected(pa.table(cells | results), rows.caveats, limits)
 
     def add(self, part: pa.Table, limits: ScanLimits) -> None:
-        """Raises TableLimitError."""
+        """Keep the rows of a batch, and now and then drop those that a `limit` rules out.
+
+        Raises:
+            TableLimitError: the rows take too much memory.
+        """
         self._parts.append(self._context.workspace.keep(part))
         self._rows += len(part)
         self.nbytes += part.nbytes
         limit_bytes = self._context.workspace.memory.answer_bytes
-        if self._up_to_limit and (
-            self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
-        ):
+        has_grown = self._rows > 2 * self._selected_rows + WAITING_ROWS or self.nbytes > limit_bytes // 2
+        if self._up_to_limit and has_grown:
             selected = self._selected(pa.concat_tables(self._parts), self.caveats, limits)
             self._parts = [selected]
             self._rows = self._selected_rows = len(selected)
@@ -118,9 +121,13 @@ class MessageList:
 
 
 def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list[Condition]]:
-    """What the later stages need of messages: names, and the results of terms that only a stored message can give."""
-    subjects: list[Subject] = [ID]
-    if not schema.is_open:
+    """What must be collected from each message, so that the `later` stages can run without it.
+
+    Returns: the subjects whose values become columns, and the terms whose results become columns. The latter test
+        something other than a field, such as all texts or the level, which needs the stored message.
+    """
+    subjects: list[Subject] = [ID]  # The rows are ordered by it.
+    if not schema.is_open:  # An earlier stage has fixed the columns, so nothing else can be read.
         return [*subjects, *schema.columns], []
     subjects += [name for name in schema.columns if is_internal(name)]
     terms: list[Condition] = []
@@ -128,11 +135,11 @@ def _needed(schema: Schema, later: Sequence[Stage]) -> tuple[list[Subject], list
     for stage in later:
         tested = [term for condition in stage.conditions() for term, _ in tree.terms(condition)]
         terms += [cast("Condition", term) for term in tested if isinstance(term.subject, Builtin)]
-        # `extract` keeps the cells that it does not replace, so what a stage writes is needed too.
         subjects += [subject for subject in stage.reads() if isinstance(subject, str) or subject is Builtin.TEXT]
         stage.advance(schema)
-        if not schema.is_open:
+        if not schema.is_open:  # The stages after this one see only its columns.
             break
+        # `extract` keeps the cells that it does not replace, so what a stage writes is needed too.
         subjects += stage.writes()
     stored = (_stored_for(subject) for subject in subjects if subject != NOW)
     return list(dict.fromkeys(stored)), list(dict.fromkeys(terms))

@@ -1,6 +1,10 @@
 """Runs the first stages of a plan on the batches of a scan, until one needs all rows.
 
-If that is `stats`, the scan also groups the rows. Otherwise it collects them.
+If that is `stats`, the scan also groups the rows: it reduces each batch to *partials*, which are groups with states
+that can be merged. Otherwise it collects the rows.
+
+A `stats` that only counts may need no rows at all. The index of each part of a file has *cubes*, which count its
+messages by time, level and some fields.
 """
 
 import itertools
@@ -86,6 +90,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
 
         # The scan itself looks for unreadable values in the stored fields, but not in the texts that stages make.
         schemas = (schema_after(self.scanned[:count]) for count in range(len(self.scanned)))
+        # So this lists those columns as they are before each stage.
         self._texts = [
             {name for name, column in schema.columns.items() if column.kind is Kind.TEXT} for schema in schemas
         ]
@@ -94,6 +99,7 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         self._cubes = self._cube_counters(plan)
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _ReducedBatch | _CubeCounts:
+        """Reduce a batch in any thread: to the counts from its cubes if possible, else to its partials or its rows."""
         if batch.index and batch.is_whole_part and self.is_summarised(batch.index):
             return {condition: counter.steps(batch.index) or [] for condition, counter in self._cubes.items()}
         mask = searching.matching(batch, self.request.search, limits)
@@ -148,65 +154,83 @@ class TableReducer(ParallelReducer[Tabulate, _ReducedBatch | _CubeCounts]):
         return {condition for stage in self.scanned for condition in stage.conditions()}
 
     def _estimate_costs(self) -> None:
+        """Set `cost`, `condition_cost` and `reads_texts`, by which the scan sizes its windows."""
         subjects: set[Subject] = {subject for stage in self.scanned for subject in stage.reads()}
         conditions = self._conditions()
         if isinstance(self._collected, MessageList):
             subjects.update(self._collected.subjects)
             conditions.update(self._collected.terms)
         names = [subject for subject in subjects if isinstance(subject, str)]
-        patterns = sum(isinstance(condition, Pattern) for condition in conditions)  # they share the forms of a batch
-        self.condition_cost = cost_of(And(tuple(conditions))) - 1 - (FORM_COST - 1) * max(patterns - 1, 0)
+        # All `@pattern` terms share the forms of a batch, so only the first one pays for computing them.
+        patterns = sum(isinstance(condition, Pattern) for condition in conditions)
+        saved_by_sharing = (FORM_COST - 1) * max(patterns - 1, 0)
+        self.condition_cost = cost_of(And(tuple(conditions))) - 1 - saved_by_sharing
         self.condition_cost += sum(stage.cost() for stage in self.scanned)
         aggregates = len(self._stats.aggregates) if self._stats else len(subjects)
         self.cost = dimensions.cost_of([name for name in names if not is_field(name)]) + aggregates // 8
         self.reads_texts = dimensions.reads_texts(names) or not subjects.isdisjoint((Builtin.TEXT, Builtin.ANY_TEXT))
 
     def _cube_counters(self, plan: Plan) -> dict[Condition, CubeCounter]:
-        """A counter for each condition of an aggregate that counts rows; none if there are other aggregates."""
+        """A counter for each condition under which `stats` counts rows; none if cubes cannot answer the table.
+
+        `count() if (level=error)` has such a condition. EVERYTHING is always among them, because it gives the groups.
+        """
         stats = self._stats
         search = self.request.search
+        # A cube has only stored values, and cannot test the time of a single message.
         if not stats or self._row_stages or stages_of(search) or self._tests_time:
             return {}
-        if not all(
-            aggregate.value is None and aggregate.implementation().counts_rows for aggregate in stats.aggregates
-        ):
-            return {}
-        values = [dimension.value for dimension in stats.by]
+        for aggregate in stats.aggregates:
+            if aggregate.value is not None or not aggregate.implementation().counts_rows:
+                return {}
         conditions = [*set(stats.conditions()) - {EVERYTHING}]
         conditions.append(EVERYTHING)  # last, because the others are more likely to lack a cube
-        if len(conditions) > CUBE_CONDITIONS or any(
-            value.function or isinstance(value.source, Builtin) for value in values
-        ):
+        if len(conditions) > CUBE_CONDITIONS:
             return {}
-        group = [str(value.source) for value in values if value.source != TIME]
-        steps = self._context.steps if len(group) < len(values) else Steps(ALL_MS, "")
-        return {
-            condition: CubeCounter(
-                Search.of(And((condition_of(search), condition))), steps.at, group, includes_ends=plan.includes_ends
-            )
-            for condition in conditions
-        }
+        grouped_by = [dimension.value for dimension in stats.by]
+        if any(value.function or isinstance(value.source, Builtin) for value in grouped_by):
+            return {}
+
+        # A counter groups by time through its steps, and by everything else through its dimensions.
+        names = [str(value.source) for value in grouped_by if value.source != TIME]
+        is_grouped_by_time = len(names) < len(grouped_by)
+        steps = self._context.steps if is_grouped_by_time else Steps(ALL_MS, "")
+        counters = {}
+        for condition in conditions:
+            counted = Search.of(And((condition_of(search), condition)))
+            counters[condition] = CubeCounter(counted, steps.at, names, includes_ends=plan.includes_ends)
+        return counters
 
     def _from_cubes(self, parts: Sequence[_CubeCounts]) -> _ReducedBatch:
+        """Add up the counts of some parts, and convert them to the partials that reading their rows would give."""
         if not (self._stats and isinstance(self._collected, Aggregation)):
             raise TypeError("only `stats` is answered from cubes")
+        # For each condition, the number of messages by the start of their step and their group.
         counts = {condition: defaultdict[tuple[int, Group], int](int) for condition in self._cubes}
         for condition, totals in counts.items():
-            for begin_ms, step in itertools.chain.from_iterable(part[condition] for part in parts):
-                for group, messages in step.items():
-                    totals[begin_ms, group] += messages
-        groups = counts[EVERYTHING]
-        texts = zip(*(group for _, group in groups), strict=True)
-        times = pa.array([begin_ms for begin_ms, _ in groups], pa.float64())
-        keys = [
-            times if makes_steps(dimension, self._schema) else pa.array(next(texts, ()), pa.string())
-            for dimension in self._stats.by
-        ]
-        partials = self._collected.counted_partials(
-            keys or [pa.nulls(len(groups), pa.int8())],
-            lambda condition: pa.array(list(map(counts[condition].get, groups)), pa.int64()),
-        )
-        return _ReducedBatch(sum(groups.values()), Caveats(), partials)
+            for part in parts:
+                for begin_ms, by_group in part[condition]:
+                    for group, messages in by_group.items():
+                        totals[begin_ms, group] += messages
+
+        # The partials get a row for each step and group with a match, and a key column for each dimension.
+        rows = counts[EVERYTHING]
+        step_starts = pa.array([begin_ms for begin_ms, _ in rows], pa.float64())
+        value_columns = zip(*(group for _, group in rows), strict=True)  # It is empty if there are no rows.
+        keys = []
+        for dimension in self._stats.by:
+            if makes_steps(dimension, self._schema):
+                keys.append(step_starts)
+            else:
+                keys.append(pa.array(next(value_columns, ()), pa.string()))
+        if not keys:  # Without `by`, all rows have the same key.
+            keys = [pa.nulls(len(rows), pa.int8())]
+
+        def counts_under(condition: Condition) -> pa.Array:
+            """The count of each row; null if none of its messages meets the condition."""
+            return pa.array(list(map(counts[condition].get, rows)), pa.int64())
+
+        return _ReducedBatch(sum(rows.values()), Caveats(), self._collected.counted_partials(keys, counts_under))
 
 
 def _is_row_stage(stage: Stage) -> TypeGuard[RowStage]:

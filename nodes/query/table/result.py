@@ -136,19 +136,27 @@ class ResultTable(WholeTable):
                 self.set_column(subject, pa.chunked_array(cells, pa.string()))
 
     def _transform(self, stage: RowStage, output_schema: Schema) -> None:
-        skeletons = [name for name in self._rows.column_names if skeleton_field(name) and self.schema.is_open]
-        outdated = [name for name in skeletons if skeleton_field(name) != TEXT and stage.changes(skeleton_field(name))]
+        """Apply a stage that works row by row, to one slice of the table at a time."""
+        # A table of messages may have a column `@shape(NAME)`. That becomes wrong if the stage changes NAME.
+        outdated = []
+        if self.schema.is_open:
+            for name in self._rows.column_names:
+                source = skeleton_field(name)
+                if source and source != TEXT and stage.changes(source):
+                    outdated.append(name)
+        # Sorting is put off for as long as possible, but it must happen before one of its keys changes.
         if any(stage.changes(key.column) or key.column in outdated for key in self.order):
             self.replace(self.in_order())
         self._rows = self._rows.drop_columns(outdated)
-        kept = {field.name: field.type for field in self._rows.schema if not stage.changes(field.name)}
+
+        unchanged_types = {field.name: field.type for field in self._rows.schema if not stage.changes(field.name)}
         parts = []
         for rows in self._slices(consumes=True):
             stage.apply(rows)
             parts.append(self._context.workspace.keep(rows.to_table()))
-        if not parts:
-            made = {name: columns.type_of(column.kind) for name, column in output_schema.columns.items()}
-            parts.append(pa.schema(kept | made).empty_table())
+        if not parts:  # A table without rows must still get the columns that the stage makes.
+            output_types = {name: columns.type_of(column.kind) for name, column in output_schema.columns.items()}
+            parts.append(pa.schema(unchanged_types | output_types).empty_table())
         self._rows = pa.concat_tables(parts)
         check_size(self._rows.nbytes)
 

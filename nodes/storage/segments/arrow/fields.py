@@ -48,31 +48,45 @@ class FieldArrays(NamedTuple):
 
 def split(fields: pa.Array) -> tuple[FieldArrays, list[int]]:
     """The members of JSON objects, and the indices of the texts that `join` would not restore exactly."""
+    # Cut `{"a":1,"b":"x"}` into the members `a":1` and `b":"x"`.
     is_object = pc.and_(pc.starts_with(fields, '{"'), pc.ends_with(fields, "}"))
     objects = pc.if_else(is_object, fields, None) if is_object.false_count else fields
-    lists = pc.split_pattern(pc.binary_slice(objects.view(pa.binary()), 2, -1).view(pa.string()), ',"')
+    contents = pc.binary_slice(objects.view(pa.binary()), 2, -1).view(pa.string())
+    lists = pc.split_pattern(contents, ',"')
     members = lists.flatten().dictionary_encode()
+
+    # Python decodes the texts for which that went wrong. An empty text is regular: its message has no fields.
     is_invalid = pc.invert(pc.match_substring_regex(members.dictionary, _MEMBER))
-    odd = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())
+    irregular_rows = set(pc.indices_nonzero(pc.and_not(pc.not_equal(fields, ""), is_object)).to_pylist())
     if is_invalid.true_count:
-        odd.update(lists.value_parent_indices().filter(is_invalid.take(members.indices)).to_pylist())
-    inexact = []
-    if odd:
+        irregular_rows.update(lists.value_parent_indices().filter(is_invalid.take(members.indices)).to_pylist())
+    inexact_rows = []
+    if irregular_rows:
         replaced: list[list[bytes] | None] = [None] * len(fields)
-        for row in odd:
-            decoded = fields_of(text := fields[row].as_py())
+        for row in irregular_rows:
+            text = fields[row].as_py()
+            decoded = fields_of(text)
             replaced[row] = [_member(name, value) for name, value in decoded.items()]
+            # `join` gives "" for an empty object, spells all values canonically, and turns nested ones into strings.
             if not decoded or _dumps(decoded) != text or {list, dict} & set(map(type, decoded.values())):
-                inexact.append(row)
+                inexact_rows.append(row)
         lists = pc.coalesce(pa.array(replaced, lists.type), lists)
         members = lists.flatten().dictionary_encode()
 
+    # Parse each distinct member once, and then look up the results for all members.
     pairs = pc.split_pattern(members.dictionary, '":', max_splits=1)
-    names, tokens = pc.list_element(pairs, 0), pc.list_element(pairs, 1)
+    names = pc.list_element(pairs, 0)
+    tokens = pc.list_element(pairs, 1)
     is_text = pc.starts_with(tokens, '"')
-    values = pc.if_else(is_text, _unescape(pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)), tokens)
-    distinct = (_unescape(names).dictionary_encode(), values.dictionary_encode(), is_text)
-    return FieldArrays(lists.value_parent_indices(), *(array.take(members.indices) for array in distinct)), inexact
+    unquoted = pc.utf8_slice_codeunits(pc.if_else(is_text, tokens, ""), 1, -1)
+    values = pc.if_else(is_text, _unescape(unquoted), tokens)
+    arrays = FieldArrays(
+        rows=lists.value_parent_indices(),
+        names=_unescape(names).dictionary_encode().take(members.indices),
+        values=values.dictionary_encode().take(members.indices),
+        is_text=is_text.take(members.indices),
+    )
+    return arrays, inexact_rows
 
 
 def join(members: FieldArrays, count: int) -> pa.Array:

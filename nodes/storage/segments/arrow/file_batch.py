@@ -1,4 +1,9 @@
-"""Rows of a segment file as a batch for a scan."""
+"""Presents rows of a segment file as a batch for a scan.
+
+A Parquet file is divided into *row groups*, and a column is decoded for a whole row group at a time. So this module
+tries to read only the groups that are needed. Rows that the snapshot does not show, such as erased ones, are *hidden*:
+they are left out of every array that a batch returns.
+"""
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property
@@ -24,19 +29,23 @@ _LEVEL_TYPE = pa.dictionary(pa.int32(), pa.string())  # as the column is read
 
 
 class FileBatch(Batch):
-    """The visible ones among consecutive rows of a segment; with an `index`, of one of its parts."""
+    """The visible messages in a range of rows of a segment. With an `index`, these rows lie within its part."""
 
     allows_threads = True
 
     def __init__(
         self, reader: FileReader, rows: range, message: Callable[[Stored], Message], index: PartIndex | None = None
     ) -> None:
-        self._reader, self._rows, self._message = reader, rows, message
+        self._reader = reader
+        self._rows = rows
+        self._message = message
+        # This says which of the rows are visible; None if all are.
         self._mask = None if reader.shows_all(rows) else reader.mask().slice(rows.start, len(rows))
         self._arrays: dict[str, pa.Array] = {}
         self._texts: dict[int, pa.Array] = {}  # by row group
         self.columns = index.entry.fields if index else reader.footer.fields
-        self.index, self.is_whole_part = index, bool(index and index.rows == rows and self._mask is None)
+        self.index = index
+        self.is_whole_part = index is not None and index.rows == rows and self._mask is None
 
     def __len__(self) -> int:
         return len(self._rows) if self._mask is None else int(self._mask.true_count)
@@ -72,7 +81,7 @@ class FileBatch(Batch):
         if not (index := self.index):
             return derive(self)
         whole = FileBatch(self._reader, index.rows, self._message, index)
-        whole._mask = None
+        whole._mask = None  # Other snapshots share the cached column, so it must also have the hidden rows.
         return self._visible(index.derived(name.encode(), lambda: derive(whole)), index.rows.start)
 
     def texts_where(self, mask: pa.Array) -> pa.Array:
@@ -95,21 +104,26 @@ class FileBatch(Batch):
             yield within, texts
 
     def narrowed(self, mask: pa.Array, column: str, finds: Callable[[memoryview], object], /) -> pa.Array:
-        """Rules out whole row groups."""
+        """Clear the mask for each row group in whose undecoded pages of a column `finds` finds nothing."""
         is_decoded = column in self._arrays or (column == TEXT_COLUMN and self._texts)
         if is_decoded or column in self._reader.footer.dictionaries or len(self._group_slices) == 1:
             return mask
-        slices, none = self._group_slices, pc.and_not(mask, mask)
-        wanted = [group for group, rows in slices.items() if mask[rows].true_count]
-        if (lacking := self._reader.groups_lacking(column, wanted, finds)) == wanted:
-            return none
-        return pa.concat_arrays([(none if group in lacking else mask)[rows] for group, rows in slices.items()])
+        all_false = pc.and_not(mask, mask)
+        wanted_groups = [group for group, rows in self._group_slices.items() if mask[rows].true_count]
+        lacking_groups = self._reader.groups_lacking(column, wanted_groups, finds)
+        if lacking_groups == wanted_groups:
+            return all_false
+        pieces = []
+        for group, rows in self._group_slices.items():
+            pieces.append(all_false[rows] if group in lacking_groups else mask[rows])
+        return pa.concat_arrays(pieces)
 
     def field_where(self, name: str, mask: pa.Array | None) -> pa.Array | None:
         """Reads only the row groups that have such messages, unless most do."""
         if name not in self.columns:
             return super().field_where(name, mask)
-        reader, column = self._reader, FIELD + name
+        reader = self._reader
+        column = FIELD + name
         if mask is None:
             return self._stored_column(column)
         masks = {group: within for group, rows in self._group_slices.items() if (within := mask[rows]).true_count}
@@ -120,23 +134,31 @@ class FileBatch(Batch):
         return pa.concat_arrays(list(map(_widened, arrays)))
 
     def levels(self) -> pa.Array:
-        """The levels in the file, with corrections if it was written under other rules."""
-        reader, index = self._reader, self.index
-        if index.has_current_levels() if index else reader.footer.level_rules == RULES:
+        """The level of each message by the rules of this release. The file may have been written under other rules."""
+        reader = self._reader
+        index = self.index
+        are_current = index.has_current_levels() if index else reader.footer.level_rules == RULES
+        if are_current:
             return self._column("level")
+
+        # The levels are derived again for each row group, and the reader keeps the result for later scans.
         groups = reader.groups_of(self._rows)
-        if unknown := [group for group in groups if reader.corrected_levels(group) is None]:
+        unchecked_groups = [group for group in groups if reader.corrected_levels(group) is None]
+        if unchecked_groups:
             fields = (FIELD + name for name in self.columns if is_read(name))
-            reader.require(["level", "msg", "overflow", *fields], unknown)  # in one round trip to the bucket
-        corrected = list(map(self._corrected_levels, groups))
-        if not any(map(len, corrected)):
-            of_part = map(reader.corrected_levels, reader.groups_of(index.rows) if index else ())
-            if index and all(known is not None and not len(known) for known in of_part):
-                index.confirm_levels()
+            reader.require(["level", "msg", "overflow", *fields], unchecked_groups)  # in one round trip to the bucket
+        corrections = list(map(self._corrected_levels, groups))  # An empty one means that the stored levels are right.
+
+        if not any(map(len, corrections)):
+            if index:
+                # Once the whole part has been checked without a correction, the levels in its index can be used, too.
+                corrections_of_part = map(reader.corrected_levels, reader.groups_of(index.rows))
+                if all(correction is not None and len(correction) == 0 for correction in corrections_of_part):
+                    index.confirm_levels()
             return self._column("level")
         arrays = [
-            array.cast(_LEVEL_TYPE) if len(array) else reader.column("level", [group])
-            for group, array in zip(groups, corrected, strict=True)
+            correction.cast(_LEVEL_TYPE) if len(correction) else reader.column("level", [group])
+            for group, correction in zip(groups, corrections, strict=True)
         ]
         return self._visible(pa.concat_arrays(arrays), reader.footer.starts[groups[0]])
 
@@ -146,7 +168,9 @@ class FileBatch(Batch):
 
     def is_text(self, name: str) -> pa.Array:
         """The types of a field, from the column `layout`."""
-        layout, code = self._stored_column("layout"), 2 * self._reader.footer.fields.index(name) + 1
+        # The layout of a message has a byte for each of its fields: twice the column's number, plus 1 for a string.
+        layout = self._stored_column("layout")
+        code = 2 * self._reader.footer.fields.index(name) + 1
         is_text = pc.match_substring(layout.dictionary, bytes([code]))
         return is_text.take(layout.indices) if is_text.false_count else layout.is_valid()
 
@@ -166,7 +190,7 @@ class FileBatch(Batch):
 
     @cached_property
     def _overflow(self) -> FieldArrays:
-        has_overflow = self.index.entry.overflow_names != [] if self.index else self._reader.footer.has_overflow
+        has_overflow = self.index.entry.may_have_overflow if self.index else self._reader.footer.has_overflow
         if not has_overflow:
             return _NO_FIELDS
         return overflow_of(self._column("overflow"))
@@ -174,13 +198,15 @@ class FileBatch(Batch):
     def _corrected_levels(self, group: int) -> pa.Array:
         """The present levels of all rows of a row group; an empty array if they are the stored ones."""
         reader = self._reader
-        if (corrected := reader.corrected_levels(group)) is None:
+        corrected = reader.corrected_levels(group)
+        if corrected is None:
             whole = FileBatch(reader, reader.rows_of(range(group, group + 1)), self._message, self.index)
-            whole._mask = None
+            whole._mask = None  # The result is kept for other snapshots, so it must also have the hidden rows.
             stored = reader.column("level", [group]).cast(pa.string())
             changes = CHANGES_SINCE.get(reader.footer.level_rules)
             if reader.footer.level_rules == 0 and not self.index:
                 changes = None  # the file may be older than 0.3.0, and those releases had yet other rules
+            # If it is known how the rules have changed, only the messages that this affects are derived again.
             earlier = levels.EarlierLevels(stored, changes) if changes else None
             present = levels.derived(len(whole), whole.level_columns(), whole.texts, earlier)
             is_same = present.cast(pa.string()).equals(stored)
@@ -190,12 +216,14 @@ class FileBatch(Batch):
 
     @cached_property
     def _group_slices(self) -> dict[int, slice]:
-        """The messages of this batch in each row group."""
-        slices, start = {}, 0
+        """For each row group, the slice of this batch's arrays that lies in it."""
+        slices = {}
+        start = 0
         for group in self._reader.groups_of(self._rows):
             rows = min(self._reader.footer.starts[group + 1], self._rows.stop) - self._rows.start
             stop = rows if self._mask is None else self._mask[:rows].true_count
-            slices[group], start = slice(start, stop), stop
+            slices[group] = slice(start, stop)
+            start = stop
         return slices
 
     def _in_group(self, array: pa.Array, group: int) -> pa.Array:

@@ -74,6 +74,11 @@ class PartEntry(Struct, frozen=True, array_like=True):
     coloured_columns: list[str] | None = None
     longest_values: dict[str, int] = {}
 
+    @property
+    def may_have_overflow(self) -> bool:
+        """False if each field of the part has a column of its own."""
+        return self.overflow_names != []
+
 
 class Values(Struct, frozen=True, array_like=True):
     """The most frequent values of a field in a part, truncated as in common.query.reducers.summaries.
