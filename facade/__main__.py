@@ -26,7 +26,7 @@ from facade.server.server import HttpServer
 
 log = structlog.get_logger()
 
-SENDING_S = 2.0  # added to the deadline of a request when the facade stops: time to send its response
+SENDING_S = 2.0  # A facade that stops gives each request this long beyond its deadline, to send the response.
 
 
 @click.command()

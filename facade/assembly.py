@@ -40,7 +40,9 @@ from facade.status.collector import INTERVAL_S, StatusCollector
 from facade.status.metrics import FacadeMetrics
 from facade.status.topics import cluster_command, plain_command
 
-IN_FLIGHT = 512  # requests to one address; a node accepts 768 from all clients (nodes.service.CLIENT_REQUESTS)
+# At most this many requests to one address are unanswered. A node accepts 768 from all clients
+# (nodes.service.CLIENT_REQUESTS).
+IN_FLIGHT = 512
 
 
 class Assembly:

@@ -22,13 +22,13 @@ PROTOBUF = "application/x-protobuf"
 _NO_CHARSETS = ("idna", "punycode", "raw-unicode-escape", "undefined", "unicode-escape")
 _UTF_8 = "utf-8"
 _ALIASES = {*aliases.aliases, *(module.name for module in pkgutil.iter_modules(encodings.__path__))} - {"aliases"}
-NAME_CHARACTERS = 40  # limit on the name of a character set; the longest of Python's has 25
+NAME_CHARACTERS = 40  # The name of a character set has at most this length. Python's longest has 25.
 _BYTE_ORDER_MARK = "\ufeff"
 GZIP, DEFLATE, ZSTD, SNAPPY, LZ4 = SUPPORTED = ("gzip", "deflate", "zstd", "snappy", "lz4")  # of request bodies
 _SYNONYMS = {"x-gzip": GZIP, "zlib": DEFLATE, "x-snappy-framed": SNAPPY}
 _SNAPPY_FRAMES = b"\xff\x06\0\0sNaPpY"  # the start of the framed format; the block format has no signature
 _SIGNATURES = {b"\x1f\x8b": GZIP, b"\x28\xb5\x2f\xfd": ZSTD, _SNAPPY_FRAMES: SNAPPY, b"\x04\x22\x4d\x18": LZ4}
-MEMBERS = 16  # limit on the gzip members of a body: zlib copies the rest of the body after each
+MEMBERS = 16  # A body has at most this many gzip members, because zlib copies the rest of the body after each.
 # These values of `wbits` choose zlib's two formats: gzip, and zlib, which HTTP calls deflate.
 _GZIP_BITS = 31
 _ZLIB_BITS = 15

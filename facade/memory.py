@@ -14,7 +14,7 @@ from facade.scheduler import Event, Scheduler
 
 CHECK_S = 1.0  # an answer that waits for memory checks so often whether its client still wants it
 SMALL_QUERIES = 16  # a LogQL query is small if so many of its size would fit into the pool for answers
-ROOMY_TURNS = 4  # large LogQL queries that are computed at once on a roomy host
+ROOMY_TURNS = 4  # A roomy host computes this many large LogQL queries at once.
 SMALL_HOST_QUERIES = 8  # LogQL queries that run at once on other hosts; each holds a page of messages, too
 LEAST_UPLOAD_BYTES = 24 * MIB  # enough for the default batches of common shippers
 

@@ -11,7 +11,7 @@ from common.protocol.search import TOO_COSTLY
 from common.query.cost import INLINE_WORK
 from facade.scheduler import Event, Scheduler
 
-WAIT_S = 20.0  # limit on the time for which one message waits for the thread; its own work takes about 1 s at most
+WAIT_S = 20.0  # One message waits for the thread at most this long. Its own work takes about 1 s at most.
 
 T = TypeVar("T")
 

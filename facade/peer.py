@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 PEER = "threefold.peer"  # WSGI key of the HttpPeer of a request
-FIRST_BYTE = b"H"  # of every response
+FIRST_BYTE = b"H"  # Every response begins with this byte, that of "HTTP/".
 PROBE_PAUSES_S = (0.001, 0.004, 0.015, 0.03, 0.05, 0.1, 0.3, 0.5)  # pauses between polls for an ACK or a reset
 PATIENCE_S = 0.05  # a client that closes sooner after its request has not waited for a response
 

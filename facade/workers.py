@@ -16,7 +16,9 @@ from facade.server.server import BACKLOG
 
 log = structlog.get_logger()
 
-RESTART_S = 1.0  # before a worker that ended is replaced, so that one that fails at start is not restarted in a loop
+# A worker that has ended is replaced after this long, so that one that fails at its start does not restart in a tight
+# loop.
+RESTART_S = 1.0
 
 _STOPPING = (signal.SIGTERM, signal.SIGINT)
 

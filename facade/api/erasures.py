@@ -70,7 +70,8 @@ _CONFIRMATION = re.compile(rf"c1\.(?P<after>{UUID}|)\.(?P<before>{UUID})\.(?P<me
 _EXAMPLE = '{"query": "user=ada"}'
 _IDS_EXAMPLE = '{"ids": ["01a21be3-a40a-7413-b950-8fccfa8ab842"]}'
 _ASK_AGAIN = "ask for a new preview, and confirm that"
-_FAILURES = (ServiceError, CostlyQueryError, NotErasableError, ChangedMatchesError)  # of an erasure that has begun
+# These errors interrupt an erasure that has begun.
+_FAILURES = (ServiceError, CostlyQueryError, NotErasableError, ChangedMatchesError)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)

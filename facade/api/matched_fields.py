@@ -18,7 +18,7 @@ from facade.ingest.turns import Turns, checkpoint
 from facade.offload import offloaded
 from facade.scheduler import Scheduler
 
-MOST_EXAMINED = 100_000  # messages; the facade decodes each one, which takes some seconds for this many
+MOST_EXAMINED = 100_000  # At most this many messages are examined. Decoding that many takes the facade some seconds.
 MOST_FIELDS = 1_000  # the examination also ends when it has found this many
 
 _NAMES: dict[Subject, str] = {

@@ -53,7 +53,7 @@ def _document(file: Path, body: bytes) -> Document:
 
 def content_security_policy(page: bytes) -> str:
     """The Content-Security-Policy of a page: only our own files, and no inline script but the import map."""
-    maps = " ".join(f"'sha256-{_digest(found)}'" for found in _IMPORT_MAP.findall(page))
+    maps = " ".join(f"'sha256-{_digest(import_map)}'" for import_map in _IMPORT_MAP.findall(page))
     return (
         f"default-src 'none'; script-src 'self' {maps}".rstrip()
         + "; style-src 'self'; img-src 'self' data:; connect-src 'self'"

@@ -22,11 +22,14 @@ log = structlog.get_logger()
 
 # This replaces the text of the messages node, so that the log can still be read. Clients of GET /facade may compare it.
 NO_DESCRIPTION = "messages-service is not available"
-KEEP_ALIVE_S = 10.0  # without a message until a comment is sent: proxies close connections that are idle for a minute
-CHECK_INTERVAL_S = 0.5  # between two checks of the client's token
-CHUNK_BYTES = 262_144  # of a streamed body; a page of control characters is 6 MiB of JSON
-EMPTY_LINE_S = 0.25  # between the empty lines of a search without matches, which show whether its client has left
-SEARCH_S = 3.0  # for a page of a search: then it has what was found until then, and a cursor to go on
+# A stream sends a comment after this long without a message, because proxies close connections that are idle for a
+# minute.
+KEEP_ALIVE_S = 10.0
+CHECK_INTERVAL_S = 0.5  # A stream checks this often that its client's token is still valid.
+# A streamed body is sent in chunks of about this size. A page of control characters is 6 MiB of JSON.
+CHUNK_BYTES = 262_144
+EMPTY_LINE_S = 0.25  # A search without matches sends an empty line this often, to find out whether its client has left.
+SEARCH_S = 3.0  # After this long, a search answers with what it has found so far, and with a cursor to continue.
 
 
 @dataclass(frozen=True, slots=True)

@@ -30,8 +30,8 @@ from facade.client import objects
 log = structlog.get_logger()
 
 NAME = r"[^./ \x00-\x1f][^/\x00-\x1f]{0,99}"  # one segment of a path; clients would resolve `.` and `..`
-MOST_SEARCHES = 2_000  # each request reads them all
-VIEW_BYTES = 4_000  # so that the view fits a URL
+MOST_SEARCHES = 2_000  # A cluster has at most this many, because each request reads them all.
+VIEW_BYTES = 4_000  # A view has at most this size, so that it fits a URL.
 _EXAMPLE = '{"query": "level>=error", "view": {"range": "1h", "by": "host"}, "pinned": true}'
 
 QueryText = Annotated[

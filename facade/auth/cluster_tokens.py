@@ -103,7 +103,7 @@ class ClusterTokens:
             position, in_log = self._read()
         except (ServiceError, RequestError):
             self._position = BEGINNING
-            # A failure counts only while a node is ready. Otherwise the cluster is down, and requests keep waiting.
+            # A failure counts only while a node is ready. While all are down, requests still require a read.
             is_ready = any(state == State.READY for _, state in self._client.connection.states(until_ready=True))
             self._failures = self._failures + 1 if is_ready else 0
             raise

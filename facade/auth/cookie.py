@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 NAME = "threefold_session"
 LIFETIME_S = 30 * 86_400
-MOST_COOKIES = 8  # with this name in one request; a browser also sends those of parent domains
+MOST_COOKIES = 8  # At most this many cookies with this name are tried. A browser also sends those of parent domains.
 
 _COOKIE = re.compile(rf"(?:^|[;,]) *{NAME}=([\w.-]+):([\w=-]+)(?=[;,]|$)", re.ASCII)
 

@@ -8,7 +8,8 @@ from common.errors import CrossSiteError, MisdirectedError
 
 Header = Callable[[str], str | None]  # returns a header of a request by its name; None if it is missing
 
-SAFE_METHODS = ("GET", "HEAD", "OPTIONS")  # change nothing; a browser keeps their answers from pages of other sites
+# These methods change nothing, and a browser keeps their answers from pages of other sites.
+SAFE_METHODS = ("GET", "HEAD", "OPTIONS")
 ANY_HOST = "*"  # in `[facade] hosts`: every name is known
 PREFLIGHT_S = 600  # how long a browser may keep the answer to a preflight request
 
@@ -17,7 +18,8 @@ _ALLOWED = (
     "Accept, Authorization, Content-Encoding, Content-Type, Idempotency-Key, Last-Event-ID, traceparent, tracestate, "
     "X-Request-ID, X-Scope-OrgID"
 )
-_SAME_SITE = ("same-origin", "none")  # of Sec-Fetch-Site: a page of this facade, or the person's own request
+# These values of Sec-Fetch-Site mean a page of this facade, or the person's own request.
+_SAME_SITE = ("same-origin", "none")
 
 
 class Origins:

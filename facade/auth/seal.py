@@ -15,7 +15,8 @@ from common.errors import RequestError
 from common.protocol.position import PREFIX, Fold, Position
 
 BLOCK_BYTES = 320  # a position is padded to a multiple of this; one with 12 origins and all its folds is shorter
-NONCE_BYTES = TAG_BYTES = 16  # the hash of a real fold has 8 bytes
+# The hash of a real fold has 8 bytes, so the length of the tag identifies a sealed position.
+NONCE_BYTES = TAG_BYTES = 16
 _END = b"\x80"  # separates a position from its padding
 
 

@@ -11,7 +11,8 @@ from facade.auth.origins import Header
 from facade.auth.principal import Grant, Principal
 
 SECRET_HEADER = "X-Proxy-Secret"  # noqa: S105 (the name of a header)
-REQUIRE_HEADER = "X-Require-Authentication"  # from a proxy that passes on requests which it has not authenticated
+# A proxy sets this header on requests that it passes on without having authenticated them.
+REQUIRE_HEADER = "X-Require-Authentication"
 USER_CHARACTERS = 256  # enough for any e-mail address
 
 

@@ -5,6 +5,6 @@ shared, they can combine work: concurrent posts travel as one request (`posts`, 
 congestion window (`throttle`), and all live streams are fed by one reader (`subscriptions`). A long read goes the other
 way, and is divided among the nodes (`scans`).
 
-A *position* marks how far a reader has come in the order of arrival. It is a version vector: for each *origin*, the
-journal that first accepted some records, it has the highest sequence number that the reader has seen.
+A *position* marks how far a reader has come in the order of arrival. It is a version vector: for each *origin*, which
+is one start of a node that accepted records, it has the highest sequence number that the reader has seen.
 """

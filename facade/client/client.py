@@ -43,7 +43,7 @@ from facade.client.posts import BATCH_SHARE, Posts
 from facade.memory import MemoryPool, ServerMemory
 from facade.scheduler import Scheduler, Semaphore
 
-TAIL_MARGIN_S = 1.0  # added to the time for which a node holds a Tail request
+TAIL_MARGIN_S = 1.0  # The timeout of a Tail request is this much longer than the time for which a node holds it.
 COMPARISONS = 2  # At most this many comparisons run at once, because each holds a sample in memory.
 WAITING_COMPARISONS = 16
 FEED_READS = 8  # At most this many reads by position are in flight: a message wakes all readers, and posts must pass.

@@ -21,8 +21,8 @@ from facade.scheduler import Event, Scheduler, SingleFlight, is_abandoned
 LATE_S = 0.1  # the logging nodes are looked up again when an answer takes longer, and at this interval
 EARLY_S = 0.005  # an early lookup serves only a request that needs it within this time
 SESSION_PROBE_S = 0.5  # without a read for this long, a ping checks that some replica still covers the session
-STATE_TIMEOUT_S = 0.5  # of the ping for a readiness check
-ONLY_NODE_TIMEOUT_S = 3.0  # the same if there is no other node to ask
+STATE_TIMEOUT_S = 0.5  # This is the timeout of the ping for a readiness check.
+ONLY_NODE_TIMEOUT_S = 3.0  # That ping gets longer if there is no other node to ask.
 
 T = TypeVar("T")
 

@@ -44,8 +44,8 @@ log = structlog.get_logger()
 SINGLE_POSTS = BatchLimits(messages=200, in_flight=2, idle_s=0.01)
 # With their ids, 2,500 messages stay far below PACKED_BYTES, and a facade parses them in about 25 ms.
 SMALL_BATCHES = BatchLimits(messages=2_500, in_flight=1, idle_s=0.025, hold_s=0.1)
-KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # the limit on the keys of a request
-BATCH_SHARE = 0.8  # the timeout of one attempt with a batch, as a share of the deadline
+KEYED_BATCHES = SMALL_BATCHES._replace(messages=PAGE_MESSAGES)  # A request has at most PAGE_MESSAGES keys.
+BATCH_SHARE = 0.8  # One attempt with a batch may take this share of the deadline.
 RECENT_S = 0.5  # for this long after a single post, another one is expected
 CLOCKS_MS = 5_000  # clocks that differ by more are wrong: the order of messages of several facades depends on them
 FLOOD_S = 60.0  # how long a topic counts as flooded after a node has said so

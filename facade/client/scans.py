@@ -255,7 +255,7 @@ class DividedScan(Generic[ReplyT]):
         The request asks for cuts, by naming the number of `scanners`, only if cuts are both needed and of use.
         """
         # Cuts are needed if the split may be long, or if the other nodes will soon have no split to work on.
-        is_continuation = bool(split.node)  # Only the rest of a split that ran out of time has a node already.
+        is_continuation = bool(split.node)  # Only the rest of a split that ended early has a node already.
         may_be_long = split.request.brief or is_continuation
         unstarted = sum(not other.reply for other in self._splits)
         may_divide = self._runs_ahead and len(self._splits) < MOST_SPLITS

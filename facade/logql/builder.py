@@ -33,7 +33,7 @@ from facade.logql import literals, syntax
 from facade.logql.metrics.operators import of_numbers
 from facade.logql.syntax import LabelGrouping, Matching, MetricQuery, Scalar, UnsupportedError, Unwrap
 
-NAME_CHARACTERS = 200  # limit on the name of a label or a path; that of a stored field is lower
+NAME_CHARACTERS = 200  # The name of a label or a path has at most this length. A stored field's limit is lower.
 
 _ANY_LINE = re.compile(r"(\(\?i\))?(\.\*|\(\.\*\)|\(\))?")  # expressions that Loki knows to match everything
 _LINE_FUNCTIONS = get_args(syntax.LineFunction)

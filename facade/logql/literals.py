@@ -7,9 +7,9 @@ from common.errors import RequestError
 from common.query.loki.stages import Placeholder, Template
 from facade.logql.syntax import UnsupportedError
 
-PLACEHOLDERS = 200  # limit for one template
+PLACEHOLDERS = 200  # One template has at most this many.
 
-_YEARS = 200  # limit on a duration
+_YEARS = 200  # A duration is at most this long.
 _ESCAPE = re.compile(rb"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7]{3}|.)")
 _CHARACTER_ESCAPES = dict(zip('abfnrtv\\"', '\a\b\f\n\r\t\v\\"', strict=True))
 _PATH_STEP = re.compile(r'(?:^|\.)([^.\[\]"\s]+)|\[\s*"([^"]+)"\s*\]')

@@ -25,7 +25,7 @@ from common.query.tree import Builtin, Subject
 from facade.logql.syntax import UnsupportedError
 from facade.logql.translation import MESSAGE_LABELS, WHOLE_LINE, Translation, stored_subject
 
-LINE_S = 0.5  # limit on the processor time for one line
+LINE_S = 0.5  # One line gets at most this much processor time.
 
 
 class LogPipeline:

@@ -16,7 +16,7 @@ from facade.scheduler import CONNECTION_CLOSED, Scheduler
 from facade.server.parser import Rejection, limits_for, query_in_utf_8
 
 CHECK_S = 0.5  # while a thread waits for the loop, it checks at this interval that its client is still there
-EXIT_S = 1.0  # for the loop to stop when the process exits
+EXIT_S = 1.0  # When the process exits, it waits this long for the loop to stop.
 
 
 class Bridge:

@@ -31,12 +31,12 @@ from facade.server.parser import Parser, Rejection
 
 log = structlog.get_logger()
 
-IDLE_S = 120.0  # before a connection without a request is closed; load balancers use theirs again for a minute
-SPARE_S = 1.0  # time to receive a request on a spare connection, so that the next client gets one
+IDLE_S = 120.0  # A connection without a request is closed after this long. Load balancers reuse theirs for a minute.
+SPARE_S = 1.0  # A spare connection must deliver its request within this time, so that the next client gets one.
 # Complete requests that may wait behind the one that is answered: reading on notices a client that leaves. With more
 # than one, a half-closed connection could stay open after a request that is refused.
 AHEAD = 1
-READ_BYTES = 16_384  # bounds the requests in one read
+READ_BYTES = 16_384  # One read takes this much, which bounds the number of requests in it.
 
 _ENVIRONMENT = {
     "SCRIPT_NAME": "",

@@ -29,7 +29,7 @@ SLOT_BYTES = 2_097_152
 LOKI_PREFIX = "/loki/"
 LOKI_URL_BYTES = 65_535
 _HEAD_END = b"\r\n\r\n"
-_LETTERS = re.compile(rb"[\x80-\xff]")  # of other alphabets than ASCII
+_LETTERS = re.compile(rb"[\x80-\xff]")  # These are the bytes of letters outside of ASCII.
 _ESCAPED_LETTERS = re.compile(rb"(?:%[89A-Fa-f][0-9A-Fa-f])+")
 
 

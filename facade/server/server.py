@@ -25,18 +25,19 @@ from facade.server.tls import HandshakeQueue, TlsConnection
 log = structlog.get_logger()
 
 WAITRESS = "3.0."  # versions whose private parts `facade.server.connection` relies on
-BACKLOG = 2_048  # connections that the kernel holds until they are accepted
-SPARE = 32  # connections above the limit, only for health and status requests
-UNREAD_BYTES = 67_108_864  # of responses that their clients do not read; above it, their requests count as running
-EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)  # health and status
+BACKLOG = 2_048  # The kernel holds this many connections until they are accepted.
+SPARE = 32  # This many connections are accepted above the limit, only for health and status requests.
+UNREAD_BYTES = 67_108_864  # If unread responses take more memory than this, their requests count as still running.
+# Health and status never wait in the queue.
+EXEMPT_PATHS = frozenset(path for path, route in ROUTES.items() if route.unqueued)
 # At these paths, even a POST only reads.
 QUERY_PATHS = frozenset(path for path, route in ROUTES.items() if route.scope("post") is Scope.READ)
-POST_PATHS = ("/facade", "/v1/messages")  # at which clients post single messages
+POST_PATHS = ("/facade", "/v1/messages")  # Clients post single messages at these paths.
 RESERVE_ONE_IN = 4  # while mostly writes are running, a quarter as many reads may run in addition
 TOO_MANY_REQUESTS = "too many requests are queued; this one was not processed"
 TOO_MANY_CONNECTIONS = "too many connections are open; the request was not processed"
-CHECK_S = 0.1  # between two checks for clients that are too slow
-QUIET_S = 0.2  # without any request before a draining server stops, so that a request in transit is answered
+CHECK_S = 0.1  # The server checks this often for clients that are too slow.
+QUIET_S = 0.2  # A draining server stops only after this long without a request, so that one in transit is answered.
 
 
 class HttpServer:

@@ -24,7 +24,8 @@ from facade.server.parser import Parser, Rejection
 log = structlog.get_logger()
 
 HANDSHAKE = 0x16  # the first byte that a TLS client sends
-RECORD_BYTES = 16_384  # of text in one TLS record; OpenSSL gets no more at a time, because its buffers never shrink
+# One TLS record has at most this much text. OpenSSL gets no more at a time, because its buffers never shrink.
+RECORD_BYTES = 16_384
 
 
 class HttpsRequired(Rejection):

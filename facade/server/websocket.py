@@ -9,7 +9,8 @@ from wsproto.frame_protocol import CloseReason
 
 from facade import scheduler
 
-CLOSE_S = 1.0  # for the client to confirm a close frame; closing the socket earlier could reset it and lose the reason
+# The client has this long to confirm a close frame. Closing the socket earlier could reset it and lose the reason.
+CLOSE_S = 1.0
 
 
 class UpgradedConnection(Protocol):

@@ -14,11 +14,13 @@ from facade.client.client import Client
 from facade.status.alerts import alert_metrics
 from facade.status.collector import StatusCollector
 
-SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)  # the default deadline is 10 s
+# These are the buckets of the histogram of durations. The last one is the default deadline.
+SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 METHODS = ("GET", "HEAD", "POST", "DELETE", "OPTIONS")  # all other methods share one label
 TEXT = prometheus_client.CONTENT_TYPE_PLAIN_0_0_4
 OPENMETRICS = openmetrics.CONTENT_TYPE_LATEST
-FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)  # the first one for who names none
+# A client that names no format gets the first one.
+FORMATS = (TEXT, prometheus_client.CONTENT_TYPE_PLAIN_1_0_0, OPENMETRICS)
 _NODE_GAUGES = {
     "threefold_node_clock_ahead_seconds": (
         "How far the clock of a node is ahead of that of this server; negative: behind"
@@ -86,10 +88,10 @@ class _Scraped(Collector):
 def _of_client(client: Client) -> Iterator[Metric]:
     """Attempts at nodes, lookups at registries, suspected addresses and the session, since the start."""
     answered = CounterMetricFamily("threefold_node_answers", "Answers of a node", labels=["node"])
-    failed, fallbacks = (
-        CounterMetricFamily(name, "Attempts without an answer, by reason", labels=["node", "reason"])
-        for name in ("threefold_node_failed_attempts", "threefold_node_fallbacks")  # the second is of an early release
-    )
+    description = "Attempts without an answer, by reason"
+    failed = CounterMetricFamily("threefold_node_failed_attempts", description, labels=["node", "reason"])
+    # This is the same metric under the name that it had in an early release.
+    fallbacks = CounterMetricFamily("threefold_node_fallbacks", description, labels=["node", "reason"])
     for node, counts in client.statistics.nodes.items():
         answered.add_metric([node], counts.answers)
         for reason, count in counts.failures.items():
@@ -116,10 +118,12 @@ def _of_client(client: Client) -> Iterator[Metric]:
 
 def _of_cluster(collector: StatusCollector) -> Iterator[Metric]:
     """From the last status: the number of warnings, the clock and the disk of each node, the topics and the alerts."""
-    if status := collector.last:
+    status = collector.last
+    if status:
         yield GaugeMetricFamily(
             "threefold_warnings", "Warnings about the cluster; /v1/cluster has the sentences", len(status.warnings)
         )
+    # The values of a row are in the order of _NODE_GAUGES.
     rows = {
         node.address: (node.clock_ahead_s, node.free_bytes, node.full_in_s, node.key_bytes, node.erasure_bytes)
         for node in (status.logging_nodes if status else ())

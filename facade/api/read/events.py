@@ -17,7 +17,7 @@ from facade.client.scans import DividedScan
 from facade.client.subscriptions import FeedDelivery
 
 RETRY = b"retry: 1000\n\n"
-TRUNCATED = b"event: truncated\n\n"  # without data, which existing clients would take for a message
+TRUNCATED = b"event: truncated\n\n"  # This event has no data, because existing clients would take that for a message.
 TIMER_S = 0.01  # A timer may fire this much too early.
 OVERLAP_MS = 60_000  # A message of up to this age may both be in the history and arrive as a new one.
 

@@ -19,7 +19,7 @@ from facade.client.surveys import FieldMerger
 
 OWN_PARAMETERS = ("name", "top")
 PARAMETERS = (*OWN_PARAMETERS, "from", "to", *query.SEARCH)
-TOP = 10  # values of each field by default
+TOP = 10  # A response lists this many values of each field by default.
 
 
 def parse(parameters: query.Parameters, *, has_topics: bool = False) -> tuple[query.Query, Survey, int]:

@@ -7,7 +7,7 @@ from common.durations import NS_PER_MS
 from common.errors import RequestError
 from common.query.steps import ALL_MS
 
-POINTS = 11_000  # limit on the steps of a range
+POINTS = 11_000  # A range has at most this many steps.
 
 
 class Grid(NamedTuple):

@@ -13,7 +13,7 @@ from common.query.caveats import Caveats
 from common.query.functions.base import AggregateFunction
 from facade.logql.syntax import LabelGrouping, VectorAggregation
 
-INNER_SERIES = 100_000  # limit on the series of a range function
+INNER_SERIES = 100_000  # A range function has at most this many series.
 
 T = TypeVar("T")
 Labels = frozenset[tuple[str, str]]  # the names and values that identify a series; unlike a tuple, it caches its hash
