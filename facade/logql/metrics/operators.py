@@ -97,8 +97,9 @@ class Combiner:
     def _joined(self, labels: Labels, partner: Labels) -> Labels:
         """The labels of a series, with those that `group_left` or `group_right` takes from its partner."""
         included = self._matching.included
-        kept = {(name, value) for name, value in without_copy_number(labels) if name not in included}
-        return frozenset(kept.union((name, value) for name, value in partner if name in included))
+        # A label is a pair of a name and a value. The pairs are reused, because this runs for each series and point.
+        kept = {label for label in without_copy_number(labels) if label[0] not in included}
+        return frozenset(kept.union(label for label in partner if label[0] in included))
 
     def _rule(self) -> str:
         if self._matching.many:
