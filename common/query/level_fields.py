@@ -160,6 +160,7 @@ def _stated(fields: tuple[tuple[str, str], ...]) -> Stated:
 
 
 def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
+    """Yield the levels that some fields state, the best first. `values` has their values by the `_kind` of the name."""
     for rule in _RULES:
         if rule.beside and values.keys().isdisjoint(rule.beside):
             continue
@@ -168,6 +169,7 @@ def _candidates(values: Mapping[str, list[str]]) -> Iterator[Stated]:
         for kind in rule.kinds:
             for level in filter(None, map(rule.scale.get, values.get(kind, ()))):
                 if level == INFO and kind != "priority" and (rule.is_carried or _PINO_LOKI in values):
+                    # INFO may be only the shipper's default. A level that the line itself had then comes first.
                     inner = map(NAMES.get, values.get(kind + _EXTRACTED, ()))
                     yield from (Stated(of_line, is_final=True) for of_line in inner if of_line)
                 is_default = rule.is_carried and (level == INFO or (level == ERROR and _DOCKER in values))

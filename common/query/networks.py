@@ -33,19 +33,26 @@ def expression(*networks: str) -> str:
 
 
 def _addresses(network: Network) -> str:
-    first, last = network.network_address, network.broadcast_address
+    """An expression for all spellings of the addresses in a network, with or without a port."""
+    first = network.network_address
+    last = network.broadcast_address
     if network.version == 4:  # noqa: PLR2004
+        # An IPv4 address may also be written inside IPv6, as `::ffff:10.0.0.1` or `::ffff:a00:1`.
         address = r"\.".join(map(_octet, first.packed, last.packed))
         in_hex = ":".join(_group(first.packed[at : at + 2].hex(), last.packed[at : at + 2].hex()) for at in (0, 2))
         return rf"(?:(?:{_MAPPED})?{address}|\[{_MAPPED}{address}\]){_PORT}|{_MAPPED}{in_hex}"
+
+    # IPv6 has one spelling with all eight groups, and one for each place at which `::` may replace groups of zeros.
     lowest = first.exploded.split(":")
     groups = list(map(_group, lowest, last.exploded.split(":")))
     spellings = [":".join(groups)]
     for gap in (index for index, group in enumerate(lowest) if group == "0000"):  # the first group that `::` replaces
-        tail, may_omit = "", True
+        tail = ""
+        may_omit = True  # The `::` may also cover the following groups, for as long as they can be zero.
         for index in range(gap + 1, len(groups)):
             tail += groups[index] + (":" if index < len(groups) - 1 else "")
-            if may_omit := may_omit and lowest[index] == "0000":
+            may_omit = may_omit and lowest[index] == "0000"
+            if may_omit:
                 tail = f"(?:{tail})?"
         spellings.append(f"{':'.join(groups[:gap])}::{tail}")
     return rf"\[?(?:{'|'.join(spellings)})(?:%[\w.-]+)?(?:\]{_PORT})?"

@@ -131,7 +131,9 @@ def stored_subjects(stages: Sequence[Stage]) -> Iterator[Subject]:
 
 
 def combined(queries: Iterable[Condition | StagedQuery]) -> Condition | StagedQuery:
-    """What several queries find together. Those without stages see the fields of the others, in whatever order.
+    """One query for the messages that all of several queries find.
+
+    The queries without stages are applied last, so they can test the fields that the others make.
 
     Conditions on what no stage changes are moved before all stages, where indexes serve them.
     """
@@ -142,7 +144,7 @@ def combined(queries: Iterable[Condition | StagedQuery]) -> Condition | StagedQu
         for operand in _operands(condition):
             if not any(is_changed(subject, stages) for subject in subjects(operand)):
                 first.append(operand)
-            elif isinstance(stages[-1], Where):
+            elif isinstance(stages[-1], Where):  # Consecutive filters become one.
                 stages[-1] = Where(And((*_operands(stages[-1].condition), operand)))
             else:
                 stages.append(Where(And((operand,))))

@@ -94,7 +94,15 @@ class Rows(ABC):
     def _evaluated(
         self, formula: Formula, column: str, readings: list[tuple[Cells, Cells]], *, as_number: bool
     ) -> Cells:
-        """Appends to `readings` each text that was read as a number, with the result."""
+        """Compute a formula for the rows, from its innermost operands outwards.
+
+        Args:
+            formula: a constant, a name, or a function of other formulas.
+            column: the name of the result, for the caveats.
+            readings: each text that is parsed as a quantity is appended to it, paired with the parsed value. The
+                caller then counts the texts that could not be parsed.
+            as_number: a result that is a text is converted to a number.
+        """
         scalars = functions.scalars()
         if isinstance(formula, Constant):
             cells = self.constant(float(formula.number))
@@ -104,13 +112,14 @@ class Rows(ABC):
             cells = self.read(formula.source)
         else:
             function = scalars[formula.function]
+            # A Value with a function is the short form of that function applied to one name.
             operands = (Value(formula.source),) if isinstance(formula, Value) else formula.operands
             arguments = []
             for operand, expected in zip(operands, function.inputs, strict=True):
                 argument = self._evaluated(operand, column, readings, as_number=expected is Input.NUMBER)
                 arguments.append(argument if expected is Input.NUMBER else self._as_texts(argument))
             cells = self.compute(function, *arguments)
-            if function.reads_as:
+            if function.reads_as:  # The function parses its argument, as `seconds` does.
                 readings.append((arguments[0], cells))
         if as_number and self._are_texts(cells):
             numbers = self.compute(scalars["number"], cells)

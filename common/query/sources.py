@@ -75,9 +75,12 @@ def may_be_label(job: object) -> bool:
 def source_of(subject: Subject, text: str, fields: Mapping[str, FieldValue]) -> dict[Subject, str]:
     """The service or the host of a message, keyed by the field or the text that names it; empty if there is none."""
     for field in FIELDS[subject]:
-        if field in fields and (name := name_in(field, as_text(fields[field]))) is not None:
-            return {} if is_denial(field, name) else {field: name}
-    return {Builtin.TEXT: name} if (name := name_in_text(subject, text)) else {}
+        if field in fields:
+            name = name_in(field, as_text(fields[field]))
+            if name is not None:
+                return {} if is_denial(field, name) else {field: name}
+    name = name_in_text(subject, text)
+    return {Builtin.TEXT: name} if name else {}
 
 
 def is_denial(field: str, name: str | None) -> bool:

@@ -80,6 +80,7 @@ class Evaluator:
             case tree.Not(operand):
                 return pc.invert(self.evaluate(operand, wanted))
             case tree.Or(operands):
+                # Each operand is tested only on the messages that no earlier one has accepted.
                 union = constant(length, value=False)
                 for operand in self._ordered(operands):
                     if not self._index or pruning.may_match(operand, self._index):
@@ -87,6 +88,7 @@ class Evaluator:
                         union = _any_of(length, [union, self.evaluate(operand, undecided)])
                 return union
             case tree.And(operands):
+                # Each operand is tested only on the messages that all earlier ones have accepted.
                 for operand in self._ordered(operands):
                     mask = self.evaluate(operand, wanted)
                     wanted = pc.and_(wanted, mask) if wanted.false_count else mask

@@ -9,7 +9,7 @@ from common.errors import InvalidMessageError
 from common.query.steps import StepLength, even_ms, step_at
 from common.times import zone_of
 
-SEARCHED_TIMES = 16  # in a step, from which searching for its end is faster than dividing each time
+SEARCHED_TIMES = 16  # With more times than this in a step, searching for its end is faster than dividing each time.
 
 
 class Steps:
@@ -30,21 +30,30 @@ class Steps:
         return pc.run_end_decode(self.encoded_starts(times))
 
     def encoded_starts(self, times: pa.Array) -> pa.RunEndEncodedArray:
-        """Like `starts`, but run-end encoded: one entry for each step that has a time."""
+        """Like `starts`, but run-end encoded: for each step that has a time, its start and the row at which it ends."""
         length_ms = even_ms(self._step, self._zone)
         if length_ms is None:
             return self._uneven_starts(times)
-        first_ms, last_ms = self.at(times[0].as_py())[1] - length_ms, times[-1].as_py()
-        first, length = pa.scalar(first_ms, pa.int64()), pa.scalar(length_ms, pa.int64())
+        # `at` reports a start before 1970 as 0, so the true start of the first step is computed from its end.
+        _, first_end_ms = self.at(times[0].as_py())
+        first_ms = first_end_ms - length_ms
+        last_ms = times[-1].as_py()
         if (last_ms - first_ms) // length_ms < len(times) / SEARCHED_TIMES:
+            # There are few steps, so a binary search finds the first row of each.
             bounds = pa.arange(first_ms, last_ms + length_ms + 1, length_ms)
             rows = pc.search_sorted(times, bounds).cast(pa.int32())
             has_times = pc.less(rows[:-1], rows[1:])
-            starts, ends = bounds[:-1].filter(has_times), rows[1:].filter(has_times)
+            starts = bounds[:-1].filter(has_times)
+            ends = rows[1:].filter(has_times)
         else:
-            numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))
-            starts, ends = pc.add(pc.multiply(numbers.values, length), first), numbers.run_ends
-        return pa.RunEndEncodedArray.from_arrays(ends, starts if first_ms >= 0 else pc.max_element_wise(starts, 0))
+            first = pa.scalar(first_ms, pa.int64())
+            length = pa.scalar(length_ms, pa.int64())
+            step_numbers = pc.run_end_encode(pc.divide(pc.subtract(times, first), length))
+            starts = pc.add(pc.multiply(step_numbers.values, length), first)
+            ends = step_numbers.run_ends
+        if first_ms < 0:
+            starts = pc.max_element_wise(starts, 0)
+        return pa.RunEndEncodedArray.from_arrays(ends, starts)
 
     def _uneven_starts(self, times: pa.Array) -> pa.RunEndEncodedArray:
         starts, ends = list[int](), [0]

@@ -41,7 +41,9 @@ def label_condition(label_filter: LabelFilter, subject_of: Callable[[str], Subje
         return And(operands) if label_filter.operator == "and" else Or(operands)
     subject = subject_of(label_filter.label)
     if subject is None:
-        return EVERYTHING if holds(label_condition(label_filter, str), lambda _: ()) else NOTHING
+        # No line has this label, so the result is the same for all: that of the filter on a label without a value.
+        passes_without_value = holds(label_condition(label_filter, str), lambda _: ())
+        return EVERYTHING if passes_without_value else NOTHING
     if isinstance(label_filter, NumberFilter):
         return _comparison(label_filter, subject)
     condition = _whole_match(label_filter, subject)

@@ -104,7 +104,7 @@ class KnownKinds:
         return key in self.last_ms and self.last_ms[key] > time_ms - self._duration_ms
 
     def add(self, key: GroupForm, time_ms: int) -> None:
-        """Note an occurrence."""
+        """Note that a form has occurred at a time. If a family or the whole memory grows large, forms are dropped."""
         if key in self.last_ms:
             self.last_ms[key] = max(self.last_ms[key], time_ms)
             return
@@ -141,12 +141,18 @@ class KnownKinds:
     def _new_of(
         self, template: str, members: list[GroupForm], first_ms: Mapping[GroupForm, int]
     ) -> Iterator[MessageKind]:
-        """The template, if it is new. Otherwise, its unseen forms that name another trouble."""
+        """Yield the new kinds among the forms that fit one template.
+
+        If none of them has occurred recently, that is the template itself. Otherwise it is each unseen form that has a
+        word such as "failed" where the template varies.
+        """
         unseen = [key for key in members if key in first_ms and not self.has(key, first_ms[key])]
         if not unseen:
             return
         unseen.sort(key=lambda key: (first_ms[key], key.form))
-        if any(self.has(key, first_ms[unseen[0]]) for key in members):
+        earliest_ms = first_ms[unseen[0]]
+        is_template_known = any(self.has(key, earliest_ms) for key in members)
+        if is_template_known:
             yield from (MessageKind(key.form, [key]) for key in unseen if templates.adds_trouble(key.form, template))
         else:
             yield MessageKind(template, unseen)

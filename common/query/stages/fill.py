@@ -58,7 +58,7 @@ class Fill(TableStage, frozen=True):
         group_of_missing = pc.divide(missing, len(starts))
         added = {name: groups[name].take(group_of_missing) for name in others}
         added[step] = starts.take(pc.subtract(missing, pc.multiply(group_of_missing, len(starts))))
-        for field in rows.schema:
+        for field in rows.schema:  # Each aggregate gets the value that it has for a step without messages.
             if field.name not in added:
                 cell = table.schema.columns[field.name].when_quiet
                 added[field.name] = pa.repeat(pa.scalar(cell, field.type), len(missing))
@@ -67,19 +67,24 @@ class Fill(TableStage, frozen=True):
 
 
 def _step_starts(present: Column, timeframe: Timeframe) -> Column:
-    """The start of every step that the table should have."""
+    """The start of every step that the table should have, given the starts that its rows have."""
+    # Collect the times that the steps must cover: those of the rows, and the bounds that the question has.
     times_ms = [int(time_ms) for time_ms in pc.min_max(present).as_py().values() if time_ms is not None]
     if timeframe.from_ms is not None:
-        last_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
-        times_ms += [timeframe.from_ms, last_ms] if timeframe.from_ms <= last_ms else []
+        until_ms = timeframe.now_ms if timeframe.to_ms is None else timeframe.to_ms - 1
+        if timeframe.from_ms <= until_ms:
+            times_ms += [timeframe.from_ms, until_ms]
     elif times_ms and timeframe.to_ms is not None:
         times_ms.append(timeframe.to_ms - 1)
-    starts: list[int] = []
-    next_ms = min(times_ms, default=0)
-    last_ms = max(times_ms, default=-1)
+    first_ms = min(times_ms, default=0)
+    last_ms = max(times_ms, default=-1)  # Without any time, the range is empty.
+
+    # Steps may differ in length, as months do. The last one serves to estimate their number before they are listed.
     start_ms, end_ms = timeframe.step_at(max(last_ms, 0))
-    if last_ms - next_ms > MOST_STEPS * (end_ms - start_ms):
+    if last_ms - first_ms > MOST_STEPS * (end_ms - start_ms):
         raise TableLimitError(f"fill would make over {MOST_STEPS:,} steps; choose a longer step, such as 1h")
+    starts: list[int] = []
+    next_ms = first_ms
     while next_ms <= last_ms:
         start_ms, next_ms = timeframe.step_at(next_ms)
         starts.append(start_ms)

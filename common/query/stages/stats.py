@@ -36,17 +36,19 @@ class Stats(TableStage, frozen=True):
 
     @classmethod
     def parse(cls, parser: StageParser) -> None:
+        """Parse `AGGREGATES by DIMENSIONS`. If the question has a step of time, it may add a dimension for that."""
         aggregates = parser.listed(lambda: _parse_aggregate(parser))
         start = parser.position
         by = parser.bracketed(parser.named_value) if parser.keyword("by") else ()
         others = [dimension for dimension in by if dimension.value.source != TIME]
         if len(others) > DIMENSIONS or len(by) > DIMENSIONS + 1:
             parser.fail(f"stats groups by at most {DIMENSIONS} dimensions", cls.example, start)
-        if len(others) < len(by):
+        names_time = len(others) < len(by)
+        if names_time:
             parser.need_step(f"grouping by {TIME}", start)
             if not parser.schema.is_grouped:  # the query takes care of its steps, so that it can also combine them
                 parser.repeats_for_steps = False
-        elif parser.repeats_for_steps:
+        elif parser.repeats_for_steps:  # The stage is computed for each step, so it must also group by the steps.
             name = parser.schema.step_column or TIME
             if name not in parser.schema.columns:
                 parser.fail(
@@ -75,12 +77,16 @@ class Stats(TableStage, frozen=True):
         return any(aggregate.implementation().needs_range for aggregate in self.aggregates)
 
     def hint(self, schema: Schema, earlier: Sequence[Stage]) -> str:
-        """A mean of counts for each step would be too high without the quiet steps."""
+        """A warning if this stage combines the steps of an earlier `stats`, which lacks those without messages; or "".
+
+        For example, the mean of the counts for each minute is too high if the minutes with a count of 0 are missing.
+        """
         combines_steps = schema.step_column and all(
             dimension.value.source != schema.step_column for dimension in self.by
         )
         since_stats = itertools.takewhile(lambda stage: not isinstance(stage, Stats), reversed(earlier))
-        if not combines_steps or not all(stage.writes() for stage in since_stats):  # the query has chosen its steps
+        # A stage that writes no column, such as `fill` or `where`, means that the user has chosen the steps.
+        if not combines_steps or not all(stage.writes() for stage in since_stats):
             return ""
         for aggregate in self.aggregates:
             function = aggregate.implementation()

@@ -80,21 +80,25 @@ class JsonLines:
         return firsts if lines is None else pc.coalesce(firsts, pc.utf8_slice_codeunits(lines, 0, 1))
 
     def _values(self, in_sample: Finder, in_line: Callable[[str], JsonMember | None]) -> pa.Array:
-        """The value of a member as a label. The functions find it in the sample of a layout, and in a line."""
+        """The value of one JSON member in each record, as a label.
+
+        Args:
+            in_sample: finds the member in a layout, which then tells in which stored column its values are.
+            in_line: finds it by parsing a line. This is the slow way, for the layouts that cannot tell.
+        """
 
         def of_line(line: str) -> str | None:
             member = in_line(line)
             return parsers.value_of(member) if member and member.kind is not JsonType.INVALID else None
 
         parts = [self._part(layout, in_sample) for layout in self._records.layouts.distinct]
-        known = self._records.gathered(
-            self._records.layouts, [None if part is _UNKNOWN else part for part in parts], self._as_labels
-        )
-        lines = self._lines_of([part is _UNKNOWN for part in parts])
-        if lines is None:
-            return known
-        objects = columns.only(lines, _may_be_object(lines))
-        return first_present(known, mapped(objects, of_line, pa.string(), self._records.budget))
+        known_parts = [None if part is _UNKNOWN else part for part in parts]
+        from_columns = self._records.gathered(self._records.layouts, known_parts, self._as_labels)
+        unknown_lines = self._lines_of([part is _UNKNOWN for part in parts])
+        if unknown_lines is None:
+            return from_columns
+        objects = columns.only(unknown_lines, _may_be_object(unknown_lines))
+        return first_present(from_columns, mapped(objects, of_line, pa.string(), self._records.budget))
 
     def _test_unknown(self, test: Callable[[str], bool], *, of_plain_text: bool) -> pa.Array:
         """The results of a test for mistakes. A line whose layout tells its members has none."""

@@ -165,9 +165,9 @@ class _Pipeline:
         }
         for stage in stages:
             match stage:
-                case FieldParser(paths=()):
+                case FieldParser(paths=()):  # A bare `json` or `logfmt` may make any label.
                     names = None
-                case Keep(choices):
+                case Keep(choices):  # After `keep`, the names are known again.
                     names = set(names_in(choices))
                 case FieldParser(paths=made) | LabelFormat(made) if names is not None:
                     names.update(name + suffix for name, _ in made for suffix in ("", EXTRACTED))

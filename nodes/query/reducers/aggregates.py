@@ -124,7 +124,10 @@ class NumberTable:
             self._count_waiting()
 
     def add_to(self, summary: Summary, *, is_grouped: bool = False) -> None:
-        """Add the distribution of all numbers to a summary, and those of its values and of the rest."""
+        """Add the distribution of all numbers to a summary, under the name "".
+
+        With `is_grouped`, each value that the summary lists also gets a distribution, and all others share REST.
+        """
         if self._waiting:
             self._count_waiting()
         summary.skipped += self._skipped
@@ -139,6 +142,8 @@ class NumberTable:
             points = _with_rest(points, listed)
             if len(self._tables) > 1 or sketched or len(points) > sketch.EXACT_POINTS:  # else only REST has duplicates
                 points = _reduced(points, sketched)
+
+            # Each group gets its points in ascending order, and its state, which also counts for the total.
             points = points.sort_by("point")
             lists = points.group_by("group", use_threads=False).aggregate([("point", "list"), ("weight", "list")])
             names = lists["group"].cast(pa.string())  # strings convert faster
@@ -147,10 +152,14 @@ class NumberTable:
             for state in _merged_states(_with_rest(states, listed)).to_pylist():
                 _add_state(summary.numbers[state["group"]], state)
                 _add_state(everything, state)
+
+            # For the total below, all points form one group.
             points = points.set_column(0, "group", pa.nulls(len(points), _GROUPS))
             self._sketched |= sketched
         else:
             _add_state(everything, {part: getattr(pc, _MERGES[part])(states[part]).as_py() for part in _parts(states)})
+
+        # The total is a sketch if any group is one. None is the name of its only group.
         sketched_overall: set[str | None] = {None} if self._sketched else set()
         numbers, weights = (
             _reduced(points, sketched_overall).select(["point", "weight"]).sort_by("point").to_pydict().values()

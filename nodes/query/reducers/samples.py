@@ -34,16 +34,23 @@ class SampleReducer(ParallelReducer[Sample, _Chunks], answers=Sample):
         self._chunks, self._size_bytes = list[SampleChunk](), 0
 
     def prepare(self, batch: Batch, limits: ScanLimits) -> _Chunks:
-        request, times = self.request, batch.times()
-        found = searching.matching(batch, request.search, limits)
-        is_match = self._selected(batch, found, limits)
+        """Draw from the messages of a batch that the search finds. Returns the chunks, each with its size."""
+        request = self.request
+        times = batch.times()
+        is_found = searching.matching(batch, request.search, limits)
+        is_match = self._selected(batch, is_found, limits)  # These also meet the condition that is compared.
+        # The seed depends only on the batch, so that the same question draws the same messages.
         lots = pc.random(len(batch), initializer=times[0].as_py() + len(batch))
-        mask = pc.and_(found, pc.less(lots, pc.if_else(is_match, request.match_share, request.other_share)))
+        chances = pc.if_else(is_match, request.match_share, request.other_share)
+        mask = pc.and_(is_found, pc.less(lots, chances))
         if not mask.true_count:
             return []
+
+        # The first column has the step of time. A chunk has either only matches or only other messages.
         columns = [pc.divide(times.filter(mask), request.step_ms)]
         columns += [dimensions.column(batch, name, mask) for name in request.names]
-        is_whole, chunks = [True, *(name == PATTERN for name in request.names)], _Chunks()
+        is_whole = [True, *(name == PATTERN for name in request.names)]
+        chunks = _Chunks()
         for matches in (True, False):
             indices = pc.indices_nonzero(pc.equal(is_match.filter(mask), matches))
             for start in range(0, len(indices), CHUNK_MESSAGES):

@@ -107,7 +107,7 @@ class Aggregation:
         return sum(groups.nbytes for groups in self._groupings.values())
 
     def partials(self, rows: BatchRows) -> Partials:
-        """Reduce at least one row, in any thread."""
+        """Reduce the rows of a batch to a partial for each grouping. There must be a row. It runs in any thread."""
         keys = self._keys_of(rows)
         partials = Partials()
         states = State()
@@ -118,17 +118,19 @@ class Aggregation:
             if condition not in masks:
                 masks[condition] = rows.meeting(condition)
             values = _values_of(output, rows, masks[condition])
-            if output.side and output.side not in partials:
+            if output.side and output.side not in partials:  # Several aggregates may share a side.
                 partials[output.side] = self._side_partial(keys, values, output.side)
             if output.side or not isinstance(output.function, StateAggregate):
                 continue
             state = output.named(output.function.add(values))
             if output.function.picks_row:
+                # `first` and `last` group the numbers of the rows instead of their values, which are looked up below.
                 picked |= state
                 state = {part: columns.only(pa.arange(0, len(rows)), cells.is_valid()) for part, cells in state.items()}
             states |= state
         main = partial_of(keys, states, self._groupings[MAIN].merges)
-        for part, cells in picked.items():  # with its position before it, the first value is the lowest text
+        # A picked value gets the position of its row as a prefix. The lowest text of all batches is then the first.
+        for part, cells in picked.items():
             indices = main[part].combine_chunks()
             texts = pc.binary_join_element_wise(rows.positions(indices), cells.take(indices).cast(pa.string()), "")
             main = main.set_column(main.column_names.index(part), part, texts)
@@ -144,7 +146,7 @@ class Aggregation:
         return {MAIN: pa.table(table)}
 
     def add(self, partials: Partials) -> None:
-        """Raises TableLimitError."""
+        """Add the partials of a batch, and merge or spill the state if it has grown; raises TableLimitError."""
         for name, partial in partials.items():
             self._groupings[name].add(_in_buckets(partial) if name in self._sketched else partial)
         # A merge reads all groups again, so merges become rarer as the groups grow, up to the limit.
@@ -169,11 +171,14 @@ class Aggregation:
         """The rows, in any order. Raises TableLimitError."""
         self._merge()
         main = self._groupings.pop(MAIN)
+        # Only the side groupings remain. Their results become states of the main one.
         for side in [side for side, values in self._groupings.items() if values.rows]:
             for partial in grouping.slices_of(self._finish_side(side)):
                 main.add(partial)
         if main.merged().nbytes <= self.workspace.memory.merged_bytes or not main.rows:
             return self._rows_of(main.merged())
+
+        # A large state is converted batch by batch, so that it and its rows are never both whole in memory.
         batches = main.merged().to_batches()
         del main  # each batch is freed when its rows exist
         results = []
@@ -218,7 +223,9 @@ class Aggregation:
                 groups.merged()
         for name, groups in self._groupings.items():
             is_large = groups.groups > grouping.GROUPS or self.nbytes > grouping.STATE_BYTES
-            if is_large and groups.rows and groups.merges is _POINTS and name not in self._sketched:
+            can_sketch = groups.merges is _POINTS and name not in self._sketched
+            if is_large and groups.rows and can_sketch:
+                # Replace the exact numbers by a sketch, in which close numbers share one bucket.
                 self._mark_sketched(name)
                 buckets = Grouping(groups.keys, _POINTS, self.workspace)
                 self._groupings[name] = buckets
@@ -265,11 +272,14 @@ class Aggregation:
 
     def _results_of_lists(self, values: pa.Table, side: str) -> pa.Table:
         """The main partial for all rows that some groups have in a side grouping."""
+        # Numbers that may be sketched are in the column `point`, and any other values in `value`.
         name = "point" if "point" in values.column_names else "value"
         is_huge = len(values) > sketch.EXACT_POINTS and values.nbytes > self.workspace.memory.merged_bytes
-        if is_huge and name == "point":  # of a few huge groups
+        if is_huge and name == "point":  # The caller has divided the groups already, so a few of them are huge.
             self._mark_sketched(side)
             values = pa.concat_tables(map(self._sketch_of, grouping.slices_of(values)))
+
+        # An aggregate gets the values of each group as a sorted list, with how often each has occurred.
         values = values.combine_chunks()
         values = values.take(pc.sort_indices(*columns.sortable(values, [SortKey(name)])))
         groups = values.group_by(self.keys, use_threads=False).aggregate([(name, "list"), ("weight", "list")])
@@ -349,14 +359,16 @@ def _values_of(output: _Output, rows: BatchRows, wanted: pa.Array | None) -> pa.
 
 
 def _result_of(output: _Output, groups: pa.Table, finishing: Finishing) -> pa.Array:
+    """The final column of one aggregate, given the merged main grouping."""
     function = output.function
     result_type = columns.type_of(output.result.kind)
 
     def part(name: str) -> pa.Array:
-        if output.prefix + name not in groups.column_names:
+        """One part of the aggregate's state, for each group."""
+        if output.prefix + name not in groups.column_names:  # No row has contributed to it.
             return pa.nulls(len(groups), result_type if function.picks_row or name == _RESULT else pa.float64())
         cells = groups[output.prefix + name].combine_chunks()
-        if function.picks_row:
+        if function.picks_row:  # Remove the position that `Aggregation.partials` has put before the value.
             return pc.binary_replace_slice(cells, 0, POSITION_CHARACTERS, "").cast(result_type)
         return cells
 

@@ -34,21 +34,27 @@ def derived(
         texts: reads their texts.
         earlier: their levels by earlier rules. Texts on which the rules agree are then not parsed again.
     """
-    found, is_open = _of_fields(length, fields)
-    if earlier is not None and is_open.true_count:
+    # The fields settle most levels. `needs_text` marks the messages whose text may give another one.
+    levels_so_far, needs_text = _of_fields(length, fields)
+    if earlier is not None and needs_text.true_count:
+        # A message that the change of the rules does not affect keeps its stored level.
         may_differ = pc.match_substring_regex(texts(), earlier.changes.texts)
         for name in filter(earlier.changes.affects_field, fields):
             may_differ = pc.or_(may_differ, fields[name].is_valid())
-        found = pc.if_else(may_differ, found, pc.index_in(earlier.stored, _LEVELS))
-        is_open = pc.and_(is_open, may_differ)
-    if is_open.true_count:
-        lines = _shortened(texts().filter(is_open))
+        levels_so_far = pc.if_else(may_differ, levels_so_far, pc.index_in(earlier.stored, _LEVELS))
+        needs_text = pc.and_(needs_text, may_differ)
+    if needs_text.true_count:
+        # Python parses each distinct line once, so the lines are first made as alike as their levels allow.
+        lines = _shortened(texts().filter(needs_text))
         lines = pc.if_else(pc.match_substring_regex(lines, MAY_NAME_LEVEL), lines, "").dictionary_encode()
         stated = [stated_by_line(line) for line in lines.dictionary.to_pylist()]
-        final = _numbers(level if is_final else "" for level, is_final in stated).take(lines.indices)
-        of_lines = _numbers(level for level, _ in stated).take(lines.indices)
-        found = pc.replace_with_mask(found, is_open, pc.coalesce(final, found.filter(is_open), of_lines))
-    return pa.DictionaryArray.from_arrays(found, _LEVELS)
+        final_in_lines = _numbers(level if is_final else "" for level, is_final in stated).take(lines.indices)
+        any_in_lines = _numbers(level for level, _ in stated).take(lines.indices)
+        # A final level in the line beats that of the fields, which beats any other level in the line.
+        levels_so_far = pc.replace_with_mask(
+            levels_so_far, needs_text, pc.coalesce(final_in_lines, levels_so_far.filter(needs_text), any_in_lines)
+        )
+    return pa.DictionaryArray.from_arrays(levels_so_far, _LEVELS)
 
 
 def _shortened(lines: pa.Array) -> pa.Array:
@@ -74,13 +80,14 @@ def _of_fields(length: int, fields: Mapping[str, pa.Array]) -> tuple[pa.Array, p
             codes = pc.add(pc.multiply(combinations, pa.scalar(len(values.dictionary) + 1, pa.int64())), codes)
         distinct = codes.dictionary_encode()
         combinations = distinct.indices
+    # One row stands for each combination.
     rows = pc.inverse_permutation(combinations, max_index=len(distinct.dictionary) - 1, output_type=pa.int32())
     stated = [
         stated_by({name: value for name, value in zip(fields, row, strict=True) if value is not None})
         for row in zip(*(column.take(rows).cast(pa.string()).to_pylist() for column in fields.values()), strict=True)
     ]
-    is_open = pa.array([not is_final for _, is_final in stated], pa.bool_())
-    return _numbers(level for level, _ in stated).take(combinations), is_open.take(combinations)
+    needs_text = pa.array([not is_final for _, is_final in stated], pa.bool_())
+    return _numbers(level for level, _ in stated).take(combinations), needs_text.take(combinations)
 
 
 def _numbers(levels: Iterable[str]) -> pa.Array:

@@ -12,7 +12,8 @@ from nodes.storage.batch import times_of
 from nodes.storage.segments.parquet.columns import SIZE
 from nodes.storage.values import SegmentLimits
 
-# A straggler is further from the densest quarter of the records than MARGIN times its duration, plus LATE_MS.
+# A straggler is a record whose time lies far from most others, so that it would widen the range of their segment.
+# Precisely, it is further from the densest quarter of the records than MARGIN times that quarter's duration + LATE_MS.
 MARGIN = 6  # evenly spread records need 3
 LATE_MS = 10_000  # shippers buffer for some seconds
 DENSE_RECORDS = 32  # the densest quarter of fewer records is a matter of chance
@@ -27,19 +28,26 @@ class OrderedSource(NamedTuple):
 
 
 def straggler_cuts(records: pa.RecordBatch) -> list[int]:
-    """The indices at which records in id order are cut so that stragglers widen no part; from 0 to their number."""
+    """The indices at which to cut records in id order, so that the stragglers get parts of their own.
+
+    The list begins with 0 and ends with the number of records.
+    """
     times = times_of(records["id"])
 
     def cuts(start: int, stop: int, rounds: int) -> list[int]:
         part = times[start:stop]
+        # The size of the dense run: a quarter of the records, but at least DENSE_RECORDS, and at most half.
         dense = min(len(part) // 2 + 1, max(len(part) // 4 + 1, DENSE_RECORDS))
         if not rounds or len(part) <= dense:
             return [start, stop]
-        durations = pc.subtract(part[dense - 1 :], part[: len(part) - dense + 1])
+        durations = pc.subtract(part[dense - 1 :], part[: len(part) - dense + 1])  # of each run of that size
         shortest = pc.min(durations)
-        first_ms, margin_ms = part[durations.index(shortest).as_py()].as_py(), MARGIN * shortest.as_py() + LATE_MS
-        bounds = pa.array([first_ms - margin_ms, first_ms + shortest.as_py() + margin_ms])
+        dense_start_ms = part[durations.index(shortest).as_py()].as_py()
+        dense_end_ms = dense_start_ms + shortest.as_py()
+        margin_ms = MARGIN * shortest.as_py() + LATE_MS
+        bounds = pa.array([dense_start_ms - margin_ms, dense_end_ms + margin_ms])
         low, high = (start + index for index in pc.search_sorted(part, bounds).to_pylist())
+        # The records from `low` to `high` stay together. The stragglers on each side may be divided again.
         return [*cuts(start, low, rounds - 1), *cuts(high, stop, rounds - 1)]
 
     return sorted(set(cuts(0, len(records), ROUNDS)))
@@ -62,6 +70,7 @@ def cut(batches: Iterable[pa.RecordBatch], most_rows: int, most_bytes: int) -> I
     for batch in batches:
         start = 0
         while start < len(batch):
+            # Take rows up to and including the first one that reaches the limit on bytes.
             totals = pc.cumulative_sum(batch[SIZE].slice(start, free_rows))
             length = min(len(totals), pc.search_sorted(totals, free_bytes).as_py() + 1)
             slices.append(batch.slice(start, length))
@@ -92,14 +101,19 @@ def ascending(sources: Iterable[OrderedSource]) -> Iterator[pa.RecordBatch]:
     opened: list[tuple[pa.RecordBatch, Iterator[pa.RecordBatch]]] = []  # the current batch, and the later ones
 
     def advance(batches: Iterator[pa.RecordBatch]) -> None:
-        if (batch := next(filter(len, batches), None)) is not None:
+        """Put the next non-empty batch of a source among the opened ones, unless the source has ended."""
+        batch = next(filter(len, batches), None)
+        if batch is not None:
             opened.append((batch, batches))
 
     while opened or unopened:
+        # The opened sources have no further row up to this id. Any other source that might have one is opened first.
         bound = min((batch["id"][-1].as_py() for batch, _ in opened), default="")
         if unopened and (not opened or unopened[-1].first_id <= bound):
             advance(unopened.pop().batches)
             continue
+
+        # Take the rows up to `bound` from each batch. At least one batch is used up, and its source advances.
         taken = []
         previous = opened.copy()
         opened.clear()

@@ -14,15 +14,16 @@ import pyarrow.compute as pc
 from nodes.storage.segments.index import id_filter
 from nodes.storage.segments.index.masks import QWORD_BYTES, ByteMasks, bits_of, bytes_of, indices_of, uint
 
-LEAST_KEY_BYTES, KEY_BYTES = 6, 16  # shorter and longer keys are left out
-LAST_DIGITS = 4  # of the last group end a key
+LEAST_KEY_BYTES = 6  # A search does not look up shorter keys.
+KEY_BYTES = 16  # Longer keys are left out of the filter.
+MAX_SUFFIX_DIGITS = 4  # A key includes at most 4 digits of the address's last group.
 MOST_WORD_KEYS = 32  # further ones would rule out no more
 # Most parts have the same addresses, and so the same false positives. With this size, 1 in 4,000 absent keys is one.
 BYTES_PER_KEY = 3
 LEAST_BITS_PER_KEY = 2  # a smaller filter rules out too little
 
 _MULTIPLIER = 0x9FB21C651E98DF25
-_ADDRESS = re.compile(rb"(?=([0-9a-f]([.:])[0-9a-f]*\2[0-9a-f]*\2)([0-9a-f]{1,%d}))" % LAST_DIGITS)
+_ADDRESS = re.compile(rb"(?=([0-9a-f]([.:])[0-9a-f]*\2[0-9a-f]*\2)([0-9a-f]{1,%d}))" % MAX_SUFFIX_DIGITS)
 # For each length of a key, its bits in the first and in the second half of KEY_BYTES.
 _LOW_BITS = pa.array([(256**length - 1) % 2**64 for length in range(KEY_BYTES + 1)], pa.uint64())
 _HIGH_BITS = pa.array([(256**length - 1) >> 64 for length in range(KEY_BYTES + 1)], pa.uint64())
@@ -35,7 +36,8 @@ def excerpt_of(masks: ByteMasks) -> bytes:
 
 
 def keys_in(excerpt: bytes) -> pa.Array:
-    """The hashed keys of an excerpt."""
+    """The hashed keys of all addresses in a result of `excerpt_of`. `keys_of_word` computes the same for one word."""
+    # A mask is an integer with one bit for each byte. Adding `hex_digits` carries a mark past a group of digits.
     masks = ByteMasks(pa.array([excerpt], pa.binary()))
     firsts, seconds, thirds = _separators(masks)
     if not thirds:
@@ -44,22 +46,28 @@ def keys_in(excerpt: bytes) -> pa.Array:
 
     # An address has four consecutive breaks: three equal separators, and its end. The masks also mark other bytes.
     breaks = masks.positions(firsts | seconds | thirds | ends)
-    marks = masks.bytes_at(breaks)
-    is_repeated = pc.equal(marks[1:], marks[:-1])
+    characters = masks.bytes_at(breaks)
+    is_repeated = pc.equal(characters[1:], characters[:-1])
     is_third = bits_of(masks.by_qword(thirds)).take(breaks[2:])
-    found = indices_of(pc.and_(is_third, pc.and_(is_repeated[1:], is_repeated[:-1])))
-    starts = pc.subtract(breaks.take(found), uint(1))
+    first_breaks = indices_of(pc.and_(is_third, pc.and_(is_repeated[1:], is_repeated[:-1])))  # one for each address
+
+    # A key starts one byte before the first separator. The 16 bytes from there are read as two 64-bit numbers.
+    starts = pc.subtract(breaks.take(first_breaks), uint(1))
     low = masks.qwords_at(starts)
     high = masks.qwords_at(pc.add(starts, uint(QWORD_BYTES)))
-    shortest = pc.add(pc.subtract(breaks[2:].take(found), starts), uint(2))  # with one digit of the last group
-    longest = pc.min_element_wise(pc.subtract(breaks[3:].take(found), starts), uint(KEY_BYTES))
+    shortest = pc.add(pc.subtract(breaks[2:].take(first_breaks), starts), uint(2))  # with one digit of the last group
+    longest = pc.min_element_wise(pc.subtract(breaks[3:].take(first_breaks), starts), uint(KEY_BYTES))
+
+    # Each round includes one more digit of the last group, clears the bytes beyond it, and hashes the rest.
     keys = []
-    for more_digits in range(LAST_DIGITS):
+    for more_digits in range(MAX_SUFFIX_DIGITS):
         lengths = pc.min_element_wise(pc.add(shortest, uint(more_digits)), longest)
-        end = pc.multiply(pc.bit_wise_and(high, _HIGH_BITS.take(lengths)), uint(_MULTIPLIER))
-        keys.append(pc.add(pc.bit_wise_and(low, _LOW_BITS.take(lengths)), end))
-    is_complete = pc.less_equal(shortest, longest)
-    return pa.concat_arrays([some.filter(is_complete) for some in keys] if is_complete.false_count else keys)
+        hashed_high = pc.multiply(pc.bit_wise_and(high, _HIGH_BITS.take(lengths)), uint(_MULTIPLIER))
+        keys.append(pc.add(pc.bit_wise_and(low, _LOW_BITS.take(lengths)), hashed_high))
+    is_complete = pc.less_equal(shortest, longest)  # It is false if the last group is empty, or the key is too long.
+    if is_complete.false_count:
+        keys = [round_keys.filter(is_complete) for round_keys in keys]
+    return pa.concat_arrays(keys)
 
 
 def build(keys: pa.Array, most_bytes: int) -> bytes:

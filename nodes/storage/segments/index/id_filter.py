@@ -21,7 +21,8 @@ from nodes.storage.segments.index.masks import ByteMasks, bitmap_of, sequence_st
 GRAM = 8
 BITS_PER_KEY = 7  # with 5 hash functions, 1 in 29 absent keys seems present
 WHOLE_ID_BITS_PER_KEY = 5  # 1 in 10 absent keys seems present, and 1 in 10,000 absent ids
-WHOLE_ID_GRAMS, WHOLE_ID_SHARE = 4, 0.99  # see `has_whole_ids`
+WHOLE_ID_GRAMS = 4  # A column of whole ids has at least this many grams in its longest value.
+WHOLE_ID_SHARE = 0.99  # Its grams cover at least this share of the bytes that its values would have at that length.
 LEAST_BYTES = 64
 MOST_KEYS = 600_000  # a column with more, such as one of hexadecimal dumps, gets the filter EVERYTHING
 EVERYTHING = b"\xff"
@@ -83,21 +84,24 @@ def of_size(keys: pa.Array, size: int) -> bytes:
     return is_set.to_bytes(size, "little")
 
 
-def keys_of_word(word: str, room: int = GRAM - 1) -> list[Alternatives]:
+def keys_of_word(word: str, most_bytes_before: int = GRAM - 1) -> list[Alternatives]:
     """For each long hex string in a folded word, the keys that the filter has if a text contains the word.
 
     Args:
         word: the word.
-        room: limit on the bytes that precede it in its text, from 0 to 7; 7 stands for any number.
+        most_bytes_before: limit on the bytes that precede it in its text, from 0 to 7; 7 stands for any number.
     """
     required = []
     for match in re.finditer(b"[0-9a-f]{%d,}" % GRAM, word.encode()):
         digits = match[0][: 6 * GRAM]
         # After another character of the word, the text's hex string begins here too. Otherwise it may begin earlier.
-        shifts = [0] if match.start() else [0, *range(GRAM - room, GRAM)]
-        starts = [range(shift, len(digits) - GRAM + 1, GRAM) for shift in shifts]
-        if all(starts):
-            required.append(tuple(tuple(int.from_bytes(digits[i : i + GRAM], "little") for i in at) for at in starts))
+        shifts = [0] if match.start() else [0, *range(GRAM - most_bytes_before, GRAM)]
+        alternatives = []  # For each shift, the whole grams that then lie within these digits.
+        for shift in shifts:
+            starts = range(shift, len(digits) - GRAM + 1, GRAM)
+            alternatives.append(tuple(int.from_bytes(digits[start : start + GRAM], "little") for start in starts))
+        if all(alternatives):  # A shift without a whole gram fits any text, so the hex string then proves nothing.
+            required.append(tuple(alternatives))
     return required
 
 

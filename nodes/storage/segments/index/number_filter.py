@@ -26,10 +26,10 @@ MOST_WORD_KEYS = 16  # further ones would rule out little more, even in a nearly
 # Of a field that has only numbers, the bitmap has so many first characters, because words find only whole numbers.
 NUMBER_PREFIX = DIGITS + 1
 BYTES_PER_KEY = 16  # limit before compression, at which 1 in 128 absent keys seems present
-BEST_COMPRESSION = 4  # of a bitmap that is too large
+BEST_COMPRESSION = 4  # The first attempt assumes that a bitmap compresses by at most this factor.
 SHRINKING = 0.97  # a bitmap that is too large is shortened to take this share of the limit
 FULLEST = 0.8  # a bitmap with a larger share of set bits is not worth its space
-PAGE_BYTES = 8_192  # are compressed together, so that a look-up decompresses little
+PAGE_BYTES = 8_192  # A bitmap is compressed in pages of this size, so that a look-up decompresses little.
 
 _NO_KEYS = pa.array([], pa.int32())
 _DIGIT_BITS = 0x0F0F0F0F0F0F0F0F  # turn the characters of a qword into their values

@@ -21,8 +21,8 @@ SEPARATOR = b"\xff"  # between the shapes of a list; UTF-8 does not have this by
 _REPLACED = "[a-f]*[0-9][0-9a-f]*"
 _LETTERS = "abcdef"
 _GAP = f"(?:[0a-f]|{colours.CODE_IN_SHAPE})*"
-_GAPPED_CHARACTERS = 24  # of a word; further ones would rule out little more
-_BLANK = b"\xff"  # each replaced byte in a blanked text
+_GAPPED_CHARACTERS = 24  # `among_colours` looks for so many characters of a word. More would rule out little more.
+_BLANK = b"\xff"  # In a blanked text, this stands for each byte that a shape replaces.
 
 
 class WordForms(NamedTuple):
@@ -48,10 +48,14 @@ def forms_of(word: str) -> WordForms:
     shape = re.sub(f"(?<![a-f]){_REPLACED}", "0", word)
     core = shape.strip(_LETTERS)
     if shape and not core:
-        variants = [shape, "0"]
+        variants = [shape, "0"]  # A word such as "face" may lie wholly inside an id.
     else:
-        head, tail = shape[: len(shape) - len(shape.lstrip(_LETTERS))], shape[len(shape.rstrip(_LETTERS)) :]
-        variants = [start + core + end for start in (head, head and "0") for end in (tail, tail and "0")]
+        # In "7failed", the letters "fa" belong to a hex string, so that text has the shape "0iled".
+        head = shape[: len(shape) - len(shape.lstrip(_LETTERS))]
+        tail = shape[len(shape.rstrip(_LETTERS)) :]
+        heads = (head, "0") if head else ("",)
+        tails = (tail, "0") if tail else ("",)
+        variants = [start + core + end for start in heads for end in tails]
     return WordForms(tuple(dict.fromkeys(map(str.encode, variants))), core.encode(), is_literal="0" not in shape)
 
 
