@@ -95,6 +95,7 @@ def test_a_post_leaves_a_node_whose_disk_hangs(hung):
     assert 2 == sum("elsewhere" in texts for texts in on_disks(simulation))
 
 
+@pytest.mark.slow
 def test_a_table_is_pending_like_any_read(monkeypatch):
     computations = slow_tables(monkeypatch)
     table = outcome_of(started(), Tabulate(plan="", job=7, ticket=7), Tabulated)

@@ -12,6 +12,8 @@ from graphlib import CycleError, TopologicalSorter
 from importlib import import_module
 from importlib.util import resolve_name
 
+import pytest
+
 from nodes.storage.journal import SqliteJournal
 from scripts.launcher.processes import ROOT
 
@@ -58,6 +60,14 @@ STORAGE_LAYERS = (
 )
 
 
+def nested_statements(node):
+    """Like `ast.walk`, but faster, because it skips the expressions."""
+    for block in ("body", "orelse", "finalbody", "handlers", "cases"):
+        for child in getattr(node, block, ()):
+            yield child
+            yield from nested_statements(child)
+
+
 @cache
 def statements():
     """(file, statement) for each import and class of the product, also inside functions and under TYPE_CHECKING."""
@@ -65,7 +75,7 @@ def statements():
     return [
         (path.relative_to(ROOT).as_posix(), node)
         for path in sorted(paths - EARLIER_NAMES)
-        for node in ast.walk(ast.parse(path.read_text()))
+        for node in nested_statements(ast.parse(path.read_text()))
         if isinstance(node, ast.Import | ast.ImportFrom | ast.ClassDef)
     ]
 
@@ -140,6 +150,7 @@ def test_no_modules_import_each_other():
     assert [] == find_cycle((module_of(file), name) for file, name in imports())
 
 
+@pytest.mark.slow
 def test_ingestion_does_not_know_http():
     """facade.ingest loads neither Falcon nor a server, not even through other modules, so any listener can use it."""
     files = (ROOT / "facade/ingest").rglob("[!_]*.py")
@@ -151,6 +162,7 @@ def test_ingestion_does_not_know_http():
     assert set() == loaded & {"falcon", "waitress", "httptools", "facade.api", "facade.server"}
 
 
+@pytest.mark.slow
 def test_servers_do_not_import_what_they_may_never_use():
     """Each of these libraries would add 15 to 300 ms to every start."""
     modules = "facade.__main__, registry.__main__, nodes.__main__, nodes.run.logging_node, nodes.run.messages_node"

@@ -8,24 +8,7 @@ QUICK = (
     *(f"tests/simulation/test_{name}.py" for name in ("simulation", "core_schedules", "slow_schedules")),
     WALK,
 )
-# Files in which most tests build long histories or start programs.
-SLOW = tuple(
-    f"tests/unit/{folder}/test_{name}.py"
-    for folder, names in {
-        "common": ["process"],
-        "common/telemetry": ["tracing"],
-        "facade": ["main", "wsgi"],
-        "facade/api/read": ["divided_scans", "groups", "stages"],
-        "nodes": ["main"],
-        "nodes/alerts": ["changes", "conditions", "incidents", "service", "stored_format"],
-        "nodes/query": ["grouping", "limits"],
-        "nodes/storage": ["backup", "feed", "indexes", "ranges"],
-        "nodes/storage/archive": ["archiver", "checkpoints", "compacted_topics", "damage", "independence", "large"],
-        "nodes/storage/segments": ["large", "long_log", "merging", "steps"],
-        "scripts/collector": ["rotation"],
-    }.items()
-    for name in names
-)
+QUICK_NEEDS = {"openssl"}  # Nearly every machine has these programs, so a test that needs them can be quick.
 
 
 def may_have_tests(suite, file, root):
@@ -34,7 +17,7 @@ def may_have_tests(suite, file, root):
         return "mark.alone" in file.read_text()
     path = file.relative_to(root).as_posix()
     if suite == "quick":
-        return path.startswith(QUICK) and not path.startswith(SLOW)
+        return path.startswith(QUICK)
     return suite == _long_suite(path)
 
 
@@ -42,8 +25,12 @@ def suite_of(item):
     """The suite of a test. One that is slow, or needs root or a further program, is not quick."""
     if item.get_closest_marker("alone"):
         return "alone"
-    is_long = item.nodeid.startswith(SLOW) or item.get_closest_marker("slow") or item.get_closest_marker("needs")
-    return "quick" if item.nodeid.startswith(WALK if is_long else QUICK) else _long_suite(item.nodeid)
+    if item.nodeid.startswith(WALK):
+        return "quick"
+    needs = {name for mark in item.iter_markers("needs") for name in mark.args}
+    if item.nodeid.startswith(QUICK) and needs <= QUICK_NEEDS and not item.get_closest_marker("slow"):
+        return "quick"
+    return _long_suite(item.nodeid)
 
 
 def _long_suite(path):

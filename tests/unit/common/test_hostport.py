@@ -35,6 +35,8 @@ def test_other_texts_are_no_addresses(wrong):
         ("0.0.0.0", True, True),
         ("8.8.8.8", True, True),
         ("facade.example", True, True),
+        ("localhost.example", True, True),
+        ("127.0.0.1.example", True, True),
     ],
 )
 def test_a_server_that_others_reach_is_warned_about(host, beyond_this_machine, public):

@@ -33,6 +33,7 @@ def test_a_public_key_that_does_not_fit_the_secret_one_is_refused(tmp_path):
         process.keyring_of(settings, tmp_path, OWN)
 
 
+@pytest.mark.slow
 def test_a_server_ignores_a_hangup_and_writes_private_files(tmp_path):
     """It outlives its terminal, and what it writes is for its own account, whatever the umask was."""
     program = (
@@ -47,6 +48,7 @@ def test_a_server_ignores_a_hangup_and_writes_private_files(tmp_path):
     assert [0o700, 0o600] == [stat.S_IMODE((tmp_path / name).stat().st_mode) for name in ("folder", "file")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
     """Otherwise log lines would go to whatever was opened next, such as a client's socket."""
@@ -64,6 +66,7 @@ def test_a_closed_stream_is_not_taken_by_the_next_file(tmp_path, closed):
     assert int(made.read_text()) > 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("output", "ended"),
     [("| :", (0, b"")), ("> /dev/full", (1, b"test: the output cannot be written: No space left on device\n"))],
@@ -110,6 +113,7 @@ def test_clients_get_the_descriptors_that_are_left(logged):
     assert [("warning", 3_072, 3_073)] == [(line["log_level"], line["taken"], line["limit"]) for line in logged]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "left", "path"),
     [

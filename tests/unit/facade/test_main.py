@@ -16,6 +16,8 @@ from scripts.launcher.ports import free_addresses, write_config
 from scripts.launcher.processes import ROOT
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow  # each test starts programs
+
 
 def test_a_facade_with_few_descriptors_survives_more_clients_than_it_has(tmp_path):
     """It accepts fewer connections, logs that, and refuses further ones with a response."""

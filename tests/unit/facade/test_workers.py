@@ -12,6 +12,7 @@ from scripts.launcher.ports import free_addresses
 from scripts.launcher.processes import ROOT
 
 
+@pytest.mark.slow
 def test_a_worker_that_fails_is_logged_and_restarted(tmp_path):
     """A worker that ends with status 1 is started again after a while, until the facade is stopped."""
     script = tmp_path / "broken.py"

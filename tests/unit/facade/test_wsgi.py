@@ -13,6 +13,8 @@ from tests.support.processes import run_program
 from tests.support.servers import facade_on
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow  # each test starts programs
+
 
 def test_waitress_serves_the_facade_with_its_configuration(tmp_path):
     """The limits are those of the file in THREEFOLD_CONFIG, and pages of unknown hosts are refused."""

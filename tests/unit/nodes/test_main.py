@@ -32,6 +32,8 @@ from tests.support.nodes.replicas import serving_registry
 from tests.support.processes import run_program, started, wait_for
 from tests.support.waiting import eventually
 
+pytestmark = pytest.mark.slow  # each test starts programs
+
 
 @dataclass
 class NodeProcess:

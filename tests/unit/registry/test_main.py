@@ -1,11 +1,14 @@
 """Tests of registry.__main__."""
 
+import pytest
+
 from common.protocol.messages import Lookup, LookupResult, State
 from common.rpc.client import ask
 from scripts.launcher.ports import free_addresses, write_config
 from tests.support.processes import run_program, started, wait_for
 
 
+@pytest.mark.slow
 def test_wrong_options_are_named_in_the_error(tmp_path):
     """A service that does not exist, and a port out of range, are named."""
     write_config(tmp_path / "config.toml")

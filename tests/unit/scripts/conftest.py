@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.support.facade import MemorySystem
+from tests.support.incident import store_spread
 from tests.support.servers import serving_http
 
 
@@ -23,3 +25,23 @@ def serve():
             return server.address
 
         yield start
+
+
+@pytest.fixture(scope="module")
+def shop():
+    """The URL of a facade with nodes in memory. Its log has the messages `request 0` to `request 11`.
+
+    They are a minute apart from 2024-01-01T00:00Z on, and alternate between the hosts `a` and `b`. Request N took
+    10 * N ms. The last three are errors, and read `payment N failed` instead. Tests may write to the topic `other`.
+    """
+    records = [
+        {"_msg": f"request {number}", "level": "info", "host": "ab"[number % 2], "took": 10 * number}
+        for number in range(12)
+    ]
+    for number in (9, 10, 11):
+        records[number] |= {"_msg": f"payment {number} failed", "level": "error"}
+    system = MemorySystem()
+    with serving_http(system.http(topics=["other"]).app, scheduler=system.scheduler) as server:
+        url = f"http://{server.address}"
+        store_spread(url, records, first_s=1_704_067_200, interval_s=60)
+        yield url

@@ -228,6 +228,7 @@ def test_only_commands_of_the_client_need_a_facade():
     assert run("config", "show", "-o", "json").output == shown.output
 
 
+@pytest.mark.slow
 def test_a_command_of_the_client_imports_no_library_of_a_server():
     """`threefold send` starts fast."""
     program = (

@@ -386,6 +386,14 @@ def test_requests_go_through_the_proxy_of_the_environment(serve, setenv):
     assert "Basic bWU6c2VzYW1l" == proxy.seen[0]["HTTP_PROXY_AUTHORIZATION"]
 
 
+@pytest.mark.parametrize("url", ["winner.invalid", "inner.invalid.invalid", "192.0.2.128", "localhost.invalid"])
+def test_a_host_that_only_resembles_an_exception_has_the_proxy(setenv, url):
+    setenv("HTTP_PROXY", "proxy.invalid:3128")
+    setenv("NO_PROXY", "inner.invalid, 192.0.2.0/25")
+
+    assert "proxy" in repr(Client(url))
+
+
 def test_some_hosts_have_no_proxy(setenv):
     """Those in NO_PROXY, and loopback, which a remote proxy cannot reach."""
     setenv("HTTP_PROXY", "proxy.invalid:3128")

@@ -4,6 +4,8 @@ import json
 import subprocess
 import sys
 
+import pytest
+
 from scripts.launcher.processes import ROOT
 
 PROGRAM = """
@@ -39,6 +41,7 @@ forgotten = forks.Forks(1)
 """
 
 
+@pytest.mark.slow
 def test_a_fork_has_the_command_line_environment_and_log_of_its_program(tmp_path):
     """A program for which no fork waits gets a new interpreter. A fork that still waits does not delay the exit."""
     (tmp_path / "program.py").write_text(PROGRAM)

@@ -15,6 +15,7 @@ from scripts.launcher import processes
 from tests.support.waiting import eventually
 
 
+@pytest.mark.slow
 def test_a_process_is_gone_only_when_its_last_thread_has_ended():
     """The first thread is a zombie before that, and waiting for the process would not reap it yet."""
     program = "import threading\nfor _ in range(200): threading.Thread(target=input).start()\nprint()"

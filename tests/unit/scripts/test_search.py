@@ -104,6 +104,7 @@ def test_a_forked_process_has_other_keys():
     assert 2 == len(set(subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, timeout=60).split()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prelude", ["", "import sys; sys.modules['msgspec'] = None"])
 def test_lines_are_the_same_with_and_without_msgspec(prelude):
     """Also for values that one of the encoders refuses or changes."""

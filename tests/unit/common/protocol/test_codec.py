@@ -201,6 +201,7 @@ def test_a_decoded_reply_equals_the_encoded_one(reply):
     assert reply == codec.decode_reply(codec.encode(reply))
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_garbage_raises_one_error(frame):
     """Bytes that are no message raise InvalidMessageError and nothing else."""

@@ -62,6 +62,7 @@ def test_every_scalar_function_is_suggested(entry, head):
     assert any(text.startswith(f"{entry.name}(") for text in suggested(head + entry.name[:1]))
 
 
+@pytest.mark.slow
 @on(ENTRIES)
 def test_every_start_of_an_example_is_completed_and_outlined_or_refused(entry):
     for end in range(len(entry.example)):

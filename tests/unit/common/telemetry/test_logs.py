@@ -68,6 +68,7 @@ def test_without_a_terminal_each_line_is_a_json_object():
     assert "\ud800" == odd["text"]
 
 
+@pytest.mark.slow
 def test_on_a_terminal_lines_are_for_a_person():
     """They have the same fields, not as JSON; a client cannot send commands to the terminal."""
     output = output_of(f"{ON_A_TERMINAL}{LOGGING}log.info('stored', msg='\\x1b[2Jx')")

@@ -121,6 +121,7 @@ def post_a_message():
     print(json.dumps([posted.headers["x-request-id"], health.headers["x-request-id"]]))  # noqa: T201 (for its parent)
 
 
+@pytest.mark.slow
 def test_one_trace_leads_from_a_post_to_the_registry_and_the_node(traced):
     """Each span is below that of its caller, and the first one below that of the client."""
     spans = [span for span in traced.spans if span.trace_id.hex() == TRACE]

@@ -95,6 +95,7 @@ def test_followers_share_one_read(system, follow, edits):
     assert 2 == len(sent)
 
 
+@pytest.mark.slow
 def test_followers_that_join_a_busy_log_get_each_message_once(system, feed):
     """Their own reads overlap the shared ones. Reading from any of their positions gives exactly the rest."""
     chance, followers, texts = random.Random(1), [], [str(number) for number in range(80)]
@@ -142,6 +143,7 @@ def test_a_back_dated_message_is_delivered_after_a_failover(system, follow, logg
     assert ["old"] == until(follower, "old")
 
 
+@pytest.mark.slow
 def test_a_slow_follower_catches_up_by_itself(system, follow):
     """It misses nothing when its backlog overflows, and does not hold back others."""
     slow, fast = follow(), follow()

@@ -5,9 +5,8 @@ import pytest
 from facade.compare.model import Against
 from tests.support.traffic import VERSION, VICTIM, findings, requests
 
-pytestmark = pytest.mark.slow
 
-
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("incident", "traits", "version"),
     [
@@ -24,20 +23,28 @@ def test_the_customer_is_named_first_with_the_version(incident, traits, version)
     assert {finding.group[0].field for finding in others} <= {"status", "speed"}
 
 
-@pytest.mark.parametrize("traits", [["uneven", "mix", "restart"], ["bursts", "sessions"], ["outage"]])
+@pytest.mark.parametrize(
+    "traits",
+    [
+        ["bursts", "sessions"],
+        pytest.param(["uneven", "mix", "restart"], marks=pytest.mark.slow),
+        pytest.param(["outage"], marks=pytest.mark.slow),
+    ],
+)
 def test_nothing_is_named_if_no_rate_has_risen_more_than_the_others(traits):
     """Whatever happens to the traffic, the names of pods and sessions, or all rates together."""
     periods = requests(1, 10_000, traits=traits)
     assert findings(*periods) == findings(*periods, limit=4_000) == []
 
 
+@pytest.mark.slow
 def test_a_group_that_was_ordinary_needs_few_earlier_errors():
     """It has about ten."""
     results = [findings(*requests(seed, 5_000, "customer", rate=0.05)) for seed in range(5)]
     assert sum(bool(result) and result[0].group[0].text == VICTIM for result in results) >= 4
 
 
-@pytest.mark.parametrize("versions", [3, 7])
+@pytest.mark.parametrize("versions", [3, pytest.param(7, marks=pytest.mark.slow)])
 def test_two_wide_values_do_not_stand_for_the_customer_in_which_they_meet(versions):
     """Each customer has one version, so a region and a version leave one or two customers."""
     periods = requests(1, 6_000, "customer", rate=0.1)

@@ -154,6 +154,7 @@ def test_the_only_node_has_the_address_that_the_client_used(http, headers, addre
     assert node.get("attributes") is None
 
 
+@pytest.mark.slow
 def test_the_response_to_fluent_bit_does_not_grow_with_its_chunk(http):
     """It reads only 512,000 bytes. Invalid lines show, but Fluent Bit finds a success and goes on."""
     body = '{"create":{"_index":"fluent-bit","_type":"_doc"}}\n{"log":"a"}\n' * 5_000 + '{"create":{}}\n{broken\n' * 9

@@ -32,6 +32,7 @@ def message(content_type, body):
     return native.parse_legacy(content_type, body, Limits()).text
 
 
+@pytest.mark.slow
 @given(st.text(st.characters(exclude_categories=["Cs"]), min_size=1))
 def test_any_text_is_kept_as_it_is(text):
     """Any Unicode text is read as it was sent, escaped or not."""
@@ -265,6 +266,7 @@ def test_a_text_is_read_by_its_mark(encoding):
     assert ("café", "") == read(TEXT, "\ufeffcafé".encode(encoding))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [RecordShape("log", "time"), RecordShape("log"), RecordShape("log", "k.t", "id")])
 def test_a_record_of_a_run_is_read_as_it_is_alone(shape):
     """Also beside blank lines, odd texts and odd times."""

@@ -59,6 +59,7 @@ def test_a_single_post_overtakes_a_large_batch(system, http, monkeypatch, has_ne
     assert parts == [len(request.messages) for _, request in system.transport.called if isinstance(request, Append)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("key", "limit"), [("id", LIST_BYTES), ("none", CHUNK_BYTES)])
 def test_long_messages_travel_in_smaller_parts(system, http, key, limit):
     """Their bytes count, not their characters, and the order is kept. Messages with keys are not packed."""

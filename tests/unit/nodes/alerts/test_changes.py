@@ -23,6 +23,7 @@ def reported(world, destination="ops"):
     return sorted(one for notification in notifications.values() for one in notification.ids)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crash_after", [None, 2, 7])
 @in_virtual_time
 async def test_each_query_gets_the_records_of_its_time(crash_after, monkeypatch):
@@ -89,6 +90,7 @@ async def test_a_query_that_cannot_be_evaluated_does_not_block_its_correction():
         assert "" == world.report("r").error
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("away_s", "word"), [(2, "boom"), (10, "bang")])
 @in_virtual_time
 async def test_records_before_a_change_are_awaited_for_some_time(away_s, word):
@@ -124,6 +126,7 @@ async def test_an_earlier_threshold_finishes_its_windows():
         assert [(1, Occasion.FIRING), (4, Occasion.FIRING), (4, Occasion.RESOLVED)] == made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last", ["a", "c"])
 @pytest.mark.parametrize("cooldown_ms", [0, 20_000])
 @in_virtual_time
@@ -149,6 +152,7 @@ async def test_a_healed_split_does_not_count_again_what_was_reported(last, coold
         assert cooldown_ms or len(posted) == world.receivers.counted()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @in_virtual_time
 async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
@@ -175,6 +179,7 @@ async def test_no_match_is_lost_in_changes_splits_and_kills(seed, monkeypatch):
         assert posted == set(reported(world))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "ahead_ms", "fired"), [(2, 0, []), (4, 0, [4]), (4, 60_000, [13])])
 @in_virtual_time
 async def test_an_earlier_threshold_does_not_count_the_records_after_the_change(before, ahead_ms, fired):
@@ -226,6 +231,7 @@ async def test_a_threshold_that_is_changed_back_fires_again():
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("groups", [1, 15])
 @in_virtual_time
 async def test_an_absence_that_a_cut_off_host_has_reported_is_resolved(groups):
@@ -253,6 +259,7 @@ async def test_an_absence_that_a_cut_off_host_has_reported_is_resolved(groups):
         assert ["firing"] * groups + ["resolved"] * groups == occasions
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_absence_that_outlasts_a_split_ends_up_firing():
     """The other side's last match resolves it here, and the silence after that match has been reported before."""

@@ -22,6 +22,7 @@ def sent(world, occasion):
     return [notification for notification in notifications if notification.occasion == occasion]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SLIDING)
 @in_virtual_time
 async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_size(kind):
@@ -41,6 +42,7 @@ async def test_a_burst_across_the_edge_of_a_window_fires_once_and_ends_with_its_
         assert 61 == sent(world, "resolved")[0].count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SLIDING)
 @in_virtual_time
 async def test_every_window_over_the_threshold_is_reported_with_late_records_and_a_takeover(kind):
@@ -70,6 +72,7 @@ async def test_every_window_over_the_threshold_is_reported_with_late_records_and
             assert any(end.from_ms <= end_ms - 7_000 and end_ms <= end.to_ms for end in ends)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("age_ms", "edit"), [(20_000, ""), (0, "-other ")], ids=["lagging", "edited"])
 @in_virtual_time
 async def test_a_burst_stays_whole_if_its_sender_lags_or_its_rule_is_edited(age_ms, edit):
@@ -114,6 +117,7 @@ async def test_a_group_is_retired_and_returns_beside_constant_queries_and_a_wron
         assert ["firing", "unwatched", "firing"] == world.told("r")["db"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table_s", [0, 0.3])
 @in_virtual_time
 async def test_a_group_is_retired_although_a_window_ends_in_every_round(table_s, monkeypatch):
@@ -132,6 +136,7 @@ async def test_a_group_is_retired_although_a_window_ends_in_every_round(table_s,
         assert not world.report("r").firing
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["r", "other"], ids=["edited", "new"])
 @in_virtual_time
 async def test_an_absence_watches_a_group_that_has_stopped_just_before_it(earlier, monkeypatch):
@@ -160,6 +165,7 @@ async def test_a_computed_row_fires_with_its_values_reminds_and_is_ended_by_late
         assert {"n": 4, "bad": 1, "rate": 0.25} == dict(sent(world, "firing")[0].values)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_row_of_an_empty_window_fires_and_an_idle_log_is_not_queried():
     async with AlertWorld() as world:
@@ -188,6 +194,7 @@ async def test_a_threshold_fires_at_once_without_a_query_for_each_match():
         assert world.requests[Tabulate] <= 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", [(), ("site",), ("site", "@level", "@pattern", "missing")])
 @in_virtual_time
 async def test_a_late_record_fires_its_window_once(by):
@@ -206,6 +213,7 @@ async def test_a_late_record_fires_its_window_once(by):
         assert "@pattern" in by or 4 == len(world.receivers.received["ops"][0].lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SLIDING)
 @in_virtual_time
 async def test_an_edit_and_a_retirement_resolve_nothing(kind):
@@ -226,6 +234,7 @@ async def test_an_edit_and_a_retirement_resolve_nothing(kind):
         assert "firing" == world.told("r")["web"][-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"above": 0, "window": "1h"}, {"absent": "5s"}], ids=str)
 @in_virtual_time
 async def test_more_groups_than_a_page_has_fire_apart(options):
@@ -238,6 +247,7 @@ async def test_more_groups_than_a_page_has_fire_apart(options):
         assert {host: ["firing"] for host in hosts} == world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("age_ms", [0, 3_600_000, -30_000], ids=["right", "behind", "ahead"])
 @in_virtual_time
 async def test_a_successor_knows_the_groups_of_an_absence_whatever_the_clock_of_their_sender(age_ms, monkeypatch):
@@ -258,6 +268,7 @@ async def test_a_successor_knows_the_groups_of_an_absence_whatever_the_clock_of_
         assert {"db": ["firing"], "gap": ["firing", "resolved"]} == told
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_dead_host_outlasts_retention_an_edit_and_a_takeover():
     async with AlertWorld() as world:

@@ -25,6 +25,7 @@ def lines(world, destination="ops"):
     return sorted(line.msg for content in world.receivers.received[destination] for line in content.lines)
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_retry_gets_its_turn_beside_a_busy_rule():
     attempts = []
@@ -97,6 +98,7 @@ async def test_an_absence_is_reported_after_a_clock_was_corrected(skew_ms):
         assert {"": ["firing"]} == world.told("heartbeat")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("skew_ms", [HOUR_MS, -HOUR_MS])
 @pytest.mark.parametrize(("wrong", "killed"), [("a", ""), ("b", "a"), ("c", "ab")])
 @in_virtual_time
@@ -153,6 +155,7 @@ async def test_notifications_are_sent_while_the_log_cannot_be_written():
         assert {"": ["firing"]} == world.told("heartbeat")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_resolves_no_dead_host():
     async with AlertWorld() as world:
@@ -176,6 +179,7 @@ async def test_each_of_many_hosts_that_stop_is_reported():
         assert {host: ["firing"] for host in hosts[5::10]} == world.told("heartbeat")
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_gap_is_reported_although_no_node_evaluated_during_it():
     async with AlertWorld() as world:

@@ -241,7 +241,6 @@ async def test_a_changed_rule_reports_what_waits_and_learns_the_past_of_its_new_
         assert ["boom", "crash again"] == told(world)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_no_erased_text_is_sent_or_stays_stored():
     async with AlertWorld() as world:

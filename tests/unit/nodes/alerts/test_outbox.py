@@ -18,6 +18,7 @@ from tests.support.virtual_time import in_virtual_time
 ABSENT = {"absent_ms": 60_000}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "delay_s", "hosts"),
     [(NotifySettings(kind="slack"), 0.1, 3_000), (NotifySettings(kind="webhook", summaries=True), 0.5, 500)],

@@ -27,6 +27,7 @@ from tests.support.memory_transport import AsyncMemoryTransport
 from tests.support.virtual_time import in_virtual_time
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_each_match_is_reported_once_and_soon():
     """The lowest address evaluates. A rule starts when it is made, and a late record counts."""
@@ -49,6 +50,7 @@ async def test_each_match_is_reported_once_and_soon():
         assert posted == report.history[0].notification.ids[0]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_takeover_and_handover_repeat_nothing_that_was_stored():
     """What a cooldown has gathered survives the death of two hosts, and their return."""
@@ -124,6 +126,7 @@ async def test_a_host_that_starts_does_not_evaluate_beside_another():
         assert ["a", "b"] == sorted(world.evaluators())
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_node_that_cannot_evaluate_blocks_no_other():
     """One node refuses to report, and one reaches no logging node until later."""
@@ -184,6 +187,7 @@ async def test_no_match_is_lost_in_kills_splits_and_outages(seed, monkeypatch):
         assert world.requests[Forget]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_evaluator_that_was_cut_off_goes_on_from_its_successor():
     """It does not report again what the other has reported meanwhile. Its heartbeats pause, too."""
@@ -221,6 +225,7 @@ async def test_a_failing_heartbeat_is_reported_until_one_succeeds():
         assert "" == world.services["a"].report("").heartbeat_error
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_dead_destination_delays_no_other_and_loses_no_count():
     """A flood makes a notification a second. The queue stays short, survives a takeover, and has no erased line."""
@@ -251,6 +256,7 @@ async def test_a_dead_destination_delays_no_other_and_loses_no_count():
         assert first not in [line.id for line in receivers.received["ops"][0].lines]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch):
     """The wait that a destination asks for is kept. A destination that this host lacks is an error, too."""
@@ -273,6 +279,7 @@ async def test_a_delivery_is_retried_with_back_off_and_then_given_up(monkeypatch
         assert 3 == world.report("r").failed
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_what_cannot_be_stored_is_sent_and_stored_later():
     """The report says so meanwhile, and a successor repeats nothing."""
@@ -293,6 +300,7 @@ async def test_what_cannot_be_stored_is_sent_and_stored_later():
         assert 1 == len(world.receivers.received["ops"])
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_idle_cluster_is_neither_written_nor_searched():
     """Without rules nothing is stored. With rules, other records cause one checkpoint, which causes no other."""
@@ -311,6 +319,7 @@ async def test_an_idle_cluster_is_neither_written_nor_searched():
         assert matches == world.requests[Match]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_the_topic_stays_small_and_keeps_every_rule(monkeypatch):
     """A change between the copy and the Forget survives, and so does a tombstone. A removed rule is silent."""
@@ -376,6 +385,7 @@ async def test_an_absence_goes_by_the_clock_but_not_while_the_rule_cannot_read()
         assert world.report("r").missed_ms
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_matching_is_paced_while_the_log_grows_fast(monkeypatch):
     """It takes a tenth of the time, and catches up afterwards."""
@@ -398,6 +408,7 @@ async def test_matching_is_paced_while_the_log_grows_fast(monkeypatch):
         assert 0 == world.report("r").lag_s
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_backlog_is_read_once_although_a_rule_queries_the_log(monkeypatch):
     """The rule stays at the position of the others, and misses no window."""
@@ -546,6 +557,7 @@ async def test_what_was_gathered_survives_a_change_of_the_query_and_a_crash():
         assert 8 == world.receivers.counted()
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_takeover_in_an_idle_cluster_stores_the_matches_that_it_finds():
     """Else each later evaluator would read the last match anew, and put off the absence."""
@@ -561,6 +573,7 @@ async def test_a_takeover_in_an_idle_cluster_stores_the_matches_that_it_finds():
         assert [Occasion.FIRING] == [content.notification.occasion for content in world.receivers.received["ops"]]
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_a_slow_destination_serves_every_rule_and_group_during_a_flood():
     """A group keeps its place when it is gathered, and a quiet rule does not wait for the queue of a noisy one."""
@@ -597,6 +610,7 @@ async def test_a_waiting_notification_keeps_the_names_of_its_group():
         assert ("x",) == content.notification.group
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_frequent_restarts_do_not_put_off_an_absence():
     """No evaluator lives until its first checkpoint."""
@@ -614,6 +628,7 @@ async def test_frequent_restarts_do_not_put_off_an_absence():
         assert [Occasion.FIRING] == [content.notification.occasion for content in world.receivers.received["ops"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [{"cooldown_ms": 60_000}, {"above": 1, "window_ms": 60_000}, {"absent_ms": 2_000}])
 @pytest.mark.parametrize("is_taken_over", [False, True])
 @in_virtual_time
@@ -668,6 +683,7 @@ async def test_a_computed_text_is_erased_with_the_message_that_it_quotes(stats, 
         assert not any("ada!" in message.msg for message in world.logs["c"].between(internal=True))
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_evaluator_stops_while_its_wait_for_the_log_ends():
     """The cancellation arrives in any of the steps in which a new message wakes the evaluator, and must not be lost."""

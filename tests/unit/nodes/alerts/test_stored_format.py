@@ -28,6 +28,7 @@ ORIGIN = 134339761106419568
 RECORDS = [Record(**json.loads(line)) for line in Path(__file__).with_name("log-0.3.0.jsonl").read_text().splitlines()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_taken_over", [False, True])
 @in_virtual_time
 async def test_every_rule_continues_where_the_release_has_stopped(is_taken_over):

@@ -155,6 +155,7 @@ def test_a_rate_that_flaps_in_short_windows_outlasts_a_long_for():
     assert group.is_firing
 
 
+@pytest.mark.slow
 @in_virtual_time
 async def test_an_incident_stays_open_between_the_batches_of_its_shipper():
     query, options = WINDOWS["above"]
@@ -217,6 +218,7 @@ async def test_a_computed_window_waits_for_the_delay_of_its_rule():
         assert not world.told("r")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", WINDOWS)
 @in_virtual_time
 async def test_a_blip_pages_nobody_and_a_flapping_rate_pages_once(kind):
@@ -252,7 +254,6 @@ async def test_an_outage_of_ours_neither_ends_an_incident_nor_silences_a_healthy
         assert {"dying": ["firing"]} == world.told("hosts")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("kind", WINDOWS)
 @in_virtual_time
 async def test_a_rule_that_is_changed_after_an_outage_still_waits_for_the_shippers(kind):
@@ -330,7 +331,6 @@ async def test_an_edit_leaves_a_half_filled_late_window_to_the_new_rule():
         assert "firing" == changes(world)["stops"][0]
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_just_after_the_end_of_a_window_does_not_skip_it():
     query, options = WINDOWS["rate"]
@@ -404,7 +404,6 @@ async def test_a_window_that_fills_in_the_middle_of_a_finished_burst_is_not_repo
         assert not world.told("r")
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_an_edit_does_not_revive_a_host_whose_clock_was_once_ahead():
     async with AlertWorld() as world:

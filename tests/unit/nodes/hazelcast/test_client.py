@@ -29,6 +29,7 @@ def test_text_is_serialized_as_by_any_client(text):
     assert text == text_of(expected)
 
 
+@pytest.mark.slow
 @given(st.text(st.characters(exclude_categories=["Cs"])))
 def test_any_text_is_serialized_as_by_any_client(text):
     """The same for texts that nobody thought of."""

@@ -19,7 +19,7 @@ def encoded(values):
 
 
 @pytest.mark.parametrize("exact_points", [400, 100_000])
-@pytest.mark.parametrize("waiting", [50, 100_000])
+@pytest.mark.parametrize("waiting", [50, pytest.param(100_000, marks=pytest.mark.slow)])
 def test_statistics_equal_those_of_a_sorted_list(monkeypatch, waiting, exact_points):
     """With large, small and absent groups, values that are no numbers, and slices of longer columns."""
     monkeypatch.setattr(aggregates, "WAITING_NUMBERS", waiting)

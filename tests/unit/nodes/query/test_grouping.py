@@ -28,6 +28,7 @@ def aggregation_of(query, values, memory=DEFAULT_MEMORY):
     return aggregation
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("texts", [[None], [""], [None, "", "\0", "é", "a" * 200, *map(str, range(300))]])
 @pytest.mark.parametrize("way", ["partitions", "shards", "shards on disk"])
 def test_partitions_keep_equal_keys_together(monkeypatch, texts, way):
@@ -98,6 +99,7 @@ def test_the_first_rows_are_those_of_a_full_sort(limit, values):
     assert table.sort_by(order)[:limit] == grouping.first_rows(table, order, limit)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["| stats count() by x", "| stats distinct(x)"])
 @pytest.mark.parametrize(("limit", "size", "word"), [("GROUPS", 2_000, "2,000"), ("STATE_BYTES", 40_000, "memory")])
 def test_a_table_over_a_limit_is_refused_before_its_input_ends(monkeypatch, query, limit, size, word):
@@ -110,6 +112,7 @@ def test_a_table_over_a_limit_is_refused_before_its_input_ends(monkeypatch, quer
         aggregation_of(query, range(10_000), memory)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "approximate"), [(10_000, set()), (3_000, {"low", "high"})])
 def test_percentiles_of_too_many_numbers_say_that_they_are_approximate(monkeypatch, limit, approximate):
     monkeypatch.setattr(grouping, "GROUPS", limit)

@@ -55,6 +55,7 @@ def _slow_expressions(monkeypatch):
     monkeypatch.setattr("nodes.query.limits.time", SimpleNamespace(monotonic=lambda: sum(spent_s)))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_slow_expressions")
 def test_long_messages_among_short_ones_are_searched_in_several_pages(journal):
     """A segment's average hides them, so its first window has all. No page takes long, and no match is lost."""
@@ -74,6 +75,7 @@ def test_long_messages_among_short_ones_are_searched_in_several_pages(journal):
     asyncio.run(check())
 
 
+@pytest.mark.slow
 def test_costly_searches_leave_room_for_others(journal):
     """They wait for each other, a plain search does not wait for them, and each is refused."""
 

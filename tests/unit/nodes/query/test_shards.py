@@ -7,6 +7,7 @@ from nodes.query.shards import Shards
 from nodes.query.spill import Workspace
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key_of", ["https://shop.example/{}/index.html".format, float, lambda n: 1.8e12 + 1_000 * n])
 def test_no_merge_gets_more_than_a_tenth_of_the_rows(key_of):
     table, sizes = pa.table({"key": [None, *map(key_of, range(10_000))]}), []

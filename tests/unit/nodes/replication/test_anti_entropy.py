@@ -3,6 +3,8 @@
 import asyncio
 import contextlib
 
+import pytest
+
 from common import ids
 from common.protocol.content import Message
 from common.protocol.messages import PAGE_MESSAGES, Page
@@ -97,6 +99,7 @@ async def test_each_of_two_replicas_copies_what_it_lacks():
             assert sorted([one, other]) == await messages_in(replica.journal)
 
 
+@pytest.mark.slow
 async def test_a_joiner_gets_what_was_repaired():
     """Also from a replica that lacked it: the message has a record, which every replica sends on."""
     with serving_registry() as registry:

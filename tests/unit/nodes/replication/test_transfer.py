@@ -86,6 +86,7 @@ async def test_a_failed_transfer_leaves_the_journal_as_it_was(tmp_path, fault, l
         assert [record.id for record in own.records] == [message.id for message in await messages_in(joiner)]
 
 
+@pytest.mark.slow
 async def test_packed_erasures_are_copied(tmp_path):
     async with offered(tmp_path) as (download, _, journal):
         journal.engine.sizes = journal.engine.sizes._replace(unpacked_erasures=1)

@@ -55,6 +55,7 @@ def paths(tmp_path):
     return tmp_path / "node.sqlite", tmp_path / "backup"
 
 
+@pytest.mark.slow
 async def test_a_backup_is_private_incremental_and_whole(paths):
     """Only new segments are copied, and those that have rotted in the backup."""
     path, folder = paths
@@ -72,6 +73,7 @@ async def test_a_backup_is_private_incremental_and_whole(paths):
     assert ENTRIES[:30] == await restored(folder)
 
 
+@pytest.mark.slow
 async def test_erased_and_expired_messages_leave_the_backup(paths):
     """They are never restored, and their texts go with the first backup after the rewrite."""
     path, folder = paths
@@ -91,6 +93,7 @@ async def test_erased_and_expired_messages_leave_the_backup(paths):
     assert kept == await restored(folder)
 
 
+@pytest.mark.slow
 async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths):
     """Each backup is a prefix of the log, with all that was committed before it began."""
     path, folder = paths
@@ -110,6 +113,7 @@ async def test_a_backup_is_consistent_while_segments_are_sealed_and_merged(paths
         await churning
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["missing", "damaged", "row", "wiped"])
 async def test_a_faulty_journal_does_not_replace_a_good_backup(paths, fault):
     """The backup fails, and the previous one can be restored."""

@@ -113,6 +113,7 @@ async def test_a_full_disk_fails_one_commit(small_disk):
         assert not journal.health.broken.is_set()
 
 
+@pytest.mark.slow
 def test_a_limit_on_the_file_size_fails_one_commit(path):
     """EFBIG, or a quota, is treated like a full disk."""
     steps = """
@@ -150,6 +151,7 @@ def test_a_failed_flush_breaks_the_journal(path):
     assert [f"the journal is broken: {path}: disk I/O error"] * 3 == printed
 
 
+@pytest.mark.slow
 def test_a_failed_checkpoint_fails_the_next_commit(path):
     """The commits before it are stored; later ones fail until there is room for the checkpoint."""
     steps = """
@@ -175,6 +177,7 @@ def test_a_failed_checkpoint_fails_the_next_commit(path):
     assert ["the journal failed: disk I/O error"] * 2 + ["1 1 False"] == printed
 
 
+@pytest.mark.slow
 async def test_checkpoints_keep_the_write_ahead_log_small(path):
     """Otherwise the log would grow without limit, and opening the journal would take ever longer."""
     with opened(path) as journal:
@@ -200,6 +203,7 @@ async def test_a_large_log_is_truncated_once_no_reader_needs_it(path):
         assert 1_004 == (await journal.size()).messages
 
 
+@pytest.mark.slow
 async def test_a_long_log_is_truncated_although_few_pages_are_in_use(path):
     """After a long read the log is written from its start again, and its file would stay long for ever."""
     log = Path(f"{path}-wal")

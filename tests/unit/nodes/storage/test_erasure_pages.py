@@ -96,6 +96,7 @@ async def test_an_old_record_that_becomes_an_erasure_is_sent_in_its_place(path):
             assert [(old.id, ERASURE) for old in part.records[after:]] == [(new.id, new.term) for new in loaded]
 
 
+@pytest.mark.slow
 async def test_the_file_shrinks_to_about_the_ids_once_erasures_are_many(path):
     """The reported size is that in the file."""
     with sealing(path, SegmentLimits()) as journal:

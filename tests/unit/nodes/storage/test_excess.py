@@ -156,6 +156,7 @@ async def bytes_left_of_a_set(contents, limit_bytes):
     return (await journal.topic_sizes())["app"].bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "sizes",
     [[5_000] * 40 + [1] * 560, [1] * 560 + [5_000] * 40, [300] * 600],
@@ -184,6 +185,7 @@ async def test_the_fields_of_a_run_count_with_the_sizes_of_their_columns():
     assert 45_000 < await bytes_left_of_a_set(rare + flags, 50_000) <= 50_000
 
 
+@pytest.mark.slow
 async def test_many_small_columns_of_a_run_count_with_the_sizes_of_their_own_values():
     """No column matters alone, but together they hold most bytes of the older messages."""
     chance = random.Random(1)

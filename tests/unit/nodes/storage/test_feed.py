@@ -64,6 +64,7 @@ def ids_of(ranges):
     return [record.id for one in ranges for record in one.records]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [False, True])
 async def test_messages_come_in_the_order_of_their_arrival(replicas, old):
     """Also one that is dated back; and after each message, its position gives the rest."""
@@ -93,6 +94,7 @@ async def test_a_position_stays_short_after_a_thousand_starts(replicas, old):
         assert ids_of([new]) == (await read_all(replicas[1:], position))[0]
 
 
+@pytest.mark.slow
 async def test_a_position_stays_short_when_each_start_began_with_an_old_message(replicas):
     """As after an import that was repeated: the first records of all origins come before any second one."""
     old = numbered_entries(1)
@@ -104,6 +106,7 @@ async def test_a_position_stays_short_when_each_start_began_with_an_old_message(
     assert max(map(len, positions)) < 500
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_known", [False, True])
 async def test_records_of_a_folded_origin_that_come_late_are_not_missed(replicas, is_known):
     """A node returns after many starts of others with what it alone had. Only the starts near its own are repeated."""
@@ -118,6 +121,7 @@ async def test_records_of_a_folded_origin_that_come_late_are_not_missed(replicas
     assert [] == (await read_all(replicas[:1], positions[-1]))[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 async def test_a_reader_misses_nothing_between_journals_that_differ(replicas, seed):
     """Journals lag behind each other, and some messages were sent to several nodes."""

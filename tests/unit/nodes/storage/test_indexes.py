@@ -416,6 +416,7 @@ def test_an_index_keeps_no_unused_entry_of_a_dictionary():
     assert plain == building.build([pa.record_batch(columns | encoded)], ["user"], lambda: None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_large", [False, True])
 async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased_one(tmp_path, is_large):
     path, sizes = tmp_path / "journal.sqlite", SegmentLimits(segment_rows=200)
@@ -448,6 +449,7 @@ async def test_an_index_of_0_3_0_gains_numbers_and_addresses_and_keeps_no_erased
         assert {0} == await parts_left()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 async def test_what_an_index_proves_of_all_messages_holds_for_each(seed):
     """Most fields of a part have one value or few, as in the run of one service."""
@@ -553,6 +555,7 @@ async def test_indexed_scans_equal_plain_ones(seed, monkeypatch):
             assert await counted(journal, statistics, numbers_of) == points, statistics
 
 
+@pytest.mark.slow
 def test_a_value_that_matches_a_pattern_has_the_words_that_the_pattern_requires():
     """For any syntax, also one that is not understood."""
     rng, with_words = random.Random(1), 0
@@ -647,6 +650,7 @@ def columns_read():
         yield names
 
 
+@pytest.mark.slow
 async def test_questions_read_only_the_segments_that_their_indexes_leave(journal):
     """A rare word or an id needs one segment, and usual counts and the field list need none."""
     rare = ["secret", "ECRE", 'msg~"s(e|x)cret of"', "msg=*secret*", UUID, TRACE_ID, TRACE_ID[3:], "service=classified"]
@@ -678,6 +682,7 @@ async def test_questions_read_only_the_segments_that_their_indexes_leave(journal
     assert 1 == fields["service"][1]["classified"]
 
 
+@pytest.mark.slow
 async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal):
     """Each text has a block id. 0.4.0 knows only the other sections, which must then rule out no match."""
     (message,) = (await search_page(journal, journal.secret_id, 1, search=NO_SEARCH)).entries
@@ -699,6 +704,7 @@ async def test_a_part_that_is_full_of_numbers_still_rules_out_a_long_one(journal
     assert [True] * 3 == await journal.engine.in_background(allowed_by_earlier_sections)
 
 
+@pytest.mark.slow
 async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
     service, level, session = (Label(name).subject for name in ("service_name", "detected_level", "session"))
     for term in (tree.OneOf(service, ("classified", "WEB", *map(str, range(500)))), tree.OneOf(session, ("tOkEn",))):
@@ -714,6 +720,7 @@ async def test_indexes_serve_labels_like_the_fields_behind_them(journal):
     assert 4 == len(steps[0][1])
 
 
+@pytest.mark.slow
 async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(journal):
     """A search for an id caches the texts of one row group."""
     await searched(journal, Search.of(parse(UUID)))
@@ -724,6 +731,7 @@ async def test_a_page_may_span_row_groups_of_which_only_some_have_cached_texts(j
     assert journal.secret_id in found
 
 
+@pytest.mark.slow
 async def test_a_number_within_an_id_is_found_in_any_row_group():
     """Row groups whose undecoded pages lack it are not read."""
     rng, sizes = random.Random(1), SegmentLimits(segment_rows=1_200, group_rows=200)
@@ -739,6 +747,7 @@ async def test_a_number_within_an_id_is_found_in_any_row_group():
         assert expected == await searched(journal, Search.of(parse(number)))
 
 
+@pytest.mark.slow
 async def test_an_erased_value_leaves_the_index(journal, tmp_path):
     """No answer has it from the commit on, and no section once the file is rewritten."""
 
@@ -778,6 +787,7 @@ async def test_a_file_of_an_earlier_release_gains_an_index(tmp_path):
         assert not await journal.lacking(messages)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damaged", ["directory", "section"])
 async def test_a_damaged_index_fails_the_search(journal, damaged):
     """It must not rule out what the segment has."""

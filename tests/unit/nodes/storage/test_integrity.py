@@ -60,6 +60,7 @@ def content(path):
     return rows + [repr((*block, bytes(cramjam.lz4.decompress_block(packed)))) for *block, packed in blocks]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flips", [40, pytest.param(1_000, marks=pytest.mark.slow)])
 def test_a_flipped_bit_is_found_or_changes_nothing(tmp_path, intact, flips):
     """The opening checks a journal of this size as a whole."""

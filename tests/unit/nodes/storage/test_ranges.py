@@ -52,6 +52,7 @@ async def since(journal, position, limit=1_000):
     return await Scanner(journal).since(ReadSince(position=position, limit=limit, each=True), journal.tables.vector, [])
 
 
+@pytest.mark.slow
 async def test_a_cutoff_removes_only_records_that_existed_when_it_was_made():
     """A message that was stored again meanwhile stays, and so does an older one that came later."""
     late, gone, again, new = numbered_entries(4)
@@ -128,6 +129,7 @@ async def test_duplicates_are_merged_after_their_key_has_expired(kind):
     assert [last_id(2)] == list(journal.tables.entries)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("erased_ms", [1, 2])
 @pytest.mark.parametrize("knows_both", [True, False])
 async def test_an_erasure_by_either_id_removes_the_message_everywhere(erased_ms, knows_both):
@@ -156,6 +158,7 @@ async def test_a_replica_that_drops_an_erased_twin_passes_on_its_id(kind, order)
     assert [] == (await pull(eraser, away)).tables.texts
 
 
+@pytest.mark.slow
 async def test_an_erasure_of_version_5_reaches_the_other_id():
     """It carries neither key nor fingerprint."""
     erasure = Range(3, 0, 1, (Record(1, last_id(1), "", term=ERASURE),))

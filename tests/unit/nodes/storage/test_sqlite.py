@@ -165,6 +165,7 @@ async def test_the_opening_reads_the_newest_messages(path):
         SqliteJournal(path, "test", "a:1")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_start")
 @pytest.mark.parametrize(
     ("damage", "reason"),

@@ -174,6 +174,7 @@ def test_since_holds_only_for_what_the_first_start_finds(machine):
     assert ["earlier clock", "recent"] == machine.texts()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_interleaved_traces_stay_whole_through_small_batches_and_kills(machine, monkeypatch, seed):
     monkeypatch.setattr(delivery, "REQUEST_BYTES", 4_000)

@@ -51,6 +51,7 @@ def rotate(path, *, copies=False, compresses=False):
     list(rotation_steps(path, copies=copies, compresses=compresses))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(16))
 def test_random_rotations_kills_and_outages(machine, seed):
     """Also if all files start alike, the pattern matches the copies, and the collector sees them half written."""
@@ -118,6 +119,7 @@ def zstd(data):
     return subprocess.check_output(["zstd"], input=data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "compress"),
     [
@@ -142,6 +144,7 @@ def test_the_rest_is_found_in_a_copy(machine, name, compress):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compresses", [False, True])
 @pytest.mark.parametrize("copies", [False, True])
 def test_equal_files_are_all_stored(machine, copies, compresses):
@@ -158,6 +161,7 @@ def test_equal_files_are_all_stored(machine, copies, compresses):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [None, pytest.param("outage", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("compresses", [False, True])
 @pytest.mark.parametrize("copies", [False, True])
@@ -301,6 +305,7 @@ def test_positions_outlast_other_patterns_and_unusual_names(machine):
     assert [] == machine.losses()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remove", [os.unlink, lambda path: os.truncate(path, 0)])
 def test_a_log_that_vanishes_while_no_collector_runs_is_one_warning(machine, remove, capsys):
     machine.write("a\n")

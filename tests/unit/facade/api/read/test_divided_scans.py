@@ -149,6 +149,7 @@ def random_question(rng, messages):
     )
 
 
+@pytest.mark.slow
 def test_divided_scans_equal_the_plain_one(system, http, network, journal_of):
     """For ordered and overlapping segments, rows and removals; with the cuts of nodes or any others, and failures."""
     rng, questions = random.Random(2), 24
@@ -182,6 +183,7 @@ def test_divided_scans_equal_the_plain_one(system, http, network, journal_of):
     assert divided > questions / 3
 
 
+@pytest.mark.slow
 def test_a_long_scan_uses_each_node_once_at_a_time_and_a_short_one_takes_one_request(get, network, journal_of):
     """A page that the first matches will soon fill is not divided either."""
     journal = journal_of(ordered_batches(20, 20))
@@ -198,6 +200,7 @@ def test_a_long_scan_uses_each_node_once_at_a_time_and_a_short_one_takes_one_req
     assert 1 == len(network.scans)
 
 
+@pytest.mark.slow
 def test_a_split_that_no_node_answers_leaves_no_hole(http, network, journal_of):
     """A page ends before it with a cursor, a count and a field list fail, and a stream is aborted."""
     messages = list(itertools.chain(*(batches := ordered_batches(10, 20))))
@@ -217,6 +220,7 @@ def test_a_split_that_no_node_answers_leaves_no_hole(http, network, journal_of):
     network.assert_idle()
 
 
+@pytest.mark.slow
 def test_readers_that_stall_hold_a_limited_number_of_replies(system, network, journal_of):
     """Each by itself, and all together. Other scans then run undivided."""
     journal_of(ordered_batches(20, 20))
@@ -233,6 +237,7 @@ def test_readers_that_stall_hold_a_limited_number_of_replies(system, network, jo
     network.assert_idle()
 
 
+@pytest.mark.slow
 def test_counts_on_one_small_machine_stay_with_one_node_until_it_fails(system, network, journal_of, monkeypatch):
     """That node has warm caches, and its threads use all processors."""
     monkeypatch.setattr("nodes.query.threads.USES_ALL_PROCESSORS", True)
@@ -254,6 +259,7 @@ def test_counts_on_one_small_machine_stay_with_one_node_until_it_fails(system, n
     assert first not in nodes_of_a_count()
 
 
+@pytest.mark.slow
 def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
     """Its node then cancels it."""
     batches = ordered_batches(10, 20)
@@ -270,6 +276,7 @@ def test_an_abandoned_split_is_not_resumed(system, network, journal_of):
     network.assert_idle()
 
 
+@pytest.mark.slow
 def test_patterns_wait_for_no_split_after_their_time_limit(system, network, journal_of):
     """Their limits add up to almost the time after which proxies close the connection."""
     journal_of(ordered_batches(20, 20))
@@ -302,6 +309,7 @@ def test_counts_end_at_the_same_step(system, network, journal_of):
     assert ids.last_id(BEGIN_MS + 999_999) == answers[0].next
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"by": "user", "top": 2}, {"by": "user"}])
 def test_steps_that_are_cut_anywhere_are_listed_once_and_whole(get, network, journal_of, monkeypatch, options):
     """Segments overlap, some seconds are empty, and replies and responses are full after seven steps."""

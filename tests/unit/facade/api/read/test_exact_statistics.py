@@ -67,7 +67,7 @@ def test_counts_have_the_statistics_of_a_table(request, system, get, *, step, gr
         assert table(f"took>0 {unlisted}")[place] == counted["rest"]["stats"]
 
 
-@pytest.mark.parametrize("window", ["5m", "10m"])
+@pytest.mark.parametrize("window", ["5m", pytest.param("10m", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("stage", ["", '| label_format took="{{.took}} "'], ids=["table", "lines"])
 def test_logql_has_the_statistics_of_a_table(system, http, get, stage, window):
     store_values(system, [*decimals(200), "3.000, 0.020"])
@@ -90,6 +90,7 @@ def test_a_long_sum_is_marked_at_every_door(system, http, get):
         assert [] == logql(http, "avg_over_time(", window=window)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 @pytest.mark.parametrize(("limit", "is_marked"), [(500, False), (499, True)])
 def test_percentiles_are_marked_only_beyond_the_limit(system, http, get, monkeypatch, *, limit, is_marked):
@@ -103,6 +104,7 @@ def test_percentiles_are_marked_only_beyond_the_limit(system, http, get, monkeyp
     assert (1_031.875 if is_marked else 1_031.1875) == float(series["values"][0][1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "marks"), [(1_000, []), (1_001, ["sum", "p50"])])
 def test_a_node_of_the_previous_release_is_asked_what_it_knows(system, get, monkeypatch, count, marks):
     store_values(system, decimals(count))

@@ -61,6 +61,7 @@ def value_of(record, dimension):
     return record.get(dimension.removeprefix("@"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_groups_equal_those_of_a_naive_model(system, store, get, seed):
     """Also when steps span replies. Each group of skeletons has a query that finds its messages."""
@@ -153,6 +154,7 @@ def test_the_rest_of_by_includes_the_messages_without_a_value(store, get):
         assert 28 == step["rest"]["stats"]["sum"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("short_scans")
 @pytest.mark.parametrize(
     ("numbers", "bins"),

@@ -23,6 +23,7 @@ LINES = [
 ]
 
 
+@pytest.mark.slow
 def test_the_documented_stages_make_their_fields(http, get, store):
     """In pages, by position and in lines."""
     store(RECORDS)
@@ -129,6 +130,7 @@ def test_extracted_fields_are_dimensions(get, store):
     assert 1 == answer["unmatched"] == patterns["unmatched"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scans", [pytest.param("short_scans", marks=pytest.mark.slow), "_whole_scans"])
 def test_each_unmatched_message_is_counted_by_one_response(get, store, request, scans):
     """Wherever a page or a count ends."""

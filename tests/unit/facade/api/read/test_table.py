@@ -137,7 +137,6 @@ def test_a_small_table_does_not_wait_for_others(get, store, monkeypatch):
     assert [[3]] == get("table", q=COUNT)["rows"]
 
 
-@pytest.mark.slow
 def test_a_table_of_many_megabytes_is_one_answer(system, get, store):
     """Also if its node dies between two pages."""
     texts = [f"{number:03} {'é' * 20_000}" for number in range(70)]

@@ -63,6 +63,7 @@ def stall(bucket):
     return waits, may_go_on
 
 
+@pytest.mark.slow
 async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
     """The nodes had them in rows and in segments."""
     for one in await archived(node):
@@ -74,6 +75,7 @@ async def test_messages_are_uploaded_once_and_leave_both_disks(node, tmp_path):
     assert IDS == archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
     """They are read while the bucket is away; a read of older ones fails, and is never short."""
     first, _ = await archived(node, local_bytes=12_000)
@@ -97,6 +99,7 @@ async def test_a_node_keeps_the_newest_segments_that_fit(node, tmp_path):
     assert messages(51) == await everything(first.journal)
 
 
+@pytest.mark.slow
 async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
     """It has a thread of its own."""
     first, _ = await archived(node)
@@ -112,6 +115,7 @@ async def test_a_read_that_waits_for_the_bucket_holds_up_no_other(node):
     assert IDS[:1] == [message.id for message in await old]
 
 
+@pytest.mark.slow
 async def test_a_read_that_waits_for_the_bucket_leaves_no_old_snapshot_behind(node):
     """Other reads see what is committed meanwhile."""
     first, _ = await archived(node)
@@ -127,6 +131,7 @@ async def test_a_read_that_waits_for_the_bucket_leaves_no_old_snapshot_behind(no
         await old
 
 
+@pytest.mark.slow
 async def test_a_count_fetches_only_its_columns(node, tmp_path):
     """The texts stay in the bucket, and a repeated count fetches nothing."""
     draw = random.Random(0).randbytes
@@ -142,6 +147,7 @@ async def test_a_count_fetches_only_its_columns(node, tmp_path):
     assert fetched == first.bucket.received_bytes
 
 
+@pytest.mark.slow
 async def test_a_read_by_sequence_fetches_only_the_objects_that_have_its_records(node, tmp_path):
     """After a backfill host by host, the spans of all objects include the first record of the second host."""
     draw = random.Random(0).randbytes
@@ -158,6 +164,7 @@ async def test_a_read_by_sequence_fetches_only_the_objects_that_have_its_records
     assert first.bucket.received_bytes < sum(file.stat().st_size for file in objects(tmp_path)) / 2
 
 
+@pytest.mark.slow
 async def test_erasure_and_retention_reach_the_bucket_and_all_disks(node, tmp_path):
     """Replaced objects stay for the grace period."""
     first, second = await archived(node, local_bytes=10**9)
@@ -180,6 +187,7 @@ async def test_erasure_and_retention_reach_the_bucket_and_all_disks(node, tmp_pa
         )
 
 
+@pytest.mark.slow
 async def test_a_node_that_was_away_needs_no_deleted_object(node):
     """It follows the manifests first, and can then apply the records that it has missed."""
     first, second = await archived(node)
@@ -215,6 +223,7 @@ async def test_a_message_that_nodes_hold_under_different_records_is_archived_onc
         assert range_of(ENTRIES[:5], origin=origin) == await second.journal.load(origin, 0, 5)
 
 
+@pytest.mark.slow
 async def test_of_two_uploaders_one_wins_and_no_orphan_stays(node, tmp_path):
     """The other side of the split keeps its messages until it has those of the winner."""
     first, second = node("first", leads=True), node("second", leads=True)
@@ -244,6 +253,7 @@ async def test_of_two_uploaders_one_wins_and_no_orphan_stays(node, tmp_path):
     assert ENTRIES[:20] == await everything(first.journal) == await everything(second.journal)
 
 
+@pytest.mark.slow
 async def test_a_paused_uploader_cannot_list_an_object_that_was_swept(node, tmp_path):
     """The sweeper takes the number of its manifest first."""
     first, second = await archived(node)
@@ -308,6 +318,7 @@ async def test_an_uploader_may_die_at_any_step(node, tmp_path, cut):
     assert steps > 10
 
 
+@pytest.mark.slow
 async def test_archiving_resumes_after_a_kill_at_any_transaction_of_dropping_an_object(node, tmp_path):
     """Retention has emptied the object."""
     for steps in range(4):
@@ -357,6 +368,7 @@ async def test_keys_of_archived_messages_need_no_bucket(node):
     assert 0 == first.journal.maintenance.key_bytes
 
 
+@pytest.mark.slow
 async def test_damage_is_never_served(node, tmp_path):
     """A damaged copy is dropped. An intact one replaces a damaged object."""
     first, second = await archived(node, local_bytes=10**9)
@@ -378,6 +390,7 @@ async def test_damage_is_never_served(node, tmp_path):
     assert [*IDS, messages(51)[50].id] == archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     """Its object is missing because a manifest that the node has not read yet replaced it."""
     first, second = await archived(node, local_bytes=10**9)
@@ -388,6 +401,7 @@ async def test_a_copy_with_an_erased_message_is_not_put_back(node, tmp_path):
     assert IDS[1:] == archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
     """A cut-off is stored at once, and applied when its messages are fetched."""
     first, second = await archived(node)
@@ -404,6 +418,7 @@ async def test_retention_holds_up_no_commit_while_it_waits_for_the_bucket(node):
     assert messages(51)[5:] == await everything(second.journal)
 
 
+@pytest.mark.slow
 async def test_the_erasure_of_a_keyed_message_reads_only_its_own_object(node):
     """Also when its key has expired, so that no node has the keys of its neighbours."""
     first = node("first", leads=True)
@@ -422,6 +437,7 @@ async def test_the_erasure_of_a_keyed_message_reads_only_its_own_object(node):
     assert ENTRIES[1:5] == await everything(first.journal)
 
 
+@pytest.mark.slow
 async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
     """As with a full quota. The report has the cause, and says that an erasure is not in the archive."""
     first, _ = await archived(node)
@@ -438,6 +454,7 @@ async def test_a_bucket_that_refuses_writes_is_still_read(node, tmp_path):
     assert ENTRIES[1:] == await everything(first.journal)
 
 
+@pytest.mark.slow
 async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
     """Its old vector says nothing about the log."""
     first = node("first")
@@ -453,6 +470,7 @@ async def test_the_time_of_completeness_ignores_a_node_that_was_behind(node):
     assert (await first.head()).until_ms
 
 
+@pytest.mark.slow
 async def test_removals_by_another_cluster_are_reported(node, tmp_path):
     """Such as one that was restored for a drill."""
     first, _ = await archived(node)
@@ -466,6 +484,7 @@ async def test_removals_by_another_cluster_are_reported(node, tmp_path):
     assert "does another cluster use it?" in (await first.report()).problem
 
 
+@pytest.mark.slow
 async def test_a_restore_has_what_was_archived_and_not_what_was_removed(node, tmp_path):
     """Also if the objects were not rewritten yet. The restored node goes on with the archive."""
     first, _ = await archived(node)
@@ -513,6 +532,7 @@ async def test_a_restore_shows_a_message_once_that_the_archive_has_twice(node, t
     assert {IDS[2]} == set(archived_ids(tmp_path))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pattern", "content", "reason"),
     [
@@ -556,6 +576,7 @@ async def test_a_foreign_or_replaced_archive_is_refused(node, tmp_path):
     assert ENTRIES[:5] == await everything(second.journal)
 
 
+@pytest.mark.slow
 async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     """A joiner downloads only the newest object. Without [archive], reads fail instead of being short."""
     first, _ = await archived(node, local_bytes=10**9)
@@ -574,6 +595,7 @@ async def test_a_snapshot_has_no_history_and_needs_the_bucket(node, tmp_path):
     assert ENTRIES == await everything(third.journal)
 
 
+@pytest.mark.slow
 async def test_uploads_wait_for_a_full_segment_or_the_interval(node, tmp_path):
     """So a quiet log makes few objects. Followers by arrival are told that numbers are gone."""
     first = node("first", leads=True, local_bytes=10**9)
@@ -600,6 +622,7 @@ def test_a_store_that_overwrites_is_refused(tmp_path):
         manifest.read(Bucket(f"file://{tmp_path}/unmounted/archive"), "test", 1)
 
 
+@pytest.mark.slow
 async def test_a_large_bucket_is_swept_page_by_page(node, tmp_path):
     """A round lists one page, and in the end only the listed objects are left."""
     first, _ = await archived(node)

@@ -84,6 +84,7 @@ def test_create_says_whether_the_object_has_our_bytes(any_bucket):
     assert b"%d" % created.index(True) == any_bucket.get("b")
 
 
+@pytest.mark.slow
 def test_the_counters_are_exact_with_many_threads(any_bucket):
     """Each range is a request."""
     any_bucket.create("a", b"abcdef")

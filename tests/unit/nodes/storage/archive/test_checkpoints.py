@@ -27,6 +27,7 @@ async def with_checkpoints(node, monkeypatch):
     return first
 
 
+@pytest.mark.slow
 async def test_no_manifest_before_the_checkpoint_is_needed(node, tmp_path, monkeypatch):
     """A new node reads only the first one, to see that there is an archive."""
     first = await with_checkpoints(node, monkeypatch)

@@ -41,6 +41,7 @@ async def restored_messages(node, tmp_path, topic=TOPIC):
     return messages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["object", "spool"])
 async def test_a_compaction_reaches_the_bucket_together_with_its_copies(node, tmp_path, place):
     """Long before the next upload, and wherever the originals were. Other topics stay in the spool."""
@@ -55,6 +56,7 @@ async def test_a_compaction_reaches_the_bucket_together_with_its_copies(node, tm
     assert [audit] == await restored_messages(node, tmp_path, "audit")
 
 
+@pytest.mark.slow
 async def test_outdated_copies_leave_the_spool_within_an_hour(node, tmp_path):
     """They may have values of erased messages. An upload then makes the spool needless."""
     cluster = await TwoNodes.started(node)
@@ -72,6 +74,7 @@ async def test_outdated_copies_leave_the_spool_within_an_hour(node, tmp_path):
     assert copies == await restored_messages(node, tmp_path)
 
 
+@pytest.mark.slow
 async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
     """It was on the other side of a split. They leave the spool when it has caught up and uploaded them."""
     cluster = await TwoNodes.started(node)
@@ -90,6 +93,7 @@ async def test_an_uploader_that_lacks_the_copies_keeps_them(node, tmp_path):
     assert copies == await restored_messages(node, tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_node_that_has_missed_a_compaction_keeps_the_originals(node, tmp_path):
     """The node that has the copies may never return. The originals leave the bucket when all nodes are in sync."""
     cluster = await TwoNodes.started(node)
@@ -108,6 +112,7 @@ async def test_a_node_that_has_missed_a_compaction_keeps_the_originals(node, tmp
     assert original.id not in archived_ids(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
     """By an uploader that has never read it."""
     cluster = await TwoNodes.started(node)
@@ -121,6 +126,7 @@ async def test_a_lost_spool_is_replaced_whole(node, tmp_path):
     assert [audit] == await restored_messages(node, tmp_path, "audit")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["object", "spool"])
 async def test_a_new_uploader_adds_the_copies_that_its_predecessor_left_out(node, tmp_path, monkeypatch, place):
     """An uploader of 0.3.0 archives only the cut-off."""

@@ -48,6 +48,7 @@ def ids_outside(tmp_path, damaged):
     return sorted(value for file in intact for value in pq.ParquetFile(file).read(["id"])["id"].to_pylist())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fault", "topic"), [*((fault, "web") for fault in FAULTS), ("ids", "")])
 async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tmp_path, fault, topic):
     """The two overlap in time. The damaged one follows when it is put back."""
@@ -78,6 +79,7 @@ async def test_erased_text_leaves_an_intact_object_beside_a_damaged_one(node, tm
     await check_journal(first.journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_earlier", [False, True])
 async def test_a_range_of_a_large_object_is_verified(node, tmp_path, monkeypatch, is_earlier):
     """Also if the damage comes after the first read. The rest of the object stays readable."""
@@ -97,6 +99,7 @@ async def test_a_range_of_a_large_object_is_verified(node, tmp_path, monkeypatch
     assert 1 == len(await first.journal.get([sent[79].id]))
 
 
+@pytest.mark.slow
 async def test_an_uploader_goes_on_beside_an_object_that_it_cannot_adopt(node, tmp_path):
     """It keeps those messages in its own files, and does not upload them again."""
     first, second = await filled(node)
@@ -116,6 +119,7 @@ async def test_an_uploader_goes_on_beside_an_object_that_it_cannot_adopt(node, t
     assert 0 == second.local_bytes()
 
 
+@pytest.mark.slow
 async def test_uploads_leave_out_a_damaged_file_until_it_is_repaired(node, tmp_path):
     """Meanwhile the archive does not claim to be complete."""
     first = node("first", leads=True)
@@ -150,6 +154,7 @@ async def test_the_spool_keeps_the_messages_of_a_damaged_file_and_loses_erased_o
     assert erased.id not in spooled_text(tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 async def test_a_copy_repairs_its_object_before_it_is_deleted(node, tmp_path, fault):
     """A flipped bit does not change the size of the object."""
@@ -176,6 +181,7 @@ async def test_a_damaged_copy_does_not_replace_a_damaged_object(node, tmp_path):
     assert damaged.name in (await second.report()).problem
 
 
+@pytest.mark.slow
 async def test_an_erasure_within_a_damaged_object_does_not_prevent_a_restore(node, tmp_path):
     """The message stays erased when the object is put back."""
     first, _ = await archived(node)
@@ -191,6 +197,7 @@ async def test_an_erasure_within_a_damaged_object_does_not_prevent_a_restore(nod
     assert ENTRIES[1:] == await everything(third.journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_repeated", [False, True])
 async def test_a_late_message_within_a_damaged_object_holds_up_no_upload(node, tmp_path, is_repeated):
     """It may be a duplicate, so it cannot be sealed. A restore finds it in the spool."""

@@ -34,6 +34,7 @@ def cut_off(one):
     one.bucket.requests_left = 0
 
 
+@pytest.mark.slow
 async def test_old_and_repeated_ids_are_committed_without_the_bucket(node):
     """A duplicate is shown once from its commit on, and is resolved when the bucket is back."""
     first, _ = await archived(node)
@@ -50,6 +51,7 @@ async def test_old_and_repeated_ids_are_committed_without_the_bucket(node):
     assert 51 == (await first.journal.size()).messages
 
 
+@pytest.mark.slow
 async def test_removals_hold_on_a_node_that_cannot_settle_them(node):
     """Also after a restart, before any mask has changed."""
     first, second = await archived(node)
@@ -88,6 +90,7 @@ async def test_an_erasure_reaches_the_bucket_during_an_upload(node, tmp_path):
         await asyncio.wait([running])
 
 
+@pytest.mark.slow
 async def test_a_search_fetches_objects_in_parallel(node):
     """The bucket answers only once it has a request for each of 16 objects."""
     first, _ = await archived(node, entries=messages(20 * MOST_SEGMENTS))
@@ -117,6 +120,7 @@ async def test_a_page_in_the_order_of_records_fetches_the_runs_of_a_set_in_paral
     assert [entry.id for entry in entries] == [record.id for record in loaded.records]
 
 
+@pytest.mark.slow
 async def test_a_lost_object_holds_up_no_other_erasure(node, tmp_path):
     """The message in an intact file leaves that file."""
     first, _ = await archived(node)
@@ -135,6 +139,7 @@ async def test_a_lost_object_holds_up_no_other_erasure(node, tmp_path):
     assert [one.id for one in later if one != later[5]] == pq.read_table(file)["id"].to_pylist()
 
 
+@pytest.mark.slow
 async def test_retention_passes_a_lost_object(node, tmp_path):
     """A cut-off has divided it, and can never be applied to it."""
     first, _ = await archived(node)
@@ -148,6 +153,7 @@ async def test_retention_passes_a_lost_object(node, tmp_path):
     assert ENTRIES[25:] == await everything(first.journal)
 
 
+@pytest.mark.slow
 async def test_a_cut_off_that_format_6_left_pending_is_applied_to_the_archive(node):
     """That format has no table of stale segments."""
     first, _ = await archived(node)

@@ -34,6 +34,7 @@ async def lengths(node):
     return [segment.length for segment in sorted(listed, key=lambda segment: segment.first_id)]
 
 
+@pytest.mark.slow
 async def test_history_in_the_bucket_is_merged_and_stays_large(node, tmp_path):
     """A node that was away switches from its own files to the large object."""
     first, second = node("first", leads=True, sizes=LARGE), node("second", sizes=LARGE)
@@ -84,6 +85,7 @@ async def test_short_reads_fetch_little_of_a_large_object(node, tmp_path):
     assert [entries[0]] == bare((await search("<0>")).entries)
 
 
+@pytest.mark.slow
 async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_needs(node, monkeypatch):
     monkeypatch.setattr("nodes.storage.segments.index.id_filter.MOST_KEYS", 100)  # keeps the index small
     draw, complete, rounds = random.Random(0).randbytes, Downloads.complete, []
@@ -113,6 +115,7 @@ async def test_a_scan_fetches_the_runs_of_a_set_together_and_only_those_that_it_
     assert await received_for('@service=s1 msg~"0.1.2"') < 0.7 * whole
 
 
+@pytest.mark.slow
 async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     """Then a search and a count fetch the end of each object once, and rows only where the word is."""
     draw, sizes = random.Random(0), SegmentLimits(segment_rows=4_000, large_parts=1)
@@ -140,6 +143,7 @@ async def test_objects_gain_indexes_that_spare_the_bucket(node, tmp_path):
     assert [entries[5_000]] == bare((await search_page(first.journal, "", 10, search=Search("needle"))).entries)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noted", [0, 1])
 async def test_an_upgrade_does_not_rewrite_objects_that_have_an_earlier_index(node, tmp_path, noted):
     first = node("first", leads=True, sizes=SegmentLimits(segment_rows=200, large_parts=1))
@@ -153,6 +157,7 @@ async def test_an_upgrade_does_not_rewrite_objects_that_have_an_earlier_index(no
     assert earlier == objects(tmp_path)
 
 
+@pytest.mark.slow
 async def test_a_large_object_of_0_4_0_is_divided_in_the_background(node):
     """Another node adopts its runs."""
     earlier = node("first", leads=True, sizes=SIZES._replace(segment_rows=len(UNEVEN)))
@@ -174,6 +179,7 @@ async def test_a_large_object_of_0_4_0_is_divided_in_the_background(node):
         await assert_whole(one.journal, UNEVEN)
 
 
+@pytest.mark.slow
 async def test_a_restore_reads_no_run(node, tmp_path):
     """It compares objects that overlap. For sets, that would fetch the ids of the whole archive."""
     first = node("first", leads=True, sizes=SIZES)

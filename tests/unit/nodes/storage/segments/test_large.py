@@ -62,6 +62,7 @@ async def test_only_history_is_merged_until_compact(path, monkeypatch):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch):
     """And nothing at all while nothing changes."""
     monkeypatch.setattr(merge_planner, "MARGIN", 2)
@@ -80,6 +81,7 @@ async def test_the_search_for_merges_reads_only_around_changes(path, monkeypatch
         assert 0 < len(seen) <= 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("off_s", [-3_600 * 5, 3_600 * 5])
 async def test_stragglers_widen_no_large_segment(path, off_s):
     """Reads of their time would have to open it."""
@@ -106,6 +108,7 @@ async def test_a_large_file_is_plain_parquet(path):
     assert (80, 20, "59", 1) == duckdb.execute(query, [str(file)]).fetchone()
 
 
+@pytest.mark.slow
 async def test_short_reads_decode_one_part(path, monkeypatch):
     """By id, by time and by sequence."""
     with sealing(path, LARGE) as journal:
@@ -131,6 +134,7 @@ async def test_a_large_merge_parses_no_json(path, monkeypatch):
         assert ALL[:80] == await everything(journal)
 
 
+@pytest.mark.slow
 async def test_an_erasure_leaves_a_large_segment_large(path):
     """Not even the name of the erased message's field stays."""
     secret = ALL[0]._replace(fields=canonical({"secret": 1}))
@@ -144,6 +148,7 @@ async def test_an_erasure_leaves_a_large_segment_large(path):
         assert b"secret" not in files(path)[0].read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [1, 4, 6])
 async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
     """The merge has perhaps copied the message already, and must not bring it back."""
@@ -162,6 +167,7 @@ async def test_an_erasure_need_not_wait_for_a_large_merge(path, steps):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("eager", [False, True])
 async def test_a_trickle_of_erasures_does_not_keep_a_large_merge_from_ending(path, eager):
     """One is given up at most."""
@@ -193,6 +199,7 @@ async def test_a_compaction_leaves_what_arrives_meanwhile(path, monkeypatch):
         assert [40, 5, 5] == await lengths(journal)
 
 
+@pytest.mark.slow
 async def test_retention_divides_the_oldest_large_segment_once(path):
     """From then on it rewrites and deletes short pieces."""
     with sealing(path, LARGE) as journal:
@@ -226,6 +233,7 @@ async def test_a_large_segment_is_rebuilt_from_a_peer(path, tmp_path):
         await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_a_large_merge_that_fails_is_not_repeated_at_once(path):
     """Each attempt takes seconds of CPU time."""
 

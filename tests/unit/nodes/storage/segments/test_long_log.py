@@ -135,6 +135,7 @@ async def test_damage_anywhere_in_a_long_log_is_found():
         assert "0-stray.parquet" not in files
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ["DELETE FROM spans WHERE after = 0", "UPDATE totals SET visible_bytes = 1e12"])
 async def test_a_damaged_long_catalog_reaches_no_peer(damage):
     """The opening does not read it, but the node neither sends records nor removes any."""
@@ -149,6 +150,7 @@ async def test_a_damaged_long_catalog_reaches_no_peer(damage):
             await use(opened(copy))
 
 
+@pytest.mark.slow
 async def test_the_indexes_of_the_catalog_miss_no_segment():
     """Random segments of every width, against a plain filter."""
     rng, journal = random.Random(1), opened(MemoryTables())

@@ -34,6 +34,7 @@ async def seal_each(journal, batches):
         await journal.engine.sealer.seal_all()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("off_s", [-25 * YEAR_S, -3_600 * 5, 3_600 * 5])
 async def test_stragglers_widen_no_ordinary_segment(path, off_s):
     """One message in 50 has a wrong time. Those end up together, and the others in segments that do not overlap."""
@@ -49,6 +50,7 @@ async def test_stragglers_widen_no_ordinary_segment(path, off_s):
         assert sorted(entries) == await everything(journal)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [3, pytest.param(40, marks=pytest.mark.slow)])
 async def test_a_backfill_is_merged_with_bounded_rewriting(path, hosts):
     """Each host sends the same period. Every message is then rewritten a few times, not once for each host."""

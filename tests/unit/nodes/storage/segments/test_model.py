@@ -268,7 +268,6 @@ async def test_every_read_equals_that_of_a_list(seed):
     assert model.sets
 
 
-@pytest.mark.slow
 async def test_a_thousand_field_names_need_few_columns():
     """The rare ones share the overflow column, also after a merge."""
     model = Model(0, SegmentLimits())

@@ -63,6 +63,7 @@ async def assert_whole(journal, entries):
     await check_journal(journal)
 
 
+@pytest.mark.slow
 async def test_large_sources_get_their_own_files_and_small_ones_share_one(path):
     """The runs overlap, but are not merged again."""
     with sealing(path, SIZES) as journal:
@@ -92,6 +93,7 @@ async def test_thousands_of_sources_give_one_file(path):
     assert 2_200 == len(services_in(file))
 
 
+@pytest.mark.slow
 async def test_a_search_for_one_source_decodes_only_its_run(path, monkeypatch):
     """However it names the source."""
     with sealing(path, SIZES) as journal:

@@ -92,7 +92,6 @@ async def test_a_quiet_log_has_few_files():
         assert messages(20) == await everything(journal)
 
 
-@pytest.mark.slow
 @in_virtual_time
 async def test_erased_texts_leave_the_files_within_a_minute():
     """900 of 1,500 and then a single one, with sealing turned off meanwhile. A few expired ones follow in an hour."""
@@ -159,6 +158,7 @@ async def test_keys_do_not_make_retention_remove_more_than_the_excess(path):
         assert keyed.records[0].id == (await claim_of_key(journal, keyed.records[0].key)).message_id
 
 
+@pytest.mark.slow
 async def test_retries_do_not_make_retention_remove_more_than_the_excess(path):
     """Their aliases take more room than the sealed messages, and come on top of the limit."""
     with sealing(path, SegmentLimits(segment_rows=500, large_parts=1)) as journal:

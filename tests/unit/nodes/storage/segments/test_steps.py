@@ -96,6 +96,7 @@ async def test_sigkill_at_each_step(tmp_path, job):
     assert step >= 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("job", "step"), [*itertools.product(JOBS, (0, 1)), ("seal", 2), ("seal", 3), ("seal", 4)])
 async def test_a_full_disk_at_each_step_that_writes(path, job, step):
     """The job fails, reads go on, and it succeeds without a restart when there is room again."""
@@ -112,6 +113,7 @@ async def test_a_full_disk_at_each_step_that_writes(path, job, step):
         await assert_whole(journal, path, KEPT)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("job", JOBS)
 async def test_changes_during_a_job_are_kept(path, job):
     """Erased messages do not return from the new file, and a key that a message has gained stays with it."""

@@ -109,6 +109,7 @@ async def test_a_damaged_row_is_not_sealed(path):
     assert [] == files(path)
 
 
+@pytest.mark.slow
 async def test_reads_and_commits_open_only_the_files_that_they_need(path):
     """So their cost does not grow with the log. A page that was read before needs no file at all."""
     await fill(path, TINY._replace(segment_rows=10))

@@ -71,6 +71,7 @@ def test_a_pause_does_not_seal_a_few_internal_messages(count, due_s):
     assert (due_s, "_alerts") == backlog.SealingSchedule().next(backlogs, 0, 0, has_topics=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flood", [0, 20])
 @in_virtual_time
 async def test_a_quiet_topic_gets_one_file_an_hour(flood, monkeypatch):
@@ -89,6 +90,7 @@ async def test_a_quiet_topic_gets_one_file_an_hour(flood, monkeypatch):
         assert entries == await everything(journal)
 
 
+@pytest.mark.slow
 async def test_compact_seals_and_merges_each_topic_apart(path):
     """Only the files of topics have the column `topic`, and a repair takes only the records of the file's topic."""
     entries = spread(36, THREE)

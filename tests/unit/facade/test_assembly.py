@@ -1,0 +1,72 @@
+"""Tests of facade.assembly: the settings that protect a facade reach its application."""
+
+from contextlib import ExitStack
+
+import pytest
+from falcon import testing
+
+from common import config
+from common.security.tokens import Scope, Token, Tokens, digest_of
+from facade.assembly import Assembly
+from facade.scheduler import Scheduler
+from scripts import tokens
+from scripts.launcher.ports import free_addresses
+
+
+@pytest.fixture
+def session_of():
+    """Assembles a facade from the tables of a configuration, and returns a function that asks it who is signed in.
+
+    That route needs no node, so no cluster runs.
+    """
+    with ExitStack() as stack:
+
+        def assemble(tables, known_tokens=None):
+            [registry] = free_addresses(1)
+            settings = config.check(tables | {"registry": {"addresses": [registry]}})
+            scheduler = Scheduler()
+            stack.callback(scheduler.close)
+            facade = Assembly(
+                scheduler, settings, scheduler.event(), own=None, tokens=known_tokens, keys=None, warnings=[]
+            )
+            stack.callback(facade.pools.close)
+            return lambda headers: testing.simulate_get(facade.app, "/v1/session", headers=headers)
+
+        yield assemble
+
+
+def test_tokens_are_required_if_there_are_any(session_of, tmp_path):
+    tokens.write(tmp_path / "tokens.toml", [Token("ci", (Scope.READ,), digest_of("secret"))])
+    session = session_of({}, Tokens(tmp_path / "tokens.toml"))
+
+    assert session({}).json["required"]
+    assert "ci" == session({"Authorization": "Bearer secret"}).json["name"]
+    assert not session_of({})({}).json["required"]
+
+
+def test_single_sign_on_gives_the_configured_roles(session_of):
+    role = {"groups": ["ops"], "scopes": ["read"], "topics": ["*"]}
+    session = session_of({"sso": {"secret_sha256": digest_of("proxy")}, "roles": {"operators": role}})
+    user = {"X-Proxy-Secret": "proxy", "Remote-User": "ada"}
+
+    assert session({}).json["required"]
+    assert ["read"] == session(user | {"Remote-Groups": "ops"}).json["scopes"]
+    assert [] == session(user | {"Remote-Groups": "devops"}).json["scopes"]
+
+
+def test_the_rate_of_a_client_is_limited(session_of, tmp_path):
+    tokens.write(tmp_path / "tokens.toml", [])
+    session = session_of({"limits": {"client_rate": "1/day"}}, Tokens(tmp_path / "tokens.toml"))
+
+    assert 200 == session({}).status_code
+    assert 429 in {session({}).status_code, session({}).status_code}  # A new window may begin between two requests.
+
+
+def test_an_open_facade_answers_browsers_only_for_the_configured_hosts_and_origins(session_of):
+    session = session_of({"facade": {"hosts": ["logs.example"], "cors_origins": ["https://app.example"]}})
+    browser = {"Accept-Language": "en", "Host": "logs.example"}
+
+    assert 200 == session(browser).status_code
+    assert 421 == session(browser | {"Host": "other.example"}).status_code
+    assert "access-control-allow-origin" in session(browser | {"Origin": "https://app.example"}).headers
+    assert "access-control-allow-origin" not in session(browser | {"Origin": "https://other.example"}).headers
