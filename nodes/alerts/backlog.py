@@ -14,11 +14,12 @@ from common.protocol.alert_rules import Group, RuleKind
 from common.protocol.notifications import LINES, Notification, Occasion
 from nodes.alerts.deliveries import StoredDelivery, Subject
 
-GATHER_MATCHES = 10  # with so many waiting deliveries of a rule, new matches join the unsent ones of their group
-GATHER_CHANGES = 20  # with so many of one group, a change of its state joins the last unsent one of the same occasion
-GATHER_KINDS = 1_000  # with so many of a rule, further new kinds of messages are only counted
-GATHER_GROUPS = 50_000  # with so many of a rule, the matches of further groups are counted without their values
-RANKED_SHARE = 0.05  # of the due deliveries are sent one by one before all are ranked again
+# The lengths of a queue from which a new delivery is merged with an unsent one, which is called gathering.
+GATHER_MATCHES = 10  # With this many deliveries of a rule, new matches join an unsent delivery of their group.
+GATHER_CHANGES = 20  # With this many of one group, a change of state joins the last unsent one of the same occasion.
+GATHER_KINDS = 1_000  # With this many of a rule, further new kinds of messages are only counted.
+GATHER_GROUPS = 50_000  # With this many of a rule, the matches of further groups are counted without their values.
+RANKED_SHARE = 0.05  # This share of the due deliveries is sent one by one before all are ranked again.
 
 
 class QueuedDelivery(Struct, eq=False):
@@ -117,7 +118,8 @@ class RuleBacklog:
         """Give the next delivery of a group one attempt now. Its result tells an outage from a refused message."""
         for earlier, later in itertools.pairwise(self.subjects.get(failed.delivery.subject, ())):
             if earlier is failed:
-                later.turn_s, later.may_overtake = min(later.turn_s, now_s), True
+                later.turn_s = min(later.turn_s, now_s)
+                later.may_overtake = True
 
     def heads(self) -> Iterator[QueuedDelivery]:
         """The deliveries that wait for no other. Those of a group go in order, but overtake a refused one."""
@@ -164,33 +166,45 @@ class RuleBacklog:
         return []
 
     def gather(self, new: QueuedDelivery, *, is_muted: bool, is_open: bool) -> list[StoredDelivery]:
-        """Let a new delivery take over the count and the turn of an unsent one, during a mute or in a long queue.
+        """Merge a new delivery with an unsent one of its group, during a mute or in a long queue.
 
-        `is_open` says that the destination believes the group to fire. Returns the deliveries that have become
-        needless, which may include the new one.
+        The new delivery is changed in place: it takes over the count and the turn of the earlier one. `is_open` says
+        that the destination believes the group to fire.
+
+        Returns:
+            The deliveries that need not be sent any more, which may include the new one.
         """
-        delivery, notification = new.delivery, new.delivery.notification
+        delivery = new.delivery
         if not delivery.is_state and len(self.waiting) >= GATHER_GROUPS and delivery.subject not in self.subjects:
-            delivery.notification = notification = replace(notification, group=(), sources=())
-        if not (queued := self.subjects.get(delivery.subject)):
+            # This changes its subject, so the matches of all further groups are merged under the empty group.
+            delivery.notification = replace(delivery.notification, group=(), sources=())
+
+        queued = self.subjects.get(delivery.subject)
+        if not queued:
             return []
         if new.is_new_kind and len(self.waiting) < GATHER_KINDS:
-            return []
-        if needless := _needless(queued[-1], delivery, is_muted=is_muted):
+            return []  # merging would lose the pattern that names the new kind
+        needless = _needless(queued[-1], delivery, is_muted=is_muted)
+        if needless:
             return needless
+
         is_long = len(queued) >= GATHER_CHANGES if delivery.is_state else len(self.waiting) >= GATHER_MATCHES
         if not (is_muted or is_long):
             return []
-        # The end of what was announced keeps its place, so that the bursts after it stay apart.
-        movable = queued[len(until_first_end(queued)) :] if is_open else queued
+
+        candidates = queued
+        if is_open:
+            # The end of what was announced keeps its place, so that the bursts after it stay apart.
+            candidates = queued[len(until_first_end(queued)) :]
         key = _merge_key(delivery)
-        alike = (other for other in reversed(movable) if other.is_unsent and _merge_key(other.delivery) == key)
-        if not (earlier := next(alike, None)):
-            return []
-        delivery.notification = replace(merged(earlier.delivery.notification, notification), id=secrets.token_hex(16))
-        new.turn_s = earlier.turn_s
-        new.held_s = earlier.held_s or new.held_s  # else a steady flood would hold it for ever
-        return [earlier.delivery]
+        for earlier in reversed(candidates):
+            if earlier.is_unsent and _merge_key(earlier.delivery) == key:
+                both = merged(earlier.delivery.notification, delivery.notification)
+                delivery.notification = replace(both, id=secrets.token_hex(16))
+                new.turn_s = earlier.turn_s
+                new.held_s = earlier.held_s or new.held_s  # else a steady flood would hold it for ever
+                return [earlier.delivery]
+        return []
 
 
 def until_first_end(queued: Sequence[QueuedDelivery]) -> Sequence[QueuedDelivery]:

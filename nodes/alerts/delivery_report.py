@@ -16,19 +16,30 @@ from nodes.alerts.ledger import HISTORY
 def with_deliveries(
     report: RuleReport, deliveries: Sequence[StoredDelivery], topics: Topics, now_ms: int
 ) -> RuleReport:
-    """Add the failures among the deliveries of a rule that reads `topics`. The oldest delivery must be first."""
+    """Add the counts of retried and failed deliveries to the report of a rule, and an error if it has none.
+
+    `deliveries` are those of the rule, the oldest first. `topics` are those that the rule reads now; a delivery from
+    other topics is also counted as hidden.
+    """
     pending = [delivery for delivery in deliveries if delivery.state == "pending"]
-    failing = {delivery.destination for delivery in pending if delivery.error}
-    retried = [delivery for delivery in pending if delivery.destination in failing]
+    # A delivery counts as retried also if it only waits for a destination at which another one has failed.
+    failing_destinations = {delivery.destination for delivery in pending if delivery.error}
+    retried = [delivery for delivery in pending if delivery.destination in failing_destinations]
     failed = [delivery for delivery in deliveries if delivery.has_failed_lately(now_ms)]
-    errors = (f"{delivery.destination}: {delivery.error}" for delivery in (*pending, *failed[::-1]) if delivery.error)
+
+    error = report.error
+    if not error:
+        for delivery in (*pending, *reversed(failed)):  # the oldest pending one, or else the newest failed one
+            if delivery.error:
+                error = f"{delivery.destination}: {delivery.error}"
+                break
     return replace(
         report,
         pending=len(retried),
         failed=len(failed),
         hidden_pending=sum(delivery.notification.topics != topics for delivery in retried),
         hidden_failed=sum(delivery.notification.topics != topics for delivery in failed),
-        error=(report.error or next(errors, ""))[:REASON_CHARACTERS],
+        error=error[:REASON_CHARACTERS],
     )
 
 

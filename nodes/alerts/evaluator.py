@@ -50,9 +50,10 @@ from nodes.alerts.store import AlertStore
 
 log = structlog.get_logger()
 
-ROUND_S = (0.1, 0.5)  # pause after a round that found no new records, and while they trickle in
+IDLE_PAUSE_S = 0.1  # The pause after a round that found no new records.
+TRICKLE_PAUSE_S = 0.5  # The pause after a round while records trickle in.
 LONGEST_REST_S = 8.0
-MATCH_PACER = Pacer(9, ROUND_S[1], LONGEST_REST_S)  # rests after the Match of a round while records arrive fast
+MATCH_PACER = Pacer(9, TRICKLE_PAUSE_S, LONGEST_REST_S)  # rests after the Match of a round while records arrive fast
 TABLE_PACER = Pacer(19, longest_s=LONGEST_REST_S)  # rests after a table while records arrive fast
 PACED_LAG_S = 180.0  # these two rests end when a rule is this far behind
 QUERY_PACER = Pacer(9, longest_s=LONGEST_REST_S)  # rests between two queries of one rule
@@ -92,7 +93,7 @@ class RuleEvaluator:
         self._rest_s = 0.0
         self._checkpoint_s = loop_time()
         self._erasure_check_s = 0.0
-        self._foreign = 0  # arrivals other than its own messages, at the last checkpoint
+        self._foreign_count = 0  # arrivals other than its own messages, at the last checkpoint
 
     async def round(self) -> None:
         """Wait briefly for new records, evaluate them, and queue the due notifications.
@@ -136,15 +137,23 @@ class RuleEvaluator:
         return tuple(self._report(active, has_details=bool(name)) for active in wanted)
 
     def _report(self, active: ActiveRule, *, has_details: bool) -> RuleReport:
-        condition, is_any = active.condition, active.rule.kind is RuleKind.ANY
-        firing = [group for group in condition.groups.values() if is_any or group.is_firing]
-        is_current = not (active.later or condition.state.is_edited)  # else its results may be of old topics
-        lists_groups = has_details and is_current
-        listed = (
-            FiringGroup(group=group.group, since_ms=condition.firing_since_ms(group), values=group.values)
-            for group in firing[: LISTED_GROUPS if lists_groups else 0]
-        )
-        pages = batched(listed, _encoded_bytes, max_bytes=LIST_BYTES, max_items=LISTED_GROUPS)
+        """The report of one rule. With `has_details`, it also lists the firing groups and the history."""
+        condition = active.condition
+        is_any_match = active.rule.kind is RuleKind.ANY  # its groups have no firing state, so all of them count
+        firing = [group for group in condition.groups.values() if is_any_match or group.is_firing]
+
+        # Until a change of the rule has taken effect, its groups and caveats may come from the old topics.
+        is_current = not (active.later or condition.state.is_edited)
+        groups: tuple[FiringGroup, ...] = ()
+        if has_details and is_current:
+            listed = (
+                FiringGroup(group=group.group, since_ms=condition.firing_since_ms(group), values=group.values)
+                for group in firing[:LISTED_GROUPS]
+            )
+            pages = batched(listed, _encoded_bytes, max_bytes=LIST_BYTES, max_items=LISTED_GROUPS)
+            groups = tuple(next(iter(pages), ()))  # as many as fit into one response
+
+        error = active.error or condition.warning
         report = RuleReport(
             name=active.entry.name,
             firing=len(firing),
@@ -152,30 +161,37 @@ class RuleEvaluator:
             lag_s=round(active.lag_s, 3),
             behind=active.behind,
             missed_ms=active.missed_ms,
-            error=(active.error or condition.warning)[:REASON_CHARACTERS],
-            is_broken=bool(active.error or condition.warning),
+            error=error[:REASON_CHARACTERS],
+            is_broken=bool(error),
             caveats=_reported(condition.caveats) if is_current else None,
-            groups=tuple(next(iter(pages), ())),
+            groups=groups,
             revision=active.entry.revision,
         )
         return self.outbox.report(report, has_history=has_details)
 
     async def _wait(self) -> None:
         """Rest, and then find out whether the log has changed. A long rest ends when the writers slow down."""
-        rest_s, self._rest_s = self._rest_s, 0.0
+        rest_s = self._rest_s
+        self._rest_s = 0.0
         has_changed = False
-        while rest_s > RATE_S:
+        while rest_s > RATE_S:  # a long rest goes in steps, and each one measures how fast records arrive
             await asyncio.sleep(RATE_S)
             has_changed |= await self._arrivals.poll(may_wait=False)
-            self._is_topic_read &= not has_changed  # at once, because the next poll may fail
+            if has_changed:
+                self._is_topic_read = False  # at once, because the next poll may fail
             rest_s = rest_s - RATE_S if self._arrivals.is_fast else 0.0
         await asyncio.sleep(rest_s)
-        is_due_soon = any(-ROUND_S[1] < active.quiet_s - loop_time() < TAIL_S for active in self._rules.values())
-        has_changed |= await self._arrivals.poll(may_wait=not (has_changed or is_due_soon or self._lagging()))
-        self._is_topic_read &= not has_changed
+
+        # A poll that waits for a change takes up to TAIL_S. That must not delay a rule that may notify again by then.
+        is_due_soon = any(-TRICKLE_PAUSE_S < active.quiet_s - loop_time() < TAIL_S for active in self._rules.values())
+        has_work = has_changed or is_due_soon or self._lagging()
+        has_changed |= await self._arrivals.poll(may_wait=not has_work)
+        if has_changed:
+            self._is_topic_read = False
         for active in self._rules.values():
-            active.is_current &= not has_changed
-            if active.is_current:
+            if has_changed:
+                active.is_current = False
+            elif active.is_current:
                 active.read_s = loop_time()
 
     async def _read_topic(self) -> None:
@@ -183,25 +199,41 @@ class RuleEvaluator:
         await self.outbox.read()
         self._is_topic_read = True
         self._follow_clock()
-        store, earlier, now_ms = self._store, dict(self._rules), self._now_ms()
-        for name, active in earlier.items():
+        store = self._store
+        now_ms = self._now_ms()
+
+        # Drop the removed rules, and the overtaken ones, which the next step loads again from the stored progress.
+        before = dict(self._rules)
+        for name, active in before.items():
             if store.is_obsolete(name, active.entry.origin) or self._is_overtaken(active):
                 self._rules.pop(name).stop_query()
+
+        # Load the rules that are not active, and give each changed rule its later entries.
         for name, last in store.rules.items():
-            if last.rule is None or (name in self._rules and self._rules[name].entry.version == last.version):
+            if last.rule is None:  # the tombstone of a removed rule
                 continue
             if name not in self._rules:
                 stored = store.progress(last)
                 entry = store.entries_from(last, stored.entry if stored else "")[0]
                 self._rules[name] = ActiveRule.load(entry, entry.rule or last.rule, stored, now_ms)
-            self._rules[name].follow(store.entries_from(last, self._rules[name].entry.version), now_ms)
-        for progress in store.take_foreign():
+            elif self._rules[name].entry.version == last.version:
+                continue
+            active = self._rules[name]
+            active.follow(store.entries_from(last, active.entry.version), now_ms)
+        self._join_positions(before)
+
+    def _join_positions(self, before: dict[str, ActiveRule]) -> None:
+        """Tell each rule what the other side of a split has matched, so that it does not report those records again.
+
+        The other side is another evaluator, or this one if a rule of `before` was just loaded again.
+        """
+        for progress in self._store.take_foreign():
             if progress.name in self._rules:
                 state = msgspec.json.decode(progress.state, type=ConditionState)
                 self._rules[progress.name].join(progress.entry, progress.position, state)
-        for name, active in earlier.items():
-            if self._rules.get(name, active) is not active:
-                self._rules[name].join(active.entry.version, active.position, active.condition.whole_state())
+        for name, replaced in before.items():
+            if name in self._rules and self._rules[name] is not replaced:
+                self._rules[name].join(replaced.entry.version, replaced.position, replaced.condition.whole_state())
 
     def _is_overtaken(self, active: ActiveRule) -> bool:
         """True if another evaluator has got further, with an entry that has arrived here."""
@@ -215,20 +247,31 @@ class RuleEvaluator:
 
     async def _match(self) -> None:
         """Give each rule one step through the new records, and decide how long to rest afterwards."""
-        watched, worked_s = [(active, active.watch()) for active in self._lagging()], 0.0
-        for batch in batched(watched, lambda pair: _encoded_bytes(pair[1]), max_bytes=LIST_BYTES, max_items=WATCHES):
+        watches = {active.entry.name: active.watch() for active in self._lagging()}
+        asked = [self._rules[name] for name in watches]
+
+        def watch_bytes(active: ActiveRule) -> int:
+            return _encoded_bytes(watches[active.entry.name])
+
+        worked_s = 0.0
+        for batch in batched(asked, watch_bytes, max_bytes=LIST_BYTES, max_items=WATCHES):
             asked_s = loop_time()
-            reply = await self._client.ask(Match(watches=tuple(watch for _, watch in batch)), Matched)
+            request = Match(watches=tuple(watches[active.entry.name] for active in batch))
+            reply = await self._client.ask(request, Matched)
             worked_s += max(loop_time() - asked_s, reply.took_ms / 1_000)  # `took_ms` lacks the attempts before PENDING
-            for (active, _), result in zip(batch, reply.results, strict=True):
+            for active, result in zip(batch, reply.results, strict=True):
                 active.observe(result, asked_s, self._now_ms())
-                active.version = active.version if result.error else self._version
+                if not result.error:
+                    active.version = self._version
+
         # A rule that has not advanced is not asked again at once, because that would be a busy loop.
-        behind = [active for active, watch in watched if active.behind and active.position != watch.position]
+        behind = [
+            active for active in asked if active.behind and active.position != watches[active.entry.name].position
+        ]
         if self._arrivals.is_fast and all(active.lag_s < PACED_LAG_S for active in behind):
-            self._rest_s = MATCH_PACER.rest_s(worked_s)
+            self._rest_s = MATCH_PACER.rest_s(worked_s)  # leaves the logging nodes time for the writers
         elif not behind:
-            self._rest_s = ROUND_S[0] if self._arrivals.is_idle else ROUND_S[1]
+            self._rest_s = IDLE_PAUSE_S if self._arrivals.is_idle else TRICKLE_PAUSE_S
 
     def _follow_clock(self) -> None:
         """If the clock was set, tell the conditions, because no time has passed for their senders."""
@@ -288,28 +331,34 @@ class RuleEvaluator:
 
     async def _forget_erased(self) -> None:
         """Now and then, drop the groups and computed texts whose messages were erased."""
-        if (began_s := loop_time()) < self._erasure_check_s:
+        began_s = loop_time()
+        if began_s < self._erasure_check_s:
             return
+        # The ids of the messages whose values are held in the topic or in the rules' states.
         held = self._store.sources | {
             ((name, group), source)
             for name, active in self._rules.items()
             for group, source in sources(active.condition.whole_state().holders)
         }
         try:
-            erased, quoted = await erased_values(self._client, held)
+            erased_groups, erased_quotes = await erased_values(self._client, held)
         finally:  # without a pause, a hanging archive would fail every round before it notifies
             pause_s = max(ERASED_PACER.rest_s(loop_time() - began_s), len(held) / ERASED_RATE)
             self._erasure_check_s = loop_time() + pause_s
-        self.outbox.forget(erased)
-        for message_ids in quoted.values():
+
+        self.outbox.forget(erased_groups)
+        for message_ids in erased_quotes.values():
             self.outbox.forget_texts(message_ids)
-        for name in {*quoted, *(name for name, _ in erased)} & self._rules.keys():
+        affected_rules = {*erased_quotes, *(name for name, _group in erased_groups)}
+        for name in affected_rules & self._rules.keys():
             active = self._rules[name]
-            forget_texts(active.condition, quoted.get(name, set()))
-            forget(active.condition, {group for rule, group in erased if rule == name}, self._now_ms())
-            active.must_store, active.store_s = True, -math.inf
+            forget_texts(active.condition, erased_quotes.get(name, set()))
+            forget(active.condition, {group for rule, group in erased_groups if rule == name}, self._now_ms())
+            active.must_store = True
+            active.store_s = -math.inf  # at once, because its stored state still has the values
 
     def _notify(self, active: ActiveRule) -> None:
+        """Hand the due notifications of a rule to the outbox."""
         if active.rule.by != active.last_rule.by:  # facades would show the groups under the new dimensions
             return
         if loop_time() < active.quiet_s and not active.has_ended:
@@ -322,7 +371,8 @@ class RuleEvaluator:
             outbox.unwatch(name, notifier.unwatched)
         for notification in notifier.due():
             outbox.add(notification, active.entry.origin, active.rule, is_earlier=bool(active.later))
-            active.must_store, active.quiet_s = True, loop_time() + active.notify_pause_s
+            active.must_store = True
+            active.quiet_s = loop_time() + active.notify_pause_s
             if notification.occasion is Occasion.FIRING and notification.topics == active.last_rule.topics:
                 active.last_fired_ms = now_ms
 
@@ -341,12 +391,18 @@ class RuleEvaluator:
 
     def _save(self) -> None:
         """Store the rules that have notified or changed, and now and then all positions that have moved."""
-        now_s, foreign = loop_time(), self._arrivals.count - self._store.topic.written
+        now_s = loop_time()
+        foreign_count = self._arrivals.count - self._store.topic.written
         if now_s - self._checkpoint_s >= CHECKPOINT_S and self._is_topic_read:
+            # A commit moves the positions, too. If that counted, an idle cluster would never stop writing.
+            have_others_written = foreign_count > self._foreign_count
             for active in self._rules.values():
-                has_moved = foreign > self._foreign and active.position != active.stored_position
-                active.must_store |= has_moved or active.has_new_matches
-            self._checkpoint_s, self._foreign = now_s, foreign
+                has_moved = have_others_written and active.position != active.stored_position
+                if has_moved or active.has_new_matches:
+                    active.must_store = True
+            self._checkpoint_s = now_s
+            self._foreign_count = foreign_count
+
         progress = []
         for active in self._rules.values():
             if active.must_store and now_s >= active.store_s and active.condition.is_storable:
@@ -356,7 +412,7 @@ class RuleEvaluator:
 
 
 def _reported(caveats: Caveats) -> RuleCaveats | None:
-    """They quote no value, because an erasure could not remove it from here."""
+    """The caveats for a rule's report. They quote no value, because an erasure could not remove it from there."""
     if not caveats:
         return None
     return RuleCaveats(

@@ -1,4 +1,9 @@
-"""Records what each destination has been told and is still owed, and which groups fire. No I/O."""
+"""Records what each destination has been told and is still owed, and which groups fire. No I/O.
+
+A *subject* is one group of one rule, and a *state* is a delivery which says that its subject fires or has ended. When
+the messages of a group are erased, its deliveries lose their values (`had_values`), and the hash `alert_key` stands for
+the group until its end is sent.
+"""
 
 import secrets
 from collections import defaultdict
@@ -100,16 +105,22 @@ class Ledger:
         # Release 0.3.0 stores no sequences. Its deliveries get them here, in the order in which it would send them.
         ordered = sorted(stored, key=lambda copy: (not copy.sequence, copy.sequence, copy.notification.made_ms))
         for delivery in ordered:
+            # As in any Lamport clock, the sequences of this evaluator stay above all that it has read.
             self._seen = max(self._seen, delivery.receipt.sequence)
             self._sequence = max(self._sequence, self._seen, delivery.sequence)
             known = self.find(delivery)
             if known and known.progress >= delivery.progress:
                 continue
+            # The next commit stores a sequence that is new, and must not store the outdated copy of a delivery.
             if not delivery.sequence or delivery.key in self.changed:
                 self.changed[delivery.key] = delivery
-            delivery.sequence = max(delivery.sequence, known.sequence if known else 0) or self.next_sequence()
+            if known:
+                delivery.sequence = max(delivery.sequence, known.sequence)
+            if not delivery.sequence:
+                delivery.sequence = self.next_sequence()
             adopted[delivery.key] = delivery
             self._index(delivery)
+
         for delivery in sorted(ordered, key=_sending_order):
             known = self.find(delivery)
             self._note_told(known if known and known.had_values else delivery)  # an old copy may have erased values
@@ -155,21 +166,29 @@ class Ledger:
         `removed` has the origins of the rules that no longer exist.
         """
         kept = {delivery.key: delivery for delivery in self._listed(removed, now_ms)}
-        listed = {delivery.subject for delivery in kept.values()}
-        pending = {delivery.subject for delivery in kept.values() if delivery.state == "pending"}
+        listed_subjects = {delivery.subject for delivery in kept.values()}
+        pending_subjects = {delivery.subject for delivery in kept.values() if delivery.state == "pending"}
+
+        # Of a subject that still matters, keep its latest state and what each destination has heard last.
         for subject, latest in list(self.latest.items()):
-            states = [latest, *(heard for destination in self.told for heard in self._last_heard(destination, subject))]
+            states = [latest]
+            for destination in self.told:
+                states += self._last_heard(destination, subject)
             is_open = any(state.is_firing and state.origin not in removed for state in states)
             # The key of an erased group is dropped as soon as its end is sent, even if a history lists it.
-            is_needed = subject in (pending if subject.alert_key else listed)
-            if is_open or is_needed:
-                kept |= {state.key: self.find(state) or state for state in states}
+            needed_subjects = pending_subjects if subject.alert_key else listed_subjects
+            if is_open or subject in needed_subjects:
+                for state in states:
+                    kept[state.key] = self.find(state) or state
             else:
                 self._drop(subject)
+
         for delivery in kept.values():
             if delivery.had_values and delivery.state != "pending" and delivery.subject not in self.latest:
                 delivery.alert_key = ""  # its alert has ended, and a hash lets one confirm a guess of the values
-        self._ids = {notification_id for notification_id, _ in kept}
+
+        # Build the indexes again from what is kept.
+        self._ids = {notification_id for notification_id, _destination in kept}
         self._by_rule.clear()
         for key, delivery in kept.items():
             self._by_rule[delivery.notification.rule][key] = delivery
@@ -187,6 +206,7 @@ class Ledger:
                     yield delivery
 
     def _index(self, delivery: StoredDelivery) -> None:
+        """Add a delivery to the indexes. If it is the newest state of its subject, update `latest` and `firing`."""
         self._by_rule[delivery.notification.rule][delivery.key] = delivery
         self._ids.add(delivery.notification.id)
         subject = delivery.subject
@@ -205,6 +225,11 @@ class Ledger:
             self.firing[subject.rule].pop((subject.by, subject.group), None)
 
     def _note_told(self, delivery: StoredDelivery) -> None:
+        """Note that a state has reached its destination.
+
+        Of two states that evaluators sent without knowing of each other, either may have arrived last. So the earlier
+        one is remembered in `_concurrent`.
+        """
         if not (delivery.is_state and delivery.counts_as_told):
             return
         told, key = self.told[delivery.destination], (delivery.destination, delivery.subject)

@@ -149,21 +149,28 @@ class Outbox:
             self._writer = asyncio.create_task(self._write())
 
     def report(self, report: RuleReport, *, has_history: bool) -> RuleReport:
-        """Complete the report of a rule with its deliveries and the errors of its destinations."""
+        """Complete the report of a rule with its deliveries and the errors of its destinations.
+
+        A report has room for one error, so the most serious one wins: that of the evaluation, of the configuration, of
+        a pending or failed delivery, and last a warning.
+        """
         entry = self._store.rules.get(report.name)
-        if not (entry and (rule := entry.rule)):
+        if not entry or not entry.rule:
             return report
-        deliveries = [delivery for delivery in self._ledger.of_rule(rule.name) if delivery.origin == entry.origin]
-        deliveries = [delivery for delivery in deliveries if not delivery.is_sign_off]
-        missing = (missing_destination(name) for name in rule.notify if name not in self._destinations.names)
-        report = replace(report, error=report.error or self._destinations.config_error or next(missing, ""))
+        rule = entry.rule
+        deliveries = [
+            delivery
+            for delivery in self._ledger.of_rule(rule.name)
+            if delivery.origin == entry.origin and not delivery.is_sign_off
+        ]
+        if not report.error:
+            report = replace(report, error=self._config_error(rule))
         report = with_deliveries(report, deliveries, rule.topics, self._now_ms())
-        reasons = {delivery.destination: delivery.error for delivery in deliveries if delivery.state == "delivered"}
-        for name, queue in self._queues.items():
-            reasons[name] = queue.resending.errors.get(rule.name) or reasons.get(name, "")
-        warnings = (f"{name}: {reasons[name]}"[:REASON_CHARACTERS] for name in rule.notify if reasons.get(name))
-        report = replace(report, error=report.error or next(warnings, ""))
-        return replace(report, history=history(deliveries)) if has_history else report
+        if not report.error:
+            report = replace(report, error=self._warning(rule, deliveries))
+        if has_history:
+            report = replace(report, history=history(deliveries))
+        return report
 
     async def close(self, *, saves: bool) -> None:
         """Stop. If it `saves`, it stores which deliveries are done, so that its successor does not repeat them."""
@@ -182,6 +189,26 @@ class Outbox:
                 async with asyncio.timeout(STOP_S):
                     await self._commit()
 
+    def _config_error(self, rule: Rule) -> str:
+        """The error to show if the configuration is invalid or lacks a destination of the rule; else ""."""
+        if error := self._destinations.config_error:
+            return error
+        for name in rule.notify:
+            if name not in self._destinations.names:
+                return missing_destination(name)
+        return ""
+
+    def _warning(self, rule: Rule, deliveries: Sequence[StoredDelivery]) -> str:
+        """The first destination's warning: a re-send has failed, or its last delivery had refused recipients."""
+        warnings = {delivery.destination: delivery.error for delivery in deliveries if delivery.state == "delivered"}
+        for name, queue in self._queues.items():
+            if resend_error := queue.resending.errors.get(rule.name):
+                warnings[name] = resend_error
+        for name in rule.notify:
+            if warnings.get(name):
+                return f"{name}: {warnings[name]}"[:REASON_CHARACTERS]
+        return ""
+
     def _queue(self, destination: str) -> DeliveryQueue:
         if destination not in self._queues:
             self._queues[destination] = DeliveryQueue(
@@ -199,16 +226,20 @@ class Outbox:
         """End the groups of removed rules, and move pending deliveries to the destinations that their rules name."""
         removed = self._removed_origins()
         for subject, latest in list(self._ledger.latest.items()):
-            if latest.origin in removed and not latest.had_values:
+            if latest.origin in removed and not latest.had_values:  # an erasure has already ended the others
                 self.unwatch(subject.rule, [(subject.by, subject.group)])
+
         pending = [delivery for delivery in self._ledger.deliveries() if delivery.state == "pending"]
         for delivery in sorted(pending, key=lambda delivery: delivery.sequence):
             rule = self._store.last_rule(delivery.notification.rule, delivery.origin)
             if delivery.origin in removed:
-                delivery.earlier = delivery.earlier or rule  # compaction drops the entries of a removed rule
+                # A removed rule sends only the ends of its groups. Each keeps a copy of the rule, because compaction
+                # drops the rule's entries.
+                delivery.earlier = delivery.earlier or rule
                 if delivery.is_firing or not delivery.earlier:
                     self._queue(delivery.destination).drop(delivery)
             elif rule and delivery.is_sign_off:
+                # A sign-off is needless if the rule names its destination again, unless it ends an expired event.
                 if delivery.destination in rule.notify and not delivery.is_expiry:
                     self._queue(delivery.destination).drop(delivery)
             elif rule:
@@ -271,7 +302,8 @@ class Outbox:
 
     async def _write(self) -> None:
         """Commit, and compact if that is due. Retries until it succeeds."""
-        began_s, pauses = loop_time(), WRITE_BACKOFF.pauses()
+        began_s = loop_time()
+        pauses = WRITE_BACKOFF.pauses()
         while True:
             try:
                 await self._commit()
@@ -281,12 +313,14 @@ class Outbox:
                 if loop_time() - began_s >= PROBLEM_S:
                     if not self.problem:
                         log.warning("notifications cannot be stored, and are sent all the same", reason=str(error))
-                    self.problem, self._must_compact = str(error), True
-                    self._ledger.prune(self._removed_origins(), self._now_ms())  # bounds the memory
+                    self.problem = str(error)
+                    # Pruning bounds the memory. It also drops unstored changes, so the topic must be written anew.
+                    self._must_compact = True
+                    self._ledger.prune(self._removed_origins(), self._now_ms())
                 await asyncio.sleep(next(pauses))
             else:
                 self.problem = ""
-                if not self._progress:
+                if not self._progress:  # else a round has added more during the commit
                     return
                 began_s = loop_time()
 

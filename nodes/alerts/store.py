@@ -23,7 +23,7 @@ from nodes.alerts import conditions
 from nodes.alerts.deliveries import StoredDelivery
 from nodes.alerts.erased_groups import GroupSource, RuleGroup
 
-CHUNK_CHARACTERS = 16_000  # of a commit in one message; a character has up to four bytes
+CHUNK_CHARACTERS = 16_000  # One message holds this many characters of a commit. Each has up to four bytes.
 RETIRED_MS = 366 * 86_400_000  # a retirement is kept for the longest absence
 
 _CHUNK_PREFIX = '{"type":"part",'
@@ -160,35 +160,46 @@ class AlertStore:
         return self.topic.needs_compaction
 
     async def compact(self, deliveries: Sequence[StoredDelivery]) -> None:
-        """Copy what is live, with these deliveries, and then remove all that was read."""
-        oldest = ids.first_id(max(self._now_ms() - KEEP_MS, 0))
+        """Replace the topic by a copy of what is still needed, with these deliveries."""
+        oldest_commit = ids.first_id(max(self._now_ms() - KEEP_MS, 0))
         self._progress = {key: progress for key, progress in self._progress.items() if not self.is_obsolete(*key)}
-        self._incomplete = {commit: chunks for commit, chunks in self._incomplete.items() if commit > oldest}
-        latest_texts = self._table.prune(self._now_ms())
+        # The missing chunks of a recent commit may still arrive.
+        self._incomplete = {commit: chunks for commit, chunks in self._incomplete.items() if commit > oldest_commit}
+        last_entry_texts = self._table.prune(self._now_ms())
         self._own.clear()
-        self._entries = {
-            (last.name, last.origin): {entry.version: entry for entry in self._needed(last)}
-            for last in self.rules.values()
-        }
-        earlier = [entry for last in self.rules.values() for entry in self._needed(last)[:-1]]
-        texts = [
-            *map(RULES.encode, earlier),
-            *latest_texts,
-            *self._prune_groups(),
-            *(msgspec.json.encode(chunk).decode() for chunks in self._incomplete.values() for chunk in chunks.values()),
-            *self._chunks([*self._progress.values()], deliveries),
-        ]
-        outdated = self.sources - (copied := _sources(self._progress.values(), deliveries))
-        self.sources |= copied
+
+        # The evaluator goes through the entries of a rule in order, so those that it has not passed yet stay.
+        kept_entries = {}
+        texts: list[str] = []
+        for last in self.rules.values():
+            needed = self._needed(last)
+            kept_entries[last.name, last.origin] = {entry.version: entry for entry in needed}
+            texts += map(RULES.encode, needed[:-1])
+        self._entries = kept_entries
+        texts += last_entry_texts
+        texts += self._prune_groups()
+        for chunks in self._incomplete.values():
+            texts += [msgspec.json.encode(chunk).decode() for chunk in chunks.values()]
+        texts += self._chunks([*self._progress.values()], deliveries)
+
+        # If the compaction fails, the topic may have both the old and the new values. So `sources` has those of both
+        # until it has succeeded.
+        copied_sources = _sources(self._progress.values(), deliveries)
+        outdated_sources = self.sources - copied_sources
+        self.sources |= copied_sources
         await self.topic.compact(texts)
-        self.sources -= outdated
+        self.sources -= outdated_sources
 
     def _prune_groups(self) -> list[str]:
         """The texts of the mutes and retirements to keep. An ended mute is kept for as long as a tombstone is."""
-        now_ms, erased, self.erased = self._now_ms(), self.erased, set()
+        now_ms = self._now_ms()
+        erased = self.erased
+        self.erased = set()
 
-        def is_obsolete(entry: GroupEntry, kept_ms: int) -> bool:
-            return kept_ms < now_ms or (entry.name, entry.group) in erased or self.is_obsolete(entry.name, entry.origin)
+        def is_obsolete(entry: GroupEntry, kept_until_ms: int) -> bool:
+            if kept_until_ms < now_ms or (entry.name, entry.group) in erased:
+                return True
+            return self.is_obsolete(entry.name, entry.origin)
 
         return [
             *self.mutes.prune(lambda mute: is_obsolete(mute, max(mute.until_ms, ids.time_ms(mute.version) + KEEP_MS))),
@@ -213,6 +224,7 @@ class AlertStore:
                 self._assemble(msgspec.json.decode(text, type=_CommitChunk))
 
     def _assemble(self, chunk: _CommitChunk) -> None:
+        """Collect a chunk of another evaluator's commit, and apply the commit once all its chunks have been read."""
         if chunk.commit in self._own:
             return
         chunks = self._incomplete.setdefault(chunk.commit, {})

@@ -237,7 +237,7 @@ def _list_when_admitted(admit, registry, request):
 @mutant(
     "who starts first does not wait for the others",
     Membership,
-    "_found",
+    "_try_founding",
     schedules.test_one_of_three_with_an_empty_disk_waits_for_the_others,
 )
 def _found_alone(found, membership, live):

@@ -1,4 +1,14 @@
-"""The conditions of alert rules: which groups fire, and what receivers have yet to be told."""
+"""The conditions of alert rules: which groups fire, and what receivers have yet to be told.
+
+Each kind of rule has a subclass of `Condition`. The evaluator shows it the new matches and the time, and lets it query
+the log when it needs counts. The condition keeps a `GroupState` for each group of interest. `notifier.py` then compares
+those states with what receivers were told, and makes the notifications.
+
+A *window* is the range of time over which a rule counts, and it is *stale* if it has new matches and must be queried
+again. A *burst* is a run of windows that fire. A *silence* is a time without matches for which an `absent` rule fires.
+Matches, bursts and silences are *unreported* until a notification covers them. They are reported even if they have
+ended by then, such as during a cooldown.
+"""
 
 from msgspec.structs import replace
 
@@ -34,21 +44,27 @@ def condition_id(entry: RuleEntry, rule: Rule) -> str:
 
 def condition_of(entry: RuleEntry, rule: Rule, state: ConditionState, start_ms: int) -> Condition:
     """The condition of a rule. If `state` is empty or from before a change of the rule, it begins at `start_ms`."""
-    if state.condition != (current := condition_id(entry, rule)):
-        is_alike = (state.kind, state.by) == (rule.kind, rule.by)
-        kept = state.groups if is_alike else []
-        windows = state.windows if is_alike else replace(state.windows, stale=[], front=None, filling=[])
+    current_id = condition_id(entry, rule)
+    if state.condition != current_id:
+        # With the same kind and grouping, the groups of the earlier rule may go on without a new notification.
+        if state.kind == rule.kind and state.by == rule.by:
+            kept = state.groups
+            windows = state.windows
+        else:
+            kept = []
+            windows = replace(state.windows, stale=[], front=None, filling=[])
+        had_earlier_rule = bool(state.condition)
         unfilled = spans.without(windows.stale, (state.checked_ms, ids.HIGHEST_MS))  # late windows that still wait
         state = ConditionState(
             kind=rule.kind,
             by=rule.by,
             topics=rule.topics,
-            condition=current,
+            condition=current_id,
             groups=[_carried_over(group, same_topics=state.topics == rule.topics) for group in kept],
             windows=replace(windows, stale=unfilled, read_ms=0),
             closing=closing_notifications(state, rule, start_ms),
-            is_edited=bool(state.condition),
-            has_dropped=bool(state.condition),
+            is_edited=had_earlier_rule,
+            has_dropped=had_earlier_rule,
             retirements=state.retirements,
             release=state.release,
         )

@@ -7,7 +7,7 @@ Each group has the time at which its silence began, `since_ms`, and goes through
 | unknown | a sign of life | watched |
 | watched | a sign of life | watched, from its arrival on |
 | watched | an outage of ours | watched, and the outage does not count |
-| watched | the rule's time has passed | firing, which is news |
+| watched | the rule's time has passed | firing, which is reported even if it ends at once |
 | firing | a sign of life | watched, which resolves it |
 | firing | the rule gets a time that has not passed yet | watched, which resolves it |
 
@@ -189,7 +189,7 @@ class Absence(Condition):
 
     def _is_in_recent_log(self, group: GroupState) -> bool:
         """True if a successor learns all about a group from its last match."""
-        if group.is_firing or group.has_news or group.fired_ms or group.lag_ms or group.sighting or group.told_as:
+        if group.is_firing or group.has_unreported or group.fired_ms or group.lag_ms or group.sighting or group.told_as:
             return False
         return group.dated_ms >= max(self.state.checked_ms - RECENT_MS, group.since_ms - self._tolerance_ms)
 

@@ -9,7 +9,7 @@ from nodes.alerts.conditions.state import GROUPS, MatchRange
 
 
 class AnyMatch(Condition):
-    """Each match is news of its group. The groups beyond the limit share the group ()."""
+    """Reports each match under its group. The groups beyond the limit share the group ()."""
 
     def watch(self, position: str) -> Watch:
         rule = self.rule

@@ -1,4 +1,9 @@
-"""Makes the notifications of a rule: the news of its groups, and how they differ from what receivers were told."""
+"""Makes the notifications of a rule.
+
+They have two causes. A group has *unreported* matches, or an unreported burst or silence: that is always reported, even
+if it has ended. Or the state of a group differs from what receivers were told: it fires, has resolved, or is no longer
+watched.
+"""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
@@ -34,57 +39,83 @@ class RuleNotifier:
         *,
         is_settled: bool,
     ) -> None:
-        self._condition, self._rule, self._state = condition, condition.rule, condition.state
+        self._condition = condition
+        self._rule = condition.rule
+        self._state = condition.state
         self._is_known = is_known
         self._now_ms = now_ms
         self._is_settled = is_settled
         self._knows_all_firing = is_settled and not condition.may_fire
-        self._told: dict[Group, Notification] = {}
+        self._told: dict[Group, Notification] = {}  # what `told` has of the groups that the rule still covers
         self.unwatched: list[GroupKey] = []
-        watched = self._rule.by, self._rule.kind, self._rule.topics
+
+        # An upgrade may have changed how a group's values are spelled. Receivers know it by the old spelling.
         respelled = {group.told_as: group.group for group in condition.groups.values() if group.told_as}
+        rule = self._rule
         for (by, told_as), last in told.items():
             group = respelled.get(told_as, told_as)
-            if (by, last.kind, last.topics) == watched and (not is_settled or condition.covers(group)):
+            is_of_this_rule = by == rule.by and last.kind == rule.kind and last.topics == rule.topics
+            # Only a settled condition knows which groups it covers. Until then, no group is declared unwatched.
+            if is_of_this_rule and (not is_settled or condition.covers(group)):
                 self._told[group] = last
             elif is_settled:
                 self.unwatched.append((by, told_as))
 
     def due(self) -> Iterator[Notification]:
-        """Take the notifications whose time has come out of the condition, and drop the groups that it is done with."""
-        groups, told = self._condition.groups, self._told
-        self._state.has_dropped &= not self._is_settled
-        closing, self._state.closing = self._state.closing, []
-        yield from (replace(notification, made_ms=self._now_ms) for notification in closing)
+        """Yield the notifications that are due. It updates the condition, and drops groups that need no more state."""
+        groups = self._condition.groups
+        told = self._told
         if self._is_settled:
+            self._state.has_dropped = False  # `unwatched` has those groups now
+
+        closing = self._state.closing
+        self._state.closing = []
+        for notification in closing:
+            yield replace(notification, made_ms=self._now_ms)
+
+        if self._is_settled:
+            # Receivers believe that these groups fire, but the condition has no state for them: they have ended.
             for values in [values for values in told if values not in groups]:
                 yield from self._of_group(GroupState(values))
-        for values, group in [*groups.items()]:
-            if group.has_news or group.is_firing or group.ending or group.fired_ms or values in told:
+
+        for values, group in list(groups.items()):
+            if group.has_unreported or group.is_firing or group.ending or group.fired_ms or values in told:
                 yield from self._of_group(group)
-            if not (self._condition.remembers(group) or group.has_news or group.fired_ms or values in told):
+            is_needed = self._condition.remembers(group) or group.has_unreported or group.fired_ms or values in told
+            if not is_needed:
                 del groups[values]
 
     def _of_group(self, group: GroupState) -> Iterator[Notification]:
-        rule, now_ms, last = self._rule, self._now_ms, self._told.get(group.group)
+        """Yield the notifications of one group: first what is unreported, then any change of its state."""
+        rule = self._rule
+        now_ms = self._now_ms
+        last = self._told.get(group.group)  # None unless receivers believe that the group fires
+
+        # `fired_ms` is when the cooldown began, and 0 outside one. The clock may have been set back since.
         if abs(now_ms - group.fired_ms) >= rule.cooldown_ms:
             group.fired_ms = 0
-        is_ending = bool(group.unfinished) and not group.is_firing  # its start and its end then go out together
-        if group.has_news and not (group.fired_ms or is_ending):
-            news = _news(self._state, rule, group, now_ms)
-            group.clear_news()
-            group.fired_ms = now_ms if rule.cooldown_ms else 0
-            if not self._is_known(news.id):
-                yield (last := news)
+
+        # A burst that is over, but whose end is not counted yet, waits. Its start and its end then go out together.
+        is_ending = bool(group.unfinished) and not group.is_firing
+        if group.has_unreported and not group.fired_ms and not is_ending:
+            notification = _of_unreported(self._state, rule, group, now_ms)
+            group.clear_unreported()
+            if rule.cooldown_ms:
+                group.fired_ms = now_ms
+            if not self._is_known(notification.id):
+                last = notification
+                yield notification
         if last and group.ending and rule.kind is RuleKind.ABOVE:
-            group.clear_news()  # the end counts the windows that a cooldown has held, and must not wait for them
+            group.clear_unreported()  # the end counts the windows that a cooldown has held, and must not wait for them
+
         if group.is_firing:
             if self._is_settled:
                 yield from self._of_firing(group, last)
-        elif not (rule.kind is RuleKind.ANY or group.has_news or group.unfinished):
+        elif rule.kind is not RuleKind.ANY and not group.has_unreported and not group.unfinished:
             yield from self._of_ended(group, last)
 
     def _of_firing(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
+        """Announce a firing group that receivers do not know of, or remind them of one. `last` is what they know."""
         matches = group.latest or MatchRange(0, (), min(group.since_ms, self._now_ms), self._now_ms)
         if not last and not group.fired_ms:
             yield self._unique(self._made(group, Occasion.FIRING, matches))
@@ -93,6 +124,7 @@ class RuleNotifier:
             yield replace(reminder, id=digest(last.id, Occasion.REMINDER, characters=ID_CHARACTERS))
 
     def _of_ended(self, group: GroupState, last: Notification | None) -> Iterator[Notification]:
+        """Resolve a group that no longer fires, if receivers believe that it does. `last` is what they were told."""
         if last:
             matches = group.ending or MatchRange(0, (), min(last.made_ms, self._now_ms), self._now_ms + 1)
             end = replace(self._made(group, Occasion.RESOLVED, matches), sources=group.sources or last.sources)
@@ -117,15 +149,19 @@ class RuleNotifier:
 def closing_notifications(state: ConditionState, rule: Rule, now_ms: int) -> list[Notification]:
     """The notifications that a state still owes when its rule changes. They lose their groups if `by` changes."""
     if state.by == rule.by:
-        return [*state.closing, *(_news(state, rule, group, now_ms) for group in state.groups if group.has_news)]
-    return [*map(_without_values, state.closing), *_merged_news(state, rule, state.groups, now_ms)]
+        return [
+            *state.closing,
+            *(_of_unreported(state, rule, group, now_ms) for group in state.groups if group.has_unreported),
+        ]
+    return [*map(_without_values, state.closing), *_merged_unreported(state, rule, state.groups, now_ms)]
 
 
 def forget(condition: Condition, erased: set[Group], now_ms: int) -> None:
     """Drop groups whose messages were erased. Their matches are reported without values."""
-    state, dropped = condition.state, [condition.groups.pop(group) for group in erased & condition.groups.keys()]
+    state = condition.state
+    dropped = [condition.groups.pop(group) for group in erased & condition.groups.keys()]
     state.closing = [_without_values(closing) if closing.group in erased else closing for closing in state.closing]
-    state.closing += _merged_news(state, condition.rule, dropped, now_ms)
+    state.closing += _merged_unreported(state, condition.rule, dropped, now_ms)
 
 
 def forget_texts(condition: Condition, erased: set[str]) -> None:
@@ -139,30 +175,38 @@ def forget_texts(condition: Condition, erased: set[str]) -> None:
         condition.recheck()
 
 
-def _merged_news(state: ConditionState, rule: Rule, groups: Iterable[GroupState], now_ms: int) -> list[Notification]:
+def _merged_unreported(
+    state: ConditionState, rule: Rule, groups: Iterable[GroupState], now_ms: int
+) -> list[Notification]:
+    """One notification without group values for the unreported matches of all these groups; none if they have none."""
     merged = GroupState(())
     for group in groups:
         if group.count:
-            merged.gather_event(group.news, group.from_ms)
-    return [_news(state, rule, merged, now_ms)] if merged.has_news else []
+            merged.gather_event(group.unreported, group.from_ms)
+    return [_of_unreported(state, rule, merged, now_ms)] if merged.has_unreported else []
 
 
 def _without_values(notification: Notification) -> Notification:
     return replace(notification, group=(), sources=(), values=())
 
 
-def _news(state: ConditionState, rule: Rule, group: GroupState, now_ms: int) -> Notification:
-    return _notification(state, rule, group, Occasion.FIRING, group.news, now_ms=now_ms)
+def _of_unreported(state: ConditionState, rule: Rule, group: GroupState, now_ms: int) -> Notification:
+    """The notification of what a group has not reported yet."""
+    return _notification(state, rule, group, Occasion.FIRING, group.unreported, now_ms=now_ms)
 
 
 def _notification(
     state: ConditionState, rule: Rule, group: GroupState, occasion: Occasion, matches: MatchRange, *, now_ms: int
 ) -> Notification:
-    """Its id does not depend on the clock, so a successor that makes it again gives it the same one."""
-    event = digest(*matches) if state.kind is RuleKind.ANY else group.event
-    values = group.told_as or group.group
+    """Make a notification of a group.
+
+    Its id does not depend on the clock, so a successor that makes it again gives it the same one.
+    """
+    event_id = digest(*matches) if state.kind is RuleKind.ANY else group.event_id
+    values = group.told_as or group.group  # receivers know a firing group by its spelling before an upgrade
+    has_ended_already = occasion is Occasion.FIRING and state.kind is not RuleKind.ANY and not group.is_firing
     return Notification(
-        id=digest(state.condition, values, occasion, event, characters=ID_CHARACTERS),
+        id=digest(state.condition, values, occasion, event_id, characters=ID_CHARACTERS),
         rule=rule.name,
         kind=state.kind,
         occasion=occasion,
@@ -176,5 +220,5 @@ def _notification(
         sources=group.sources,
         values=group.values if occasion.is_firing else (),
         text_sources=group.text_sources if occasion.is_firing else (),
-        is_over=occasion is Occasion.FIRING and state.kind is not RuleKind.ANY and not group.is_firing,
+        is_over=has_ended_already,
     )

@@ -17,7 +17,7 @@ HELD_ROUNDS = 2  # the Match of the first round after a table may have begun bef
 class PastForms:
     """Goes through a range of time, the newest slice first, because that has most of the forms that will recur.
 
-    A table goes by the records' own times, so it also has the late ones that arrive while it is read. These are news,
+    A table goes by the records' own times, so it also has the late ones that arrive while it is read. These are new,
     not the past. So its rows are held until `Match` has caught up with it, and the caller can tell them apart.
 
     Attributes:

@@ -47,9 +47,9 @@ class GroupState(Struct, array_like=True):
     It is stored as an array, so a new field goes last, and no field is removed.
 
     Attributes:
-        has_news: it has matches, a burst or a silence that must be reported, also if that has ended.
-        count, ids, from_ms, to_ms: the matches that no notification covers yet.
-        event: a digest of the unreported burst or silence, from which its notification gets its id.
+        has_unreported: it has matches, a burst or a silence that must be reported, also if that has ended.
+        count, ids, from_ms, to_ms: the matches that no notification covers yet; `unreported` returns them together.
+        event_id: deduplicates the notification of an unreported burst or silence, whose id is derived from it.
         fired_ms: when its cooldown began.
         is_firing: its condition holds, whatever receivers were told.
         since_ms: the end of the last window of its burst, or the time from which its silence counts.
@@ -72,12 +72,12 @@ class GroupState(Struct, array_like=True):
     ids: tuple[str, ...] = ()
     from_ms: int = 0
     to_ms: int = 0
-    event: str = ""
+    event_id: str = ""
     fired_ms: int = 0
     is_firing: bool = False
     since_ms: int = 0
     sources: tuple[str, ...] = ()
-    has_news: bool = False
+    has_unreported: bool = False
     latest: MatchRange | None = None
     values: Values = ()
     ending: MatchRange | None = None
@@ -92,24 +92,24 @@ class GroupState(Struct, array_like=True):
     period_ms: int = 0
 
     @property
-    def news(self) -> MatchRange:
+    def unreported(self) -> MatchRange:
         return MatchRange(self.count, self.ids, self.from_ms, self.to_ms)
 
     def gather(self, matches: MatchRange) -> None:
-        """Add to its news."""
-        self.from_ms = min(self.from_ms, matches.from_ms) if self.has_news else matches.from_ms
-        self.to_ms = max(self.to_ms, matches.to_ms) if self.has_news else matches.to_ms
+        """Add matches to those that the next notification of this group reports."""
+        self.from_ms = min(self.from_ms, matches.from_ms) if self.has_unreported else matches.from_ms
+        self.to_ms = max(self.to_ms, matches.to_ms) if self.has_unreported else matches.to_ms
         self.count += matches.messages
         self.ids = (*self.ids, *matches.ids)[:LINES]
-        self.has_news = True
+        self.has_unreported = True
 
     def gather_event(self, matches: MatchRange, began_ms: int) -> None:
-        """Add a burst or a silence to its news. Every evaluator that finds it gives it the same `began_ms`."""
-        self.event = digest(self.event if self.has_news else "", began_ms, self.group)
+        """Note a burst or a silence as unreported. Every evaluator that finds it gives it the same `began_ms`."""
+        self.event_id = digest(self.event_id if self.has_unreported else "", began_ms, self.group)
         self.gather(matches)
 
-    def clear_news(self) -> None:
-        self.has_news = False
+    def clear_unreported(self) -> None:
+        self.has_unreported = False
         self.count = 0
         self.ids = ()
 
@@ -170,7 +170,7 @@ class ConditionState(Struct, omit_defaults=True):
         is_edited: the rule is new or changed, and the log has yet to tell which groups it covers.
         has_dropped: receivers have yet to be told which groups that change has dropped.
         retirements: the times of those that were applied, by version. None is later than the evaluator's clock.
-        closing: the news of groups that were dropped, and the new kinds of messages, until they are queued.
+        closing: notifications that are not queued yet: the last ones of dropped groups, and those of new kinds.
         kinds: only for a rule that reports new kinds.
         release: the version whose spelling the values of the groups have; see `spellings.py`.
     """
@@ -192,10 +192,16 @@ class ConditionState(Struct, omit_defaults=True):
     release: str = ""
 
     def __post_init__(self) -> None:
-        for group in self.groups:  # release 0.3.0 has only `count`; for an absence, the matches that ended it
+        # Convert a state of release 0.3.0. It has no `has_unreported`, and its `count` of an absence is the number of
+        # matches that ended the absence.
+        for group in self.groups:
             if group.count and self.kind is RuleKind.ABSENT:
-                group.ending, group.is_firing, group.count, group.ids = group.news, False, 0, ()
-            group.has_news |= bool(group.count)
+                group.ending = group.unreported
+                group.is_firing = False
+                group.count = 0
+                group.ids = ()
+            if group.count:
+                group.has_unreported = True
 
     @property
     def holders(self) -> list[GroupState | Notification]:
@@ -207,7 +213,7 @@ class ConditionState(Struct, omit_defaults=True):
         """True if the matches that it has observed are all in notifications, and have no further effect."""
         if self.kind is not RuleKind.ANY or self.kinds:
             return False
-        return not self.closing and not any(group.has_news for group in self.groups)
+        return not self.closing and not any(group.has_unreported for group in self.groups)
 
 
 def sources(holders: Iterable[GroupState | Notification]) -> Iterator[tuple[Group, str]]:

@@ -288,11 +288,11 @@ class Windows(Condition):
                 continue
             if any(to_ms == next_late_ms for _, to_ms in group.unfinished):  # that step may extend its burst
                 continue
-            # A burst with news is unannounced. If it goes on after all, it must be announced as firing, not as over.
-            if group.has_news and not self._timing.is_over(group.group, group.since_ms):
+            # If an unreported burst goes on after all, it must be announced as firing, not as over.
+            if group.has_unreported and not self._timing.is_over(group.group, group.since_ms):
                 bursts.resume_burst(group)
                 self._has_waiting_bursts = True
-            elif group.has_news and self._timing.may_recur(group.group, group.since_ms):
+            elif group.has_unreported and self._timing.may_recur(group.group, group.since_ms):
                 self._has_ended_bursts = True  # so the next query looks again
             else:
                 ended.append(group)

@@ -1,6 +1,13 @@
-"""Membership: brings this replica into the in-sync set, keeps it there, and fences members that fail."""
+"""Membership: brings this replica into the in-sync set, keeps it there, and fences members that fail.
+
+The registry keeps the *in-sync set*: the replicas that must confirm each record. Each change raises its *term*. To
+*fence* a member is to remove it from the set. A *joiner* copies records from a *source*, is then admitted as a member,
+and is *listed* for clients once it has everything. If no replica is listed, those that have every record *found* the
+next set. A *lineage* tells whose records such a set may lack; see `lineages`.
+"""
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from common.backoff import Backoff
 from common.protocol.content import VECTOR_ENTRIES
@@ -29,8 +36,17 @@ from nodes.replication.core.state import Peer, Phase, Replica, Versions, merge
 from nodes.storage.values import covers
 
 FLAPPING_S = 60.0  # only failures within this time lengthen the hold-down
-YIELD_FACTOR = 2  # of `assemble_s`: a replica that starts at the end of this one's wait waits as long itself
+# Founders yield to a better replica for this many times `assemble_s`, because one that starts at the end of their wait
+# waits as long itself.
+YIELD_FACTOR = 2
 FAILURES = 10  # limit of remembered failures per replica; the hold-down is at its maximum after six
+
+
+class _RememberedSet(NamedTuple):
+    """The last in-sync set that some replica remembers."""
+
+    term: int
+    addresses: set[str]
 
 
 class Membership:
@@ -62,7 +78,8 @@ class Membership:
         self._none_listed_s = replica.now_s  # since when no replica is listed that this one could join
         self._may_found_s: float | None = None  # since when this replica could found the next set
         self._awaited: Versions = {}  # an earlier vector of the source, which this replica is catching up with
-        self._missing, self._progress_s = 0, replica.now_s  # how many of those records it lacks, and since when
+        self._missing = 0  # how many of those records it lacks
+        self._progress_s = replica.now_s  # when that number last changed
 
     def tick(self) -> None:
         """Do what is due: renewals, joining, fencing, admissions and heartbeats."""
@@ -141,9 +158,11 @@ class Membership:
         if in_sync.term <= replica.in_sync.term:
             return
         self._records.advance_stable()  # a new member lacks records that are stable already
-        before, replica.in_sync, replica.last = replica.in_sync, in_sync, in_sync
+        before = replica.in_sync
+        replica.in_sync = replica.last = in_sync
         if replica.adopting and replica.adopting.term <= in_sync.term:
             replica.adopting = None
+
         for removed in before.members:
             if not in_sync.find(removed.identity):
                 self._removed(removed)
@@ -153,16 +172,22 @@ class Membership:
             if member.address != replica.own
         ]
         self._no_registry_answered = False
-        own = in_sync.find(replica.identity)
-        if own and not own.listed and replica.phase is not Phase.JOINING:  # fenced, and admitted again meanwhile
-            replica.phase = Phase.JOINING
-            self._records.fail_appends(AppendOutcome.UNKNOWN, "this node was fenced")
-            self._admitted_vector = dict(replica.vector)
-        if own and own.listed and replica.phase is Phase.JOINING:
-            replica.phase, replica.source = Phase.READY, ""
-            self._records.recheck()
-        elif own and not before.find(replica.identity):
-            self._admitted_vector = dict(replica.vector)
+
+        # The phase of this replica follows its own entry in the set.
+        own_entry = in_sync.find(replica.identity)
+        if own_entry:
+            if not own_entry.listed and replica.phase is not Phase.JOINING:  # fenced, and admitted again meanwhile
+                replica.phase = Phase.JOINING
+                self._records.fail_appends(AppendOutcome.UNKNOWN, "this node was fenced")
+                self._admitted_vector = dict(replica.vector)
+            if own_entry.listed and replica.phase is Phase.JOINING:  # it has caught up, or has founded this set
+                replica.phase = Phase.READY
+                replica.source = ""
+                self._records.recheck()
+            elif not before.find(replica.identity):  # it has just been admitted
+                self._admitted_vector = dict(replica.vector)
+
+        # Pass the new set on to the members and the registries at once.
         for peer in replica.members:
             replica.add_missing_origins(peer)
             replica.heartbeat(peer)
@@ -191,8 +216,11 @@ class Membership:
         """Leave the in-sync set, fenced or on purpose; waiting appends end as UNKNOWN with the reason."""
         replica = self.replica
         replica.in_sync = InSyncSet(max(term, replica.term), ())
-        replica.adopting, replica.members, replica.phase = None, [], Phase.JOINING
-        replica.source, self._none_listed_s = "", replica.now_s
+        replica.adopting = None
+        replica.members = []
+        replica.phase = Phase.JOINING
+        replica.source = ""
+        self._none_listed_s = replica.now_s
         self._no_registry_answered = False
         self._records.fail_appends(AppendOutcome.UNKNOWN, reason)
         for peer in replica.peers.values():
@@ -220,16 +248,26 @@ class Membership:
 
     def receive_state(self, request: Join | Heartbeat, state: ReplicaState, asked_s: float) -> None:
         """Handle a peer's answer about its state to a request that was sent at `asked_s`."""
-        peer = self.replica.note_alive(state)
-        whole = len(request.vector) < VECTOR_ENTRIES if isinstance(request, Join) else request.whole
-        peer.complete = peer.complete or (isinstance(request, Join) and len(state.vector) < VECTOR_ENTRIES)
-        peer.has_vector = peer.has_vector or (whole and request.incarnation == self.replica.incarnation)
-        if state.in_sync == self.replica.in_sync:
+        replica = self.replica
+        peer = replica.note_alive(state)
+        # A long vector travels in parts of VECTOR_ENTRIES, so a shorter part means that all of it has been sent.
+        if isinstance(request, Join):
+            has_sent_whole_vector = len(request.vector) < VECTOR_ENTRIES
+            if len(state.vector) < VECTOR_ENTRIES:
+                peer.complete = True
+        else:
+            has_sent_whole_vector = request.whole
+        if has_sent_whole_vector and request.incarnation == replica.incarnation:
+            peer.has_vector = True
+
+        if state.in_sync == replica.in_sync:
             peer.agreed_s = asked_s
-        self.replica.resume_if_all_agree()
-        peer.state, peer.state_s = state, self.replica.now_s
-        peer.lineage = state.lineage or peer.lineage
-        peer.left = not state.in_sync.members and state.in_sync.term >= self.replica.in_sync.term
+        replica.resume_if_all_agree()
+        peer.state = state
+        peer.state_s = replica.now_s
+        if state.lineage:
+            peer.lineage = state.lineage
+        peer.left = not state.in_sync.members and state.in_sync.term >= replica.in_sync.term
         self._learn(peer, state)
 
     def _learn(self, peer: Peer, state: Heartbeat | ReplicaState) -> None:
@@ -249,9 +287,10 @@ class Membership:
 
     def watch_members(self) -> None:
         """Ask the registries to fence the members that are suspect."""
-        replica, since_s = self.replica, self._suspected_s
-        suspects = list(filter(replica.why_suspect, replica.members))
-        self._suspected_s = {peer.address: since_s.get(peer.address, replica.now_s) for peer in suspects}
+        replica = self.replica
+        suspects = [peer for peer in replica.members if replica.why_suspect(peer)]
+        # A member that stays suspect keeps its time, and one that has recovered is forgotten.
+        self._suspected_s = {peer.address: self._suspected_s.get(peer.address, replica.now_s) for peer in suspects}
         if suspects or any(peer.waited_s(replica.now_s) > replica.settings.confirm_s / 2 for peer in replica.members):
             self._ask_the_others()
         if not suspects:
@@ -259,10 +298,12 @@ class Membership:
             return
         if self._is_smaller_side(suspects):
             return
+
         identities = tuple(
             member.identity for member in replica.in_sync.members if replica.peer(member.address) in suspects
         )
         self._ask(Fence(node=replica.own, incarnation=replica.incarnation, targets=identities))
+        # The answer comes later, so this is about an earlier Fence. Without a registry, the replica decides itself.
         if self._no_registry_answered and not replica.adopting:
             self._fence_alone(suspects)
 
@@ -362,25 +403,35 @@ class Membership:
     def _join_or_found(self) -> None:
         """Take the next step: join the listed replicas, or found a set with others if there are none to join."""
         replica = self.replica
-        recent = replica.now_s - replica.registry_s <= 2 * replica.settings.heartbeat_s
-        live = (
-            [address for address in self._registry.live if address != replica.own] if self._registry and recent else []
-        )
+        has_recent_answer = replica.now_s - replica.registry_s <= 2 * replica.settings.heartbeat_s
+        live: list[str] = []  # the other replicas that the registry lists
+        if self._registry and has_recent_answer:
+            live = [address for address in self._registry.live if address != replica.own]
         joins = bool(live) and not self._may_take_over(live)
-        if joins or not recent:
-            self._none_listed_s, self._may_found_s = replica.now_s, None
+        if joins or not has_recent_answer:
+            # The wait before founding counts only while a registry says that there is nobody to join.
+            self._none_listed_s = replica.now_s
+            self._may_found_s = None
+
         if joins:
             self._choose_source(live)
             # The members would fence a joiner that does not reach each of them.
-            able = replica.able and all(map(self._is_reachable, map(replica.peer, live)))
+            able = replica.able and all(self._is_reachable(replica.peer(address)) for address in live)
             for address in live:
                 self._join(address, wants_records=address == replica.source, able=able)
-            if (own := replica.member()) and self._is_complete():
-                self._ask(Admit(node=own.address, incarnation=own.incarnation, joiner=own.identity, since=own.since))
+            # The source has had this replica admitted. Once it has caught up, it asks to be listed, too.
+            member = replica.member()
+            if member and self._is_complete():
+                self._ask(
+                    Admit(
+                        node=member.address, incarnation=member.incarnation, joiner=member.identity, since=member.since
+                    )
+                )
         else:
+            # Founders need every record that any reachable replica has, so they ask all of them.
             for address in dict.fromkeys([*self._expected(), *live]):
                 self._join(address, wants_records=True, able=replica.able and not live)
-            self._found(live)
+            self._try_founding(live)
 
     def _may_take_over(self, live: Sequence[str]) -> bool:
         """True if the listed replicas may lack acknowledged records, and this one cannot reach any of them."""
@@ -397,14 +448,18 @@ class Membership:
         candidates = [address for address in live if replica.peer(address).connected] or live
         missing = sum(max(upto - replica.pending.get(origin, 0), 0) for origin, upto in self._awaited.items())
         if replica.source not in candidates:
-            replica.source, self._awaited = candidates[0], {}
-        elif not missing:
+            replica.source = candidates[0]
+            self._awaited = {}
+        elif not missing:  # all that was awaited has arrived, so the source's present vector is the next goal
             self._awaited = dict(replica.peer(replica.source).vector)
-        elif missing == self._missing:
+        elif missing == self._missing:  # nothing has arrived since the last call
             if replica.now_s - self._progress_s < replica.settings.source_s:
                 return
-            replica.source, self._awaited = candidates[(candidates.index(replica.source) + 1) % len(candidates)], {}
-        self._missing, self._progress_s = missing, replica.now_s
+            next_index = (candidates.index(replica.source) + 1) % len(candidates)
+            replica.source = candidates[next_index]
+            self._awaited = {}
+        self._missing = missing
+        self._progress_s = replica.now_s
 
     def _is_reachable(self, peer: Peer) -> bool:
         """True if the peer has lately answered a question about its state."""
@@ -449,24 +504,20 @@ class Membership:
         )
 
     def _is_complete(self) -> bool:
-        """True if this replica may be listed.
-
-        All listed members have adopted the set with this replica, it has what they had then, and they have what it had,
-        unless they cannot write.
-        """
+        """True if this joiner has exchanged enough records with each listed member to be listed itself."""
         replica = self.replica
         listed = [replica.peer(member.address) for member in replica.in_sync.listed]
-        return (
-            replica.able
-            and bool(listed)
-            and all(
-                peer.complete
-                and peer.target is not None
-                and covers(replica.vector, peer.target)
-                and (peer.failing or covers(peer.vector, self._admitted_vector))
-                for peer in listed
-            )
-        )
+        if not replica.able or not listed:
+            return False
+        for peer in listed:
+            # `target` is what the member had when it adopted the set with this replica. Later records need the
+            # confirmation of this replica anyway.
+            if not peer.complete or peer.target is None or not covers(replica.vector, peer.target):
+                return False
+            # The member must also have what this replica brought along, unless it cannot write.
+            if not peer.failing and not covers(peer.vector, self._admitted_vector):
+                return False
+        return True
 
     # Founding
 
@@ -483,59 +534,74 @@ class Membership:
         last = [member.address for member in self._others_of_last_set().members]
         return [address for address in dict.fromkeys([*self.configured, *last]) if address != self.replica.own]
 
-    def _found(self, live: Sequence[str]) -> None:
-        """Found the next in-sync set with all others that have every record of any reachable replica, and may serve.
+    def _try_founding(self, live: Sequence[str]) -> None:
+        """Ask the registries to found the next in-sync set, unless there is a reason to wait. Each tick tries again.
 
-        The replica with the lowest address does it. One that lacks records, disk space or a registry joins later.
-        `live` are the members of a contested set that the new one would replace.
+        The founders are the replicas that may serve, and have every record of any reachable replica. The one with the
+        lowest address asks. A replica that lacks records, disk space or a registry joins later.
+
+        Args:
+            live: the members of a contested set that the new one would replace; empty if no replica is listed.
         """
-        replica, settings = self.replica, self.replica.settings
+        replica = self.replica
+        settings = replica.settings
         waited_s = replica.now_s - self._none_listed_s
-        gives_up = waited_s >= (settings.contest_s if live else settings.assemble_s)
+        patience_s = settings.contest_s if live else settings.assemble_s
+        has_waited_enough = waited_s >= patience_s
+
+        # A peer that answers, but cannot send its records here, is waited for only as long as a dead one.
         reachable = [
             peer
             for peer in replica.peers.values()
-            if peer.address != replica.own and self._is_reachable(peer) and (self._reaches_this(peer) or not gives_up)
+            if peer.address != replica.own
+            and self._is_reachable(peer)
+            and (self._reaches_this(peer) or not has_waited_enough)
         ]
         able = [peer for peer in reachable if peer.state and peer.state.can_serve]
+        all_records = dict(replica.vector)
+        for peer in reachable:
+            merge(all_records, peer.vector.items())
+
+        # First, whether this replica may be a founder at all.
+        is_registry_starting = self._registry is not None and self._registry.standing is Standing.STARTING
+        are_others_in_sync = any(peer.state.ready for peer in able if peer.state)  # the registry will list them
+        # A peer that speaks only another version of the protocol may be in sync with others of its version.
         not_understood = [
             address for address in self._of_other_versions() if not self._is_reachable(replica.peer(address))
         ]
-        everything = dict(replica.vector)
-        for peer in reachable:
-            merge(everything, peer.vector.items())
-        if (
-            not replica.able
-            or (self._registry and self._registry.standing is Standing.STARTING)
-            or any(peer.state.ready for peer in able if peer.state)  # they are in sync, and the registry will list them
-            or not_understood
-            or not all(peer.complete for peer in reachable)
-            or not covers(replica.vector, everything)
-        ):
+        has_all_records = all(peer.complete for peer in reachable) and covers(replica.vector, all_records)
+        if not replica.able or is_registry_starting or are_others_in_sync or not_understood or not has_all_records:
             self._may_found_s = None
             return
-        self._may_found_s = replica.now_s if self._may_found_s is None else self._may_found_s
-        founders = [peer for peer in able if covers(peer.vector, everything)]
-        missing = self._remembered(reachable) - {peer.address for peer in reachable}
-        if (missing or live) and not gives_up:
-            return
-        if 1 + len(founders) < settings.min_in_sync <= len(live):
-            return  # the new set could acknowledge nothing
-        if missing and settings.newcomer and not self._knows_any_set(reachable):
+        if self._may_found_s is None:
+            self._may_found_s = replica.now_s
+
+        # Then, whether to wait for others.
+        other_founders = [peer for peer in able if covers(peer.vector, all_records)]
+        absent = self._remembered(reachable) - {peer.address for peer in reachable}
+        if (absent or live) and not has_waited_enough:
+            return  # they may have acknowledged records that no founder has
+        if 1 + len(other_founders) < settings.min_in_sync <= len(live):
+            return  # the new set could acknowledge nothing, and would replace one that can
+        if absent and settings.newcomer and not self._knows_any_set(reachable):
             return  # it would serve an empty log in place of the one that it came to copy
-        if len(founders) < len(reachable) and replica.now_s - self._may_found_s < settings.gather_s:
-            return
-        if all(replica.own < peer.address for peer in founders):
-            terms = [replica.term, *(peer.state.in_sync.term for peer in reachable if peer.state)]
-            members = (replica.identity, *(peer.identity for peer in founders))
-            # With the lineage, the registry prefers a replica that outranks these. That one may never manage to serve.
-            yields = live or waited_s < YIELD_FACTOR * settings.assemble_s + settings.lease_s
-            lineage = self._founding_lineage() if yields else None
-            self._ask(
-                Bootstrap(
-                    node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members, lineage=lineage
-                )
+        if len(other_founders) < len(reachable) and replica.now_s - self._may_found_s < settings.gather_s:
+            return  # the other reachable replicas get a moment to catch up and become founders, too
+        if not all(replica.own < peer.address for peer in other_founders):
+            return  # the founder with the lowest address asks
+
+        terms = [replica.term, *(peer.state.in_sync.term for peer in reachable if peer.state)]
+        members = (replica.identity, *(peer.identity for peer in other_founders))
+        # With the lineage, the registry refuses while a running replica outranks these founders. That one may never
+        # manage to serve, so the lineage is left out after a while.
+        lineage = None
+        if live or waited_s < YIELD_FACTOR * settings.assemble_s + settings.lease_s:
+            lineage = self._founding_lineage()
+        self._ask(
+            Bootstrap(
+                node=replica.own, incarnation=replica.incarnation, term=max(terms), members=members, lineage=lineage
             )
+        )
 
     def _founding_lineage(self) -> Lineage:
         """The lineage of a set that is founded now: it passes over each replica whose records have not all arrived."""
@@ -562,29 +628,44 @@ class Membership:
         return [peer.address for peer in self.replica.peers.values() if peer.other_version_s > recent_s]
 
     def _remembered(self, reachable: Sequence[Peer]) -> set[str]:
-        """The other replicas of the last sets that any reachable one remembers: they may have acknowledged more.
+        """The addresses of the replicas that founders wait for, because they may have acknowledged more records.
 
-        A set does not count if one of its members remembers a later one. All configured replicas count if no journal
-        remembers a set, or if a reachable member has forgotten one: its disk is new or restored, and it may have been
-        in a later set with anybody.
+        These are the members of the last in-sync sets that this replica or a reachable one remembers.
         """
         replica = self.replica
-        sets = {replica.own: (replica.last.term, _addresses(self._others_of_last_set()))} if replica.last else {}
-        for peer in reachable:
-            in_sync = peer.state.in_sync if peer.state and peer.state.in_sync.members else None
-            if in_sync := in_sync or (peer.join.in_sync if peer.join else None):
-                sets |= {peer.address: (in_sync.term, _addresses(in_sync))} if in_sync.term else {}
-        latest = [
-            (term, members)
-            for term, members in sets.values()
-            if not any(later > term and address in members for address, (later, _) in sets.items())
-        ]
+        remembered_by = self._last_sets(reachable)
         present = {replica.own, *(peer.address for peer in reachable)}
-        forgotten = any(
-            address not in sets or sets[address][0] < term for term, members in latest for address in members & present
-        )
-        unknown = self.configured if forgotten or not sets else ()
-        return set(unknown).union(*(members for _, members in latest)) - {replica.own}
+        awaited: set[str] = set()
+        if not remembered_by:
+            awaited.update(self.configured)
+        for term, addresses in remembered_by.values():
+            # A set does not count if one of its members remembers a later one, which has all its acknowledged records.
+            if any(address in addresses and other.term > term for address, other in remembered_by.items()):
+                continue
+            awaited |= addresses
+            # A member that has forgotten this set has a new or restored disk. It may have been in a later set with
+            # anybody.
+            for address in addresses & present:
+                if address not in remembered_by or remembered_by[address].term < term:
+                    awaited.update(self.configured)
+        return awaited - {replica.own}
+
+    def _last_sets(self, reachable: Sequence[Peer]) -> dict[str, _RememberedSet]:
+        """By address, the last in-sync set of this replica and of each reachable one that remembers any."""
+        replica = self.replica
+        remembered_by: dict[str, _RememberedSet] = {}
+        if replica.last:
+            remembered_by[replica.own] = _RememberedSet(replica.last.term, _addresses(self._others_of_last_set()))
+        for peer in reachable:
+            if peer.state and peer.state.in_sync.members:
+                in_sync = peer.state.in_sync
+            elif peer.join:  # a replica that is in no set names its last one in its Join
+                in_sync = peer.join.in_sync
+            else:
+                continue
+            if in_sync.term:
+                remembered_by[peer.address] = _RememberedSet(in_sync.term, _addresses(in_sync))
+        return remembered_by
 
     # Registries
 
@@ -598,26 +679,46 @@ class Membership:
     def registry_answered(
         self, message: RegistryRequest, reply: Renewed | None, renewed_s: float, others: Sequence[Renewed]
     ) -> None:
-        """Handle the answer of the deciding registry, or None; see `Core.registry_answered`."""
+        """Handle the answers to a request to the registries.
+
+        Args:
+            message: the request.
+            reply: the answer of the deciding registry; None if no registry has answered.
+            renewed_s: when the last renewal that a registry may have received was sent.
+            others: the answers of the other registries.
+        """
         replica = self.replica
         asked_s = self._asked_s.pop(_kind(message), float("-inf"))
-        self.renewed_s = replica.now_s if isinstance(message, Renew) and reply else max(renewed_s, self.renewed_s)
+        if isinstance(message, Renew) and reply:
+            self.renewed_s = replica.now_s
+        else:
+            self.renewed_s = max(renewed_s, self.renewed_s)
+
+        # This replica has asked to go on under a new incarnation; see `begin_incarnation`.
         if isinstance(message, Admit) and self._is_renamed(message.joiner, reply):
             replica.incarnation = message.joiner.incarnation
             self._records.begin_incarnation()
-            if reply is None:
+            if reply is None:  # as the sole member, it makes the next set itself
                 term = replica.term + 1
                 replica.adopting = InSyncSet(term, (Member(*message.joiner, since=term, listed=True),))
-        for answer in (reply, *others) if reply else ():
-            # Only the deciding registry may bring back a replica that has left; see DESIGN.md, Several registries.
-            if answer is reply or replica.member() or not answer.in_sync.find(replica.identity):
-                self._learn_registry(answer, asked_s)
-        self._registry = reply or self._registry
-        if isinstance(message, Fence) and replica.identity in message.targets:
+
+        if reply:
+            for answer in (reply, *others):
+                # Only the deciding registry may bring back a replica that has left. Otherwise two registries that
+                # disagree would each bring back one replica and fence the other one, for ever.
+                if answer is reply or replica.member() or not answer.in_sync.find(replica.identity):
+                    self._learn_registry(answer, asked_s)
+            self._registry = reply
+        if isinstance(message, Fence):
+            self._fence_answered(message, reply)
+
+    def _fence_answered(self, fence: Fence, reply: Renewed | None) -> None:
+        replica = self.replica
+        if replica.identity in fence.targets:  # it has asked for its own removal
             # The last replica stays in the set. So does one whose disk is full without a registry: others may be full.
             if replica.leaving and (reply is None or replica.own not in reply.live):
                 self.leave("this node leaves")
-        elif reply is None and isinstance(message, Fence) and replica.phase is not Phase.JOINING:  # else it has left
+        elif reply is None and replica.phase is not Phase.JOINING:  # a replica that has left fences nobody
             self._no_registry_answered = True
 
     def _is_renamed(self, joiner: Identity, reply: Renewed | None) -> bool:

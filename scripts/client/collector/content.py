@@ -167,11 +167,20 @@ class OpenFile:
         return self.head().sample.decode("latin-1") + self._pieces
 
     def read(self, offset: int, count: int) -> bytes:
-        """In a compressed file, an offset below that of the previous call starts the decompression again."""
+        """Up to `count` bytes of its content from `offset` on.
+
+        In a compressed file, an offset below that of the previous call starts the decompression again.
+        """
         if not self.compression:
             return os.pread(self._descriptor, count, offset)
-        if self._length is not None and (in_tail := offset - self._length + len(self._tail)) >= 0:
-            return self._tail[in_tail : in_tail + count]
+
+        # `length` keeps the last bytes, so that comparing the end does not decompress the whole file again.
+        if self._length is not None:
+            offset_in_tail = offset - (self._length - len(self._tail))
+            if offset_in_tail >= 0:
+                return self._tail[offset_in_tail : offset_in_tail + count]
+
+        # `_buffer` has the decompressed bytes from `_offset` on. Drop those before `offset`, and add blocks.
         if self._blocks is None or offset < self._offset:
             self.free_decompressor()
             self._blocks = self._decompressed()
@@ -179,9 +188,13 @@ class OpenFile:
             skipped = min(offset - self._offset, len(self._buffer))
             del self._buffer[:skipped]
             self._offset += skipped
-            if len(self._buffer) >= count or not (block := next(self._blocks, b"")):
-                return bytes(self._buffer[:count])
+            if len(self._buffer) >= count:
+                break
+            block = next(self._blocks, b"")
+            if not block:
+                break
             self._buffer += block
+        return bytes(self._buffer[:count])
 
     def starts_with(self, other: "OpenFile") -> bool:
         """True if it has the bytes of another file. Of a large one, only the first ones and the last are compared."""

@@ -17,8 +17,11 @@ from .workloads import with_workload
 PAUSE_S = 1.0  # idle time after which an entry is complete
 MID_LINE_S = 5.0  # the same if the last line is unfinished, because the writer's buffer may hold more of the entry
 UNFINISHED_S = 300.0  # idle time after which a line is stored without its line end
-HEAD_BYTES, HEAD_LINES = 8_192, 12  # of a file's start, which tells a server its encoding and its columns
-LINE_COST, CHUNK_COST = 16, 300  # the least bytes that a line counts for, and those of a chunk's fields
+# Each chunk also carries the start of its file, which tells a server the encoding and the columns.
+HEAD_BYTES = 8_192
+HEAD_LINES = 12
+LINE_COST = 16  # A line counts for at least this many bytes of a batch.
+CHUNK_COST = 300  # The fields of a chunk count for this many bytes.
 
 
 class Files(Source):
@@ -53,30 +56,40 @@ class Files(Source):
         self._tracker.update(is_sending=is_sending)
 
     def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
+        """The next batch, with at most one chunk of each file; None if there is nothing to send.
+
+        A batch is one request, so all its files have the same query string. Those with a `refused` one are left out.
+        """
         unread = self._unread()
-        turns = self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
-        batch, room, turn = Batch([], []), most_bytes, max(turns.values(), default=0) + 1
-        for file in sorted(unread, key=lambda file: (turns[unread[file].label], file.mtime_ns)):
+        self._turns = {stream.label: self._turns.get(stream.label, 0) for stream in unread.values()}
+        this_turn = max(self._turns.values(), default=0) + 1
+        # The log that has waited longest goes first, so that a busy one cannot starve it. Its oldest file goes first.
+        in_order = sorted(unread, key=lambda file: (self._turns[unread[file].label], file.mtime_ns))
+
+        batch = Batch([], [])
+        room_bytes = most_bytes
+        for file in in_order:
             stream = unread[file]
             if file.compression and self._decompressing in unread and self._decompressing is not file:
-                continue
+                continue  # another archive is half read, and switching would decompress it from its start again
             query = self._queries.get(stream.pattern, "")
             if query in refused or (batch.chunks and query != batch.query):
                 continue
-            if batch.chunks and stream.length - stream.offset > room:
-                break
+            if batch.chunks and stream.length - stream.offset > room_bytes:
+                break  # only the first chunk of a batch may be a part of its file's backlog
             try:
                 data, chunk = self._chunk(file, stream, most_bytes)
             except OSError as error:
                 self._reports.unreadable(file.name.path, error)
-                self._decompressing, self._goals[stream] = None, 0
+                self._decompressing = None
+                self._goals[stream] = 0  # so that `is_drained` does not wait for it
                 continue
             if data:
                 batch = batch._replace(query=query)
                 batch.chunks.append(chunk)
                 batch.position.append(stream.id)
-                room -= _cost(data) + len(chunk["head"]) + CHUNK_COST
-                turns[stream.label] = turn
+                room_bytes -= _cost(data) + len(chunk["head"]) + CHUNK_COST
+                self._turns[stream.label] = this_turn
         return batch if batch.chunks else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
@@ -100,7 +113,7 @@ class Files(Source):
         return self._queries.get(stream.pattern, "") if stream else ""
 
     def is_drained(self) -> bool:
-        """Later writes do not count, or a busy file would never be drained."""
+        """True once all that the files had at the first call is stored. Else a busy file would never be drained."""
         missing = [self._goals.setdefault(stream, stream.length) - stream.offset for stream in self._unread().values()]
         return max(missing, default=0) <= 0 and self._tracker.is_settled()
 
@@ -120,7 +133,7 @@ class Files(Source):
         """The next bytes of a stream and their chunk; no bytes if a server would take none."""
         end = self._end(file, stream)
         if self._offered.get(stream) == [stream.length, end]:
-            return b"", {}
+            return b"", {}  # a server has left this rest as an incomplete entry, and nothing has changed since
         head = self._heads.get(file) or file.read(stream.start, min(HEAD_BYTES, most_bytes))
         if file.compression:
             if self._decompressing and self._decompressing is not file:
@@ -128,7 +141,7 @@ class Files(Source):
                 self._heads.clear()
             self._heads[file], self._decompressing = head, file
         data = file.read(stream.offset, min(most_bytes, stream.length - stream.offset))
-        if not self._tracker.verify(file):
+        if not self._tracker.verify(file):  # it was truncated, so `data` may belong to another stream
             return b"", {}
         while _cost(data) > most_bytes:
             data = data[: len(data) // 2]

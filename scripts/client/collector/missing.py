@@ -8,6 +8,7 @@ import time
 from collections.abc import Container
 from contextlib import suppress
 from functools import partial
+from typing import NamedTuple
 
 from . import copies
 from .assignments import Assignments, Search
@@ -17,11 +18,19 @@ from .listing import Name
 from .names import has_stem_of, series_of
 from .streams import Gap, Stream
 
-SEARCH_S = 2.0  # how long a stream is searched for before it is gone
-IN_USE_AT_STOP_S = 3_600.0  # a file that was written so shortly before a stop may have got further lines
-COPY_AGE_NS = 60 * SECOND_NS  # a copy may have been made so long before the last write to its original
-CLOCK_STEP_NS = 86_400 * SECOND_NS  # the same at a start, before which the clock may have been corrected
+SEARCH_S = 2.0  # A stream is searched for this long before it counts as gone.
+IN_USE_AT_STOP_S = 3_600.0  # A file that was written within this time before a stop may have got further lines.
+COPY_AGE_NS = 60 * SECOND_NS  # A copy may have been made this long before the last write to its original.
+CLOCK_STEP_NS = 86_400 * SECOND_NS  # At a start it may seem this much older, if the clock was corrected meanwhile.
 TICK_NS = SECOND_NS // 10  # the times of files lag behind the clock by less than this
+
+
+class _PossibleCopy(NamedTuple):
+    """A file in which a stream could continue."""
+
+    rank: copies.Rank
+    file: OpenFile
+    stream: Stream
 
 
 class MissingStreams:
@@ -35,21 +44,28 @@ class MissingStreams:
                 self._search_after_restart(stream)
 
     def update(self) -> None:
-        assignments, searches = self._assignments, self._assignments.searches
+        """Advance all searches by one step: start the new ones, give streams their files, and end those that are due.
+
+        A stream continues in its own file if that still has its content, or else in a copy that has everything read so
+        far. Looking through a folder is costly, so that happens only when a search starts and when it ends.
+        """
+        assignments = self._assignments
+        searches = assignments.searches  # a stream leaves it as soon as it gets a file
         if any(search.ends_s is None for search in searches.values()):
+            # A file that was skipped as a repeat may be the copy that a new search needs.
             for file in assignments.each(partial(self._may_hold, searches), assignments.skipped):
                 assignments.reconsider(file)
         self._resume_in_own_files()
 
-        # The neighbours are opened before any copy is chosen, or a stale backup would hide a longer file among them.
         now_s = assignments.clock()
         starting = [stream for stream, search in searches.items() if search.ends_s is None]
         ending = [stream for stream, search in searches.items() if search.ends_s and now_s >= search.ends_s]
         wanted = {stream: searches[stream] for stream in starting + ending if stream.pattern and not stream.is_finished}
-        last_paths = {stream: stream.path for stream in wanted}
+        last_paths = {stream: stream.path for stream in wanted}  # before a copy changes them
+        # The neighbours are opened before any copy is chosen, or a stale backup would hide a longer file among them.
         if wanted:
             self._open_neighbours(wanted)
-            self._resume_in_own_files()
+            self._resume_in_own_files()  # a renamed file may be among them
         self._continue_in_copies()
         self._look_for_later_rotations(wanted, last_paths)
 
@@ -76,14 +92,18 @@ class MissingStreams:
         assignments = self._assignments
         if not assignments.undecided:
             return
-        without_file = (stream for stream in assignments.streams if stream not in assignments.file_of)
-        by_identity = {tuple(stream.identity): stream for stream in without_file}
+        by_identity = {
+            tuple(stream.identity): stream for stream in assignments.streams if stream not in assignments.file_of
+        }
 
         def resume(file: OpenFile) -> None:
-            if stream := by_identity.get(tuple(file.identity)):
-                has_content = stream.is_archived_in(file) or stream.agrees_with(file)
-                if not (has_content and assignments.assign(file, stream)):
-                    stream.note_truncation()
+            stream = by_identity.get(tuple(file.identity))
+            if not stream:
+                return
+            has_content = stream.is_archived_in(file) or stream.agrees_with(file)
+            is_resumed = has_content and assignments.assign(file, stream)
+            if not is_resumed:  # it is the same inode with other content
+                stream.note_truncation()
 
         assignments.each(resume, assignments.undecided)
 
@@ -109,23 +129,25 @@ class MissingStreams:
         return any(stream in streams for stream in self._assignments.streams.starting_like(file))
 
     def _continue_in_copies(self) -> None:
+        """Continue each stream whose file is gone in a rotated copy, if one contains everything read so far."""
         assignments = self._assignments
-        pairs: list[tuple[copies.Rank, OpenFile, Stream]] = []
+        pairs: list[_PossibleCopy] = []
 
         def add_pairs(file: OpenFile) -> None:
-            candidates = list(filter(assignments.needs_file, assignments.streams.starting_like(file)))
-            if not candidates or file.is_being_compressed(assignments.clock()):
+            streams = [stream for stream in assignments.streams.starting_like(file) if assignments.needs_file(stream)]
+            if not streams or file.is_being_compressed(assignments.clock()):
                 return
-            pairs.extend(
-                (copies.rank(file, stream), file, stream) for stream in candidates if copies.continues(file, stream)
-            )
+            continued = (stream for stream in streams if copies.continues(file, stream))
+            pairs.extend(_PossibleCopy(copies.rank(file, stream), file, stream) for stream in continued)
 
         assignments.each(add_pairs, assignments.undecided)
-        for _, file, stream in sorted(pairs, key=lambda pair: pair[0], reverse=True):
-            if file in assignments.undecided and assignments.needs_file(stream):
-                assignments.each(partial(self._move, stream), [file])
+        # Logs that begin alike may fit several files. The likeliest pair goes first, and excludes the others.
+        for pair in sorted(pairs, key=lambda pair: pair.rank, reverse=True):
+            if pair.file in assignments.undecided and assignments.needs_file(pair.stream):
+                assignments.each(partial(self._move, pair.stream), [pair.file])  # `each` handles an OSError
 
     def _move(self, stream: Stream, file: OpenFile) -> None:
+        """Continue a stream in a copy. A copy that may be another log is read only as far as the stream is known."""
         is_elsewhere = file.name.path != stream.path
         is_trusted = copies.is_trusted(file, stream)
         stream.is_frozen = not is_trusted  # so that `assign` does not extend the stream with its further bytes
@@ -154,25 +176,36 @@ class MissingStreams:
             self._open_later_rotations(folder, streams, min(searches[stream].seen_ns for stream in streams) - TICK_NS)
 
     def _open_later_rotations(self, folder: str, rotated: list[Stream], after_ns: int) -> None:
-        """Open the files whose names differ from a stream's new one only in numbers, and report other likely ones."""
+        """Open the further rotated copies of logs that were rotated more than once since they were last seen.
+
+        The collector has never seen the content of such a copy, so only its name can tell. If that differs from the
+        new path of one of the `rotated` streams only in numbers, such as app.old1 from app.old2, the file is collected.
+        Other files that may be such copies are only reported as a doubt.
+        """
         assignments = self._assignments
         suspects: dict[Stream, str] = {}
 
         def is_later_rotation(file: OpenFile) -> bool:
+            """True if a neighbour is to be collected; it then gets the label of its log. Also fills `suspects`."""
             path = file.name.path
             if file.mtime_ns < after_ns or not file.head().sample:
                 return False
-            related = [stream for stream in rotated if has_stem_of(path, stream.label)]
-            for stream in related:
+            named_alike = [stream for stream in rotated if has_stem_of(path, stream.label)]
+            for stream in named_alike:
                 if series_of(path, stream.label) == series_of(stream.path, stream.label):
                     file.name = Name(path, stream.label, stream.pattern)
                     return True
-            is_new = not file.birth_ns or file.birth_ns >= after_ns
-            if is_new and not any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
-                renamed = [stream for stream in rotated if not has_stem_of(stream.path, stream.label)]
-                for stream in related + renamed:
-                    if os.path.dirname(stream.path) == os.path.dirname(path):
-                        suspects[stream] = path
+
+            # A file that existed before, or that has the content of a known stream, is no unseen rotation.
+            if file.birth_ns and file.birth_ns < after_ns:
+                return False
+            if any(stream.agrees_with(file) for stream in assignments.streams.starting_like(file)):
+                return False
+            # If a rotation has given a stream an unrelated name, the next copy may have any name, too.
+            renamed = [stream for stream in rotated if not has_stem_of(stream.path, stream.label)]
+            for stream in named_alike + renamed:
+                if os.path.dirname(stream.path) == os.path.dirname(path):
+                    suspects[stream] = path
             return False
 
         assignments.undecided.update(assignments.files.open_neighbours(folder, after_ns, is_later_rotation))
@@ -183,6 +216,10 @@ class MissingStreams:
             )
 
     def _end_search(self, stream: Stream) -> None:
+        """End a search that has found no whole copy: take the longest incomplete one, or else mark the stream as gone.
+
+        The search goes on while an archive that may become the copy is still being written.
+        """
         assignments = self._assignments
         if stream not in assignments.file_of:
             if assignments.each(partial(self._may_become_copy, stream), assignments.undecided):

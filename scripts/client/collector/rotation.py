@@ -60,12 +60,13 @@ class Tracker:
         destinations: Mapping[str, str] | None = None,
         deleted_bytes: int | None = None,
     ) -> None:
-        self._state, self._reports, self._clock = state, reports, clock
-        listing = Listing(
-            patterns, [*excluded, f"{glob.escape(str(state.folder.resolve()))}/state.*"], reports, excluded_from or {}
-        )
+        self._state = state
+        self._reports = reports
+        self._clock = clock
+        state_files = f"{glob.escape(str(state.folder.resolve()))}/state.*"  # a broad pattern might match them
+        listing = Listing(patterns, [*excluded, state_files], reports, excluded_from or {})
         self.streams = Catalog(state)
-        for stream in self.streams:
+        for stream in self.streams:  # the patterns may have changed since the last run
             stream.pattern = listing.pattern_of(stream.label, stream.pattern)
         self._files = OpenFiles(listing, reports, clock)
         self._assignments = Assignments(self._files, self.streams, reports, clock)
@@ -113,25 +114,34 @@ class Tracker:
             self._files.close(file)
 
     def _notice_changes(self, now_s: float) -> None:
+        """Look at the open files and the folders for growth, truncations, and files that have come or gone."""
         assignments = self._assignments
         is_thorough = now_s >= self._thorough_at_s
         if is_thorough:
             self._thorough_at_s = now_s + THOROUGH_S
 
         def may_change(file: OpenFile) -> bool:
+            """False for an idle copy or archive, which is checked only every THOROUGH_S."""
             is_log = file.name.is_matched and not file.compression
             return is_thorough or is_log or now_s - file.written_s < SETTLED_S
 
         def refresh(file: OpenFile) -> None:
-            if file.refresh(self._clock()) or file not in assignments.skipped:
+            """Mark a file without a stream as undecided. A skipped one stays skipped until it changes."""
+            has_changed = file.refresh(self._clock())
+            if has_changed or file not in assignments.skipped:
                 assignments.reconsider(file)
 
         # The order matters: a copy is complete before its original is truncated, so the listing then has it.
         assignments.each(assignments.follow, filter(may_change, self.stream_of))
         self._files.relist(is_urgent=bool(assignments.searches))
-        assignments.each(assignments.close_if_done, (file for file in self.stream_of if not file.is_listed))
-        others = (file for file in self._files if file not in self.stream_of)
-        assignments.each(refresh, (file for file in others if file not in assignments.skipped or may_change(file)))
+
+        unlisted = [file for file in self.stream_of if not file.is_listed]
+        assignments.each(assignments.close_if_done, unlisted)
+
+        without_stream = [file for file in self._files if file not in self.stream_of]
+        assignments.each(
+            refresh, (file for file in without_stream if file not in assignments.skipped or may_change(file))
+        )
 
     def _close_unneeded_files(self) -> None:
         assignments = self._assignments

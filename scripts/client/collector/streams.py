@@ -52,7 +52,9 @@ class Stream:
         length: the bytes that it had when it was last seen.
         marks: samples of the bytes that were seen: at each power of two, and the latest ones.
         pattern: decides its topic and its further fields.
-        path, identity, version, is_compressed: of its file when that was last seen. A truncation clears the identity.
+        path, is_compressed: of its file when that was last seen.
+        identity: the inode and generation of that file. A truncation clears it.
+        version: the size and `mtime_ns` of that file.
         is_moved: it has left the file or the name at which it was written.
         is_copied: its file is a copy.
         is_frozen: further bytes of that copy are not read, because they may belong to another log.
@@ -98,7 +100,9 @@ class Stream:
 
     @property
     def mtime_ns(self) -> int:
-        return self.version[1]
+        """When its file was last written, as far as the collector has seen."""
+        _size, mtime_ns = self.version
+        return mtime_ns
 
     @property
     def was_truncated(self) -> bool:
@@ -133,15 +137,20 @@ class Stream:
         if length < self.length:
             return False
         if self.is_frozen and not file.name.is_matched:
-            return self.is_still_in(file)
+            return self.is_still_in(file)  # the further bytes of this copy may belong to another log
+
         prefix = file.prefix() if prefix_bytes(self.prefix) < PREFIX_BYTES else self.prefix
         digest = self._digest_of(file, length)
-        powers = (1 << bits for bits in range(max(self.length, SAMPLE_BYTES).bit_length(), length.bit_length()))
-        ends = sorted({*powers, length}) if length > self.length else []
+        # A new mark ends at each power of two that the file has passed, and one at its end.
+        ends: list[int] = []
+        if length > self.length:
+            exponents = range(max(self.length, SAMPLE_BYTES).bit_length(), length.bit_length())
+            ends = sorted({*(2**exponent for exponent in exponents), length})
         new_marks = _marks_of(file, ends)
-        # This check comes last, so that it vouches for the samples.
+        # The file may be truncated at any moment. This check comes last, so that it vouches for the samples.
         if len(new_marks) < len(ends) or not self.is_still_in(file):
             return False
+
         self.length = length
         self._set_prefix(max(self.prefix, prefix, key=len))
         self.digest = digest

@@ -50,21 +50,25 @@ def repeats_itself(file: OpenFile) -> bool:
 
 
 def _unique_length(file: OpenFile) -> float:
-    """The end of the first line with which a file has enough times."""
+    """The offset from which a file is unique: the end of the line with which it has enough times; else infinity."""
     start = file.head().start
     data = file.read(start, SEARCHED_BYTES)
     file.free_decompressor()
-    times, timed_lines, precise_times = set(), set(), set()
-    for match in _LINE.finditer(data):
-        line = match[0].replace(b"\0", b"")  # UTF-16
-        if not (time := _TIME.search(line)):
+
+    times = set()
+    precise_times = set()  # those with a date and milliseconds, of which two are enough
+    timed_lines = set()
+    for line_match in _LINE.finditer(data):
+        line = line_match.group().replace(b"\0", b"")  # without its NULs, UTF-16 reads like ASCII
+        time_match = _TIME.search(line)
+        if not time_match:
             continue
-        times.add(time[0])
+        times.add(time_match.group())
         timed_lines.add(line)
         if _day_of_precise_time(line):
-            precise_times.add(time[0])
+            precise_times.add(time_match.group())
         if len(precise_times) > 1 or len(times) >= ENOUGH_TIMES or len(timed_lines) >= ENOUGH_LINES:
-            return start + match.end()
+            return start + line_match.end()
     return math.inf
 
 
