@@ -62,21 +62,22 @@ def arriving_lines(chunks: Iterable[bytes], *, longest: int | None = None) -> It
         chunks: the text, in one of the encodings of MARKS. What cannot be decoded stays invalid; see `why_no_text`.
         longest: longer lines are truncated to about this many bytes, which bounds memory.
     """
-    rest = b""
+    unfinished = b""  # the start of a line that the earlier chunks have not completed
     for chunk in _in_utf8(chunks):
         *lines, last = chunk.split(b"\n")
+        has_room = longest is None or len(unfinished) < longest
         if lines:
-            # The end of a line that is too long must not follow its begin: both may be valid together.
-            lines[0] = rest + lines[0] if longest is None or len(rest) < longest else rest
-            rest = last
+            # A line that is too long also loses its end. Without its middle, it might pass for a valid line.
+            lines[0] = unfinished + lines[0] if has_room else unfinished
+            unfinished = last
             # Joined files may each begin with a byte order mark. Most chunks have neither that nor a carriage return.
             if any(byte in chunk or byte in lines[0] for byte in (codecs.BOM_UTF8[0], ord("\r"))):
                 lines = [line.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r") for line in lines]
             yield lines
-        elif longest is None or len(rest) < longest:
-            rest += last
-    if rest:
-        yield [rest.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r")]
+        elif has_room:
+            unfinished += last
+    if unfinished:
+        yield [unfinished.removeprefix(codecs.BOM_UTF8).removesuffix(b"\r")]
 
 
 def _in_utf8(chunks: Iterable[bytes]) -> Iterator[bytes]:

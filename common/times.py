@@ -29,20 +29,23 @@ _USUAL = lazy_regex(  # as most loggers write it; it is read several times as fa
 )
 # Times with the name of the month: of `date`, of mail and HTTP, and of the logs of web servers.
 _NAMED_DAY = lazy_regex(
-    r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]* )?(\d\d? [a-z]{3,9} (?:\d\d){1,2}|[a-z]{3,9} \d\d? \d{4})", re.ASCII
+    r"(?:(?:mon|tue|wed|thu|fri|sat|sun)[a-z]* )?(?P<date>\d\d? [a-z]{3,9} (?:\d\d){1,2}|[a-z]{3,9} \d\d? \d{4})",
+    re.ASCII,
 )
 _NAMED_CLOCK = lazy_regex(r"[ :](?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:\.\d+)?)?)(?: ?(?P<half>[ap]m))?", re.ASCII)
-_NAMED_OFFSET = lazy_regex(r" (?:(?:utc|gmt)? ?([+-])(\d\d??):?(\d\d)?|utc?|gmt|z)(?= |$)", re.ASCII)
+_NAMED_OFFSET = lazy_regex(
+    r" (?:(?:utc|gmt)? ?(?P<sign>[+-])(?P<hours>\d\d??):?(?P<minutes>\d\d)?|utc?|gmt|z)(?= |$)", re.ASCII
+)
 # What follows an offset and adds nothing to it: (Central European Time), Java's [Europe/Berlin], Go's m=+0.001.
 _REMARK = lazy_regex(r"([+-]\d\d:?\d\d|Z)(?: \([^)]*\)|\[[\w/+-]+\]| [A-Z]{3,5}| \S+ m=[+-][\d.]+)$", re.ASCII)
 NOON = 12
-LONGEST = 200  # characters of a time, with such a remark; longer texts are not searched for one
+LONGEST = 200  # A time with such a remark has at most this many characters. Longer texts are not searched for one.
 _NUMBER = lazy_regex(r"\d{1,19}(\.\d{1,30})?", re.ASCII)
 # What people type: 1h30m, `90 min ago`, now-2d; 24.11.2026, 20261124 (as a number of seconds it is in 1970); and
 # `today`, `yesterday 8:00`, 14:30Z, 2026-11-24Z.
 _AGO = lazy_regex(r"(?:now)? ?-? ?(?P<duration>[\d.].*?[a-z] ?)(?:(?<= )ago)?", re.ASCII)
-_DAY_FIRST = lazy_regex(r"^(\d\d?)\.(\d\d?)\.(\d{4})(?!\d)", re.ASCII)
-_COMPACT = lazy_regex(r"((?:19|20)\d\d)(\d\d)(\d\d)([Zz]?)", re.ASCII)
+_DAY_FIRST = lazy_regex(r"^(?P<day>\d\d?)\.(?P<month>\d\d?)\.(?P<year>\d{4})(?!\d)", re.ASCII)
+_COMPACT = lazy_regex(r"(?P<year>(?:19|20)\d\d)(?P<month>\d\d)(?P<day>\d\d)(?P<utc>[Zz]?)", re.ASCII)
 _TYPED = lazy_regex(
     r"(?P<day>today|yesterday|\d{4}-\d\d-\d\d)?[ t]?"
     r"(?:(?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:[.,]\d{1,9})?)?))? ?(?P<offset>z|utc|gmt|[+ -]\d\d:?\d\d)?",
@@ -68,14 +71,15 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
         NoOffsetError: the text has no offset, and there is no `zone`.
         ValueError: it is no time.
     """
+    # The formats are tried from the cheapest and most common one to the rarest.
     if usual := _USUAL.fullmatch(text):
-        with suppress(ValueError):  # a leap second, or a mistake
+        with suppress(ValueError):  # a leap second, or a mistake; the general code below tells which
             return _ns_of_second(usual["second"], usual["offset"]) + int((usual["fraction"] or "").ljust(9, "0"))
     text = text.strip()
     if _NUMBER.fullmatch(text):
         return ns_of_number(int(text) if text.isdigit() else Decimal(text))
-    if found := _ISO.fullmatch(text):
-        return _ns_of_parts(found, zone)
+    if parts := _ISO.fullmatch(text):
+        return _ns_of_parts(parts, zone)
     moment = None
     with suppress(ValueError):  # the other forms of ISO 8601, such as 20261124T080000Z and 2026-W48-2T08Z
         moment = datetime.fromisoformat(text.replace(" ", "+"))
@@ -83,9 +87,10 @@ def ns_of_text(text: str, zone: Zone | None = None) -> int:
         return _us_of(moment, zone) * 1_000
     if len(text) > LONGEST:
         raise ValueError("it is not a time")
-    text = _REMARK.sub(r"\1", text)
-    if found := _ISO.fullmatch(text) or _ISO.fullmatch(_iso_of_named(text.lower())):
-        return _ns_of_parts(found, zone)
+    text = _REMARK.sub(r"\1", text)  # keeps the offset, and drops what follows it, such as "(Central European Time)"
+    parts = _ISO.fullmatch(text) or _ISO.fullmatch(_iso_of_named(text.lower()))
+    if parts:
+        return _ns_of_parts(parts, zone)
     raise ValueError("it is not a time")
 
 
@@ -94,26 +99,33 @@ def ns_of_typed(text: str, now_ns: int, zone: Zone | None = None) -> int:
 
     `now_ns` is the current time in nanoseconds since 1970.
     """
-    text = _DAY_FIRST.sub(lambda found: f"{found[3]}-{found[2]:>02}-{found[1]:>02}", text.strip())
-    if found := _COMPACT.fullmatch(text):
-        text = "-".join(found.groups()[:3]) + found[4]
+    text = _with_iso_date(text.strip())
     lowered = text.lower()
     if lowered == "now":
         return now_ns
-    # The text is in lower case, so here `5M` is five minutes, as earlier releases read it.
-    if (ago := _AGO.fullmatch(lowered)) and (ago_ns := durations.typed_ns(ago["duration"])) is not None:
-        return now_ns - ago_ns
-    if not text or (found := _TYPED.fullmatch(lowered)) is None:
+    if ago := _AGO.fullmatch(lowered):
+        # The text is in lower case, so here `5M` is five minutes, as earlier releases read it.
+        ago_ns = durations.typed_ns(ago["duration"])
+        if ago_ns is not None:
+            return now_ns - ago_ns
+
+    # A day, a time of day and an offset, each of which may be missing.
+    typed = _TYPED.fullmatch(lowered)
+    if not text or typed is None:
         return ns_of_text(text, zone)
-    day, offset = found["day"], found["offset"] or ""
-    if offset:
+    if offset := typed["offset"]:
         zone = UTC if offset.isalpha() else datetime.fromisoformat(f"2000-01-01T00{offset.replace(' ', '+')}").tzinfo
+    day = typed["day"]
     if day in (None, "today", "yesterday"):
-        if zone is None:
+        if zone is None:  # which day it is depends on the zone
             raise NoOffsetError("it has no offset from UTC")
-        today = datetime.fromtimestamp(now_ns // 10**9, None if zone == "local" else zone)
-        day = (today - timedelta(days=day == "yesterday")).date().isoformat()
-    return ns_of_text(f"{day}T{found['hour'] or '0':>02}{found['rest'] or ':00'}", zone)
+        moment = datetime.fromtimestamp(now_ns // 10**9, None if zone == "local" else zone)
+        if day == "yesterday":
+            moment -= timedelta(days=1)
+        day = moment.date().isoformat()
+    hour = typed["hour"] or "0"
+    minutes_and_seconds = typed["rest"] or ":00"
+    return ns_of_text(f"{day}T{hour:>02}{minutes_and_seconds}", zone)
 
 
 def ns_of_number(value: float | Decimal) -> int:
@@ -131,25 +143,51 @@ def ns_of_number(value: float | Decimal) -> int:
     raise ValueError("the number is no time since 2000")
 
 
+def _with_iso_date(text: str) -> str:
+    """The text with 2026-11-24 in place of a date that is written as 24.11.2026 or 20261124."""
+    if date := _DAY_FIRST.match(text):
+        return f"{date['year']}-{date['month']:>02}-{date['day']:>02}{text[date.end() :]}"
+    if date := _COMPACT.fullmatch(text):
+        return f"{date['year']}-{date['month']}-{date['day']}{date['utc']}"
+    return text
+
+
 def _iso_of_named(text: str) -> str:
     """Convert a lower-case timestamp with a month name to RFC 3339; "" if any part of it is not understood.
 
-    CET and the like are not understood, because zones share such names.
+    For example, "24/nov/2026:08:00:00 +0100" or "tue nov 24 8:00 pm utc 2026". CET and the like are not understood,
+    because zones share such names. It takes out the time of day and the offset, and what remains must be the date.
     """
-    if (clock := _NAMED_CLOCK.search(text)) is None:
+    clock = _NAMED_CLOCK.search(text)
+    if clock is None:
         return ""
     hour = int(clock["hour"])
     if clock["half"] and hour <= NOON:
-        hour = hour % NOON + (NOON if clock["half"] == "pm" else 0)
-    offset, after = "", f" {text[clock.end() :]}"
-    if written := _NAMED_OFFSET.search(after):
-        offset = f"{written[1]}{written[2]:>02}:{written[3] or '00'}" if written[1] else "Z"
-        after = after.replace(written[0], "", 1)
-    day = _NAMED_DAY.fullmatch(re.sub("[ ,/-]+", " ", text[: clock.start()] + after).strip())
-    if day is None or (parts := parsedate_tz(f"{day[1]} 00:00")) is None:
+        hour %= NOON  # 12 am is hour 0
+        if clock["half"] == "pm":
+            hour += NOON
+
+    before_clock = text[: clock.start()]
+    after_clock = " " + text[clock.end() :]
+    offset = ""
+    if written := _NAMED_OFFSET.search(after_clock):
+        offset = "Z"
+        if written["sign"]:
+            offset = f"{written['sign']}{written['hours']:>02}:{written['minutes'] or '00'}"
+        after_clock = after_clock.replace(written.group(), "", 1)
+
+    date_words = re.sub("[ ,/-]+", " ", before_clock + after_clock).strip()
+    named_day = _NAMED_DAY.fullmatch(date_words)
+    if named_day is None:
         return ""
-    year = day[1][-4:] if day[1][-4:].isdigit() else parts[0]  # it would take the year 0001 for 2001
-    return f"{year}-{parts[1]:02}-{parts[2]:02}T{hour:02}{clock['rest']}{offset}"
+    date = named_day["date"]
+    parsed = parsedate_tz(f"{date} 00:00")
+    if parsed is None:
+        return ""
+    parsed_year, month, day = parsed[:3]
+    # A year of four digits is taken as it is written, because `parsedate_tz` would take 0001 for 2001.
+    year = date[-4:] if date[-4:].isdigit() else parsed_year
+    return f"{year}-{month:02}-{day:02}T{hour:02}{clock['rest']}{offset}"
 
 
 @functools.lru_cache(maxsize=256)  # consecutive lines often share it
@@ -157,16 +195,18 @@ def _ns_of_second(second: str, offset: str) -> int:
     return _us_of(datetime.fromisoformat(second + offset), None) * 1_000
 
 
-def _ns_of_parts(found: re.Match[str], zone: Zone | None) -> int:
-    """A leap second, 23:59:60, is the second after it, as in Unix time."""
-    second = int(found["second"] or 0)
-    date = found["date"].replace("/", "-")
+def _ns_of_parts(parts: re.Match[str], zone: Zone | None) -> int:
+    """Nanoseconds since 1970 of a match of _ISO. A leap second, 23:59:60, is the second after it, as in Unix time."""
+    date = parts["date"].replace("/", "-")
     if date.startswith("0000"):
         date = "0001-01-01"  # Python's first year is 1
-    leap_s = int(second == 60)  # noqa: PLR2004
-    moment = datetime.fromisoformat(f"{date}T{found['clock'] or '00:00'}:{second - leap_s:02}")
-    rest_ns = int((found["fraction"] or "")[:9].ljust(9, "0")) + leap_s * 10**9
-    if offset := found["offset"]:
+    second = int(parts["second"] or 0)
+    rest_ns = int((parts["fraction"] or "")[:9].ljust(9, "0"))  # a datetime has only microseconds
+    if second == 60:  # noqa: PLR2004 (a leap second, which a datetime cannot hold)
+        second = 59
+        rest_ns += 10**9
+    moment = datetime.fromisoformat(f"{date}T{parts['clock'] or '00:00'}:{second:02}")
+    if offset := parts["offset"]:
         offset = "+00" if offset in ("Z", "z", "UTC", "GMT") else offset.replace(" ", "+")
         moment = datetime.fromisoformat(f"{moment.isoformat()}{offset}")
     return _us_of(moment, zone) * 1_000 + rest_ns

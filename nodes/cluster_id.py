@@ -67,9 +67,13 @@ class IdKeeper(ProcessIdentity):
         # A node without a list of its peers gets it from a registry. Until then, its id cannot become final.
         is_default = profile.nodes == ids.DEFAULT_NODES and profile.address not in profile.nodes
         self._lacks_nodes = not roster and (is_default or profile.nodes == (profile.address,))
-        self._active = roster.nodes if roster else () if self._lacks_nodes else profile.nodes
+        if roster:
+            self._active = roster.nodes
+        else:
+            self._active = () if self._lacks_nodes else profile.nodes
         self.strangers: set[str] = set()
         self._refusal = ""  # why this node must not join the cluster that it has found
+        # A journal that was last used at an address outside this cluster is a copy, whose in-sync set does not apply.
         is_copy = journal.cluster.holder not in (profile.address, *profile.nodes)
         self.opened = replace(journal.opened, in_sync=None) if is_copy else journal.opened
         self.hold(
@@ -144,7 +148,8 @@ class IdKeeper(ProcessIdentity):
 
         pauses = BACKOFF.pauses()
         while True:
-            if self.profile.certainty is Certainty.FINAL and not (self._lacks_nodes or self._is_unstored or absent()):
+            is_final = self.profile.certainty is Certainty.FINAL
+            if is_final and not (self._lacks_nodes or self._is_unstored or absent()):  # nothing is left to do
                 await self.changes.wait()
             else:
                 await asyncio.sleep(next(pauses))

@@ -93,9 +93,15 @@ class _RoughSize:
             self._changed.notify()
 
     async def grows_by_step(self, timeout_s: float, *, was_exact: bool) -> bool:
-        """Wait until a round is due.
+        """Wait until the next round of retention is due for this topic's size limit.
 
-        Returns: True after a step. False after the timeout, for a new limit, or if writes pause above the limit.
+        Args:
+            timeout_s: the longest wait.
+            was_exact: the last round was an exact one, so only the bytes since then count as being over the limit.
+
+        Returns:
+            True if the topic has grown by a step. False after the timeout, if the limit has changed, or if the writes
+            pause while the topic is over its limit.
         """
         limit_bytes = self.limit_bytes
         with contextlib.suppress(TimeoutError):
@@ -105,7 +111,7 @@ class _RoughSize:
                         return True
                     over_bytes = self.new_bytes if was_exact else self.usage.stored_bytes - limit_bytes
                     is_over = limit_bytes > 0 and over_bytes > self.tolerance_bytes(exact=True)
-                    async with asyncio.timeout(QUIET_S if is_over else None):
+                    async with asyncio.timeout(QUIET_S if is_over else None):  # this timeout ends the whole wait, too
                         await self._changed.wait()
         return False
 
@@ -234,11 +240,14 @@ class RetentionJob:
     async def _round(self, topic: str, setting: str, find: Callable[[], Awaitable[str]], pause_s: float) -> bool:
         """Remove the messages up to the id that `find` returns, if a limit is in force; True if any went.
 
-        It is repeated until it has succeeded without a change of the in-sync set or of the limit.
+        `setting` names the limit: "retention_days" or "retention_gb". The round is repeated until it has succeeded
+        without a change of the in-sync set or of the limit. After a failure it pauses for at most `pause_s`.
         """
-        core, removed = self._replicator.core, False
+        core = self._replicator.core
+        removed = False
 
         def is_valid() -> bool:
+            """True while the members and the limit are still those that the loop below has read for this attempt."""
             return core.in_sync.members == members and getattr(self._agreement.of_topic(topic), setting) == limit
 
         while True:
@@ -247,8 +256,10 @@ class RetentionJob:
             await self._agreement.ask_members()
             limit = getattr(self._agreement.of_topic(topic), setting)
             try:
-                if limit and is_valid() and (until := await find()):
-                    removed |= await expire(self._journal, self._replicator, until, topic=topic, is_valid=is_valid)
+                if limit and is_valid():  # a limit of 0 is none
+                    until = await find()
+                    if until:
+                        removed |= await expire(self._journal, self._replicator, until, topic=topic, is_valid=is_valid)
             except (StoreError, PeerError) as error:
                 if str(error) != self._problems.get((topic, setting)):
                     log.warning("old messages could not be removed", topic=topic or "default", reason=str(error))
@@ -263,11 +274,13 @@ class RetentionJob:
 
     async def _common_excess(self, request: FindExcess) -> str:
         """The id up to which every in-sync node finds an excess; "" if one finds none, or if the members change."""
-        in_sync, own = self._replicator.core.in_sync, self._replicator.core.replica.own
-        if not (until := (await self.find_excess(request)).until):
+        in_sync = self._replicator.core.in_sync
+        until = (await self.find_excess(request)).until
+        if not until:
             return ""
-        peers = [member.address for member in in_sync.listed if member.address != own]
-        if self._gate.is_off and (sealers := self._gate.sealing_peers) and sealers.isdisjoint(peers):
+        peers = [member.address for member in in_sync.listed if member.address != self._replicator.core.replica.own]
+        sealers = self._gate.sealing_peers
+        if self._gate.is_off and sealers and sealers.isdisjoint(peers):
             raise StoreError(f"this node does not seal, so only {' or '.join(sorted(sealers))} can measure the topic")
 
         async def lowest() -> str:

@@ -118,7 +118,8 @@ class LoggingNode:
         self._retention = retention
         self._now_ms = now_ms
         self._leaving = False
-        self._changed: tuple[State, int] = (State.JOINING, now_ms())
+        self._last_state = State.JOINING
+        self._last_state_since_ms = now_ms()
         self.uptime = Uptime(lambda: self.state() is State.READY)
         self._served = self._failed = self._serving = 0
         self._map: MessageMap | None = None
@@ -176,8 +177,9 @@ class LoggingNode:
         state = State.READY if self._replicator.core.phase is Phase.READY else State.JOINING
         if self._leaving:
             state = State.LEAVING
-        if state is not self._changed[0]:
-            self._changed = state, self._now_ms()
+        if state is not self._last_state:
+            self._last_state = state
+            self._last_state_since_ms = self._now_ms()
         return state
 
     async def handle(self, request: Request) -> Reply:
@@ -189,21 +191,27 @@ class LoggingNode:
         """
         if type(request) not in self._answers:
             raise InvalidMessageError(f"a logging node does not answer {type(request).__name__}")
+        # Only the requests of clients are counted, and refused while this node cannot serve.
         is_client = isinstance(request, ClientRequest)
-        if is_client and (refusal := self._refusal()):
-            return refusal
-        self._serving += is_client
+        if is_client:
+            refusal = self._refusal()
+            if refusal:
+                return refusal
+            self._serving += 1
         try:
             reply = await self._answer(request)
         except RefusedError as error:
             return failure(Code(error.code), error.reason)
         except StoreError:
-            self._failed += is_client
+            if is_client:
+                self._failed += 1
             raise
         finally:
-            self._serving -= is_client
-        is_repeated = isinstance(request, Tail) or _is_pending(reply)
-        self._served += is_client and not is_repeated
+            if is_client:
+                self._serving -= 1
+        # A client repeats a long poll, and a request that is still pending. Neither counts as served.
+        if is_client and not isinstance(request, Tail) and not _is_pending(reply):
+            self._served += 1
         return reply
 
     async def _answer(self, request: Request) -> Reply:
@@ -268,13 +276,17 @@ class LoggingNode:
         return await forecast.health(self._journal, self._now_ms(), self._agreement.known_settings())
 
     async def report(self) -> Report:
-        core, size = self._replicator.core, await self._journal.size()
+        """Everything that the status of the cluster and the metrics show of this node."""
+        core = self._replicator.core
+        size = await self._journal.size()
         state = self.state()
+        # Only a ready node vouches for the in-sync set; any other may hold an outdated one.
+        in_sync = tuple(replica.address for replica in core.in_sync.listed) if state is State.READY else ()
         sealing_reason = self._gate.reason or self._journal.maintenance.error
         return report(
             "logging-service",
             state,
-            since_ms=self._changed[1],
+            since_ms=self._last_state_since_ms,
             served=self._served,
             failed=self._failed,
             engine=self._engine,
@@ -299,7 +311,7 @@ class LoggingNode:
             archive=self._archiver.report(size) if self._archiver else None,
             synced_ms=size.flushed_ms,
             term=core.in_sync.term,
-            in_sync=tuple(replica.address for replica in core.in_sync.listed) if state is State.READY else (),
+            in_sync=in_sync,
             unconfirmed=core.replica.unconfirmed(),
             reason=damage_of(self._journal) or self._reason(state) or self._missing_archive(size),
         )

@@ -50,23 +50,27 @@ def main(port: int | None, host: str | None, service_ips: str | None, path: Path
 
 
 async def _serve(address: str, settings: config.Config, folder: Path) -> None:
-    keys = process.keyring_of(settings, folder, address)
+    """Assemble a registry, and answer requests until a signal stops it."""
+    keys = process.keyring_of(settings, folder, address)  # None if the processes talk in clear
     directory = Directory.from_config(settings, is_known=keys.has_key_of if keys else lambda _address: True)
-    hosts = RosterFile.of(settings, folder)
+    hosts = RosterFile.of(settings, folder)  # None unless `threefold serve` runs this registry
     identity = IdFollower.of(settings, hosts, address, is_registry=True)
     if settings.security.tokens:
         identity.token_digest = TokenDigest(folder / settings.security.tokens, is_required=bool(hosts)).current
     # A host that has not heard of this one does not know this registry's key, but it knows that of the operator.
     transport = PipelinedTransport(process.keyring_of(settings, folder, keyring.OPERATOR) if hosts else keys)
     with contextlib.closing(transport):
-        gate, gossip = Gate(identity, transport), None
-        if hosts:
+        gate = Gate(identity, transport)
+        gossip = None
+        if hosts:  # the gossip handles the requests about the roster, and passes the others on to the directory
             store = partial(_store, hosts.folder)
             gossip = Gossip(hosts.roster, settings.hazelcast.cluster_name, directory, gate, store, identity=identity)
         server = Server(address, gate.guard((gossip or directory).handle), keys)
         for warning in hostport.server_warnings(address, keys=keys is not None):
             log.warning(warning)
-        tasks = process.in_background(_observe(directory), *([gossip.run()] if gossip else []))
+        tasks = process.in_background(_observe(directory))
+        if gossip:
+            tasks += process.in_background(gossip.run())
         await server.serve(process.stop_on_signal())
         for task in tasks:
             task.cancel()

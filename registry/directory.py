@@ -162,26 +162,39 @@ class Directory:
         return len(members) == 1 and members == {*self._configured.get(LOGGING, ()), *self.replicas.leases}
 
     def _list_leases(self) -> Leases:
-        found = [lease for name in (LOGGING, *self._leases) for lease in self._leases_of(name)]
-        return Leases(leases=tuple(found[:ADDRESSES]), members=self._settings.get("hazelcast-clients", ()))
+        leases = [lease for name in (LOGGING, *self._leases) for lease in self._leases_of(name)]
+        return Leases(leases=tuple(leases[:ADDRESSES]), members=self._settings.get("hazelcast-clients", ()))
 
     def _leases_of(self, name: str) -> Iterator[admin.LeaseInfo]:
-        is_logging, now, configured = name == LOGGING, self._clock(), self._configured.get(name, ())
-        listed = (self.replicas.listed() or ()) if is_logging else self._listed(name)
-        leases: Mapping[str, ReplicaLease | _Lease] = self.replicas.leases if is_logging else self._leases[name]
+        """What an operator sees of each address of a service: the configured ones first, then the others."""
+        now = self._clock()
+        configured = self._configured.get(name, ())
+        leases: Mapping[str, ReplicaLease | _Lease]
+        if name == LOGGING:
+            listed = self.replicas.listed() or ()
+            leases = self.replicas.leases
+        else:
+            listed = self._listed(name)
+            leases = self._leases[name]
+
         for address in dict.fromkeys([*configured, *leases]):
             lease = leases.get(address)
             alive = lease is not None and lease.ends_s > now
-            is_retired = address in self._removed and address not in listed
-            if (alive or is_logging or address in configured) and not is_retired:
-                yield admin.LeaseInfo(
-                    name,
-                    address,
-                    listed=address in listed,
-                    alive=alive,
-                    configured=address in configured,
-                    renewed_s=now - lease.renewed_s if lease and lease.renewed_s is not None else -1.0,
-                )
+            if address in self._removed and address not in listed:
+                continue  # the node of a removed host has left
+            if not alive and name != LOGGING and address not in configured:
+                continue  # nobody misses a process that only registered itself, such as a facade
+            renewed_ago_s = -1.0  # never
+            if lease and lease.renewed_s is not None:
+                renewed_ago_s = now - lease.renewed_s
+            yield admin.LeaseInfo(
+                name,
+                address,
+                listed=address in listed,
+                alive=alive,
+                configured=address in configured,
+                renewed_s=renewed_ago_s,
+            )
 
     def _listed(self, name: str) -> tuple[str, ...]:
         """The addresses with a live lease; all configured addresses if there is none."""

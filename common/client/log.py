@@ -191,7 +191,9 @@ class LogClient:
             UnavailableError: no node gave a good reply or made progress before the deadline, or see `Quarantine`.
         """
         policy = policy or self._policy
-        failures = [] if failures is None else failures
+        if failures is None:
+            failures = []
+        # With a ticket, a node that is asked again resumes its work. A proxy leaves the ticket to the real client.
         if self._session and getattr(request, "ticket", None) == 0:
             request = structs.replace(request, ticket=self._new_ticket())
         began_s = self._clock()
@@ -209,12 +211,14 @@ class LogClient:
             progress=progress,
             must_end=must_end,
         )
+        # Each round tries every node once. The policy says how many rounds there are, and the pause before each.
         for pause_s in policy.pauses():
             if pause_s:
                 if not self._may_continue(exchange, pause_s):
                     break
                 await self._sleep(pause_s)
-            round_begins = len(failures)
+            earlier_failures = len(failures)
+            # A sticky client stays with the node that answered last, without a lookup, until that node fails.
             last_node = self._last_nodes.get(service) if policy.is_sticky else None
             if last_node and (reply := await self._attempt(last_node, exchange)):
                 return reply
@@ -223,7 +227,7 @@ class LogClient:
                     raise _unavailable(exchange)
                 if address != last_node and (reply := await self._attempt(address, exchange)):
                     return reply
-            self._end_round(exchange, failures[round_begins:])
+            self._end_round(exchange, failures[earlier_failures:])
         raise _unavailable(exchange)
 
     async def messages(self, message_ids: Sequence[str], topics: Topics) -> list[Message]:
@@ -266,7 +270,10 @@ class LogClient:
 
     async def _attempt(self, address: str, exchange: _Exchange[ReplyType]) -> ReplyType | None:
         """Try one node, and update the statistics and the session. Returns None if the next node should be tried."""
-        request, timing, session, discovery = exchange.request, exchange.timing, self._session, self._discovery
+        request = exchange.request
+        timing = exchange.timing
+        session = self._session
+        discovery = self._discovery
         if refusal := self._quarantine.refusal(request):
             raise UnavailableError(exchange.service, refusal)
         if session and hasattr(request, "session"):  # set for each attempt, because it may have been reset
@@ -279,6 +286,7 @@ class LogClient:
             self._last_nodes.pop(exchange.service, None)
             discovery.statistics.record(address, timing.clock() - began_s, error.kind)
             if isinstance(error, RefusedError) and error.code == Code.AHEAD:
+                # The node's clock is behind the ids, so for a while it is the last one to be asked to store messages.
                 self._refused_ends_s[address] = self._clock() + REFUSAL_S
             if logs.shows_failure("node", address, error.kind):
                 log.log(
@@ -290,14 +298,15 @@ class LogClient:
                 )
             return None
         finally:
-            timing.add("node", took_s := timing.clock() - began_s)
+            took_s = timing.clock() - began_s
+            timing.add("node", took_s)
         self._last_nodes[exchange.service] = address
         if exchange.progress:
             exchange.progress.note()
         if not isinstance(request, Tail):  # the wait of a long poll is not latency
             discovery.statistics.record(address, took_s)
         timing.add("store", getattr(reply, "took_ms", 0.0) / 1_000)
-        if session:
+        if session:  # it remembers what this reply has shown, so that no later read shows less
             if hasattr(request, "session"):
                 session.caught_up()
             session.observe(getattr(reply, "vector", ()))

@@ -1,1 +1,8 @@
-"""Keeps clusters apart by their ids, and compares the settings of their hosts. See DESIGN.md in this folder."""
+"""Keeps clusters apart by their ids, and compares the settings of their hosts.
+
+Two logs that meet through a mistyped or reused address must not merge. So every request carries the sender's *cluster
+id*, and the `gate` refuses any other one. The id is stored in the journals of the logging nodes; other processes follow
+them. A process describes itself in a *profile*: its id, its configured addresses and its settings. A new id is
+*provisional*, and becomes *final* once every node has had it. A restored or copied cluster gets another id of the same
+*family*. DESIGN.md has the rules.
+"""

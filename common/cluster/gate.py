@@ -83,22 +83,28 @@ class Gate(Generic[Inner]):
         """A handler that answers Identify, and passes on the requests of this cluster and those without an id."""
 
         async def examine(request: Request) -> Reply:
+            """The slow path: for Identify, for Inspect, and for a request with another cluster id."""
             if isinstance(request, Identify):
                 if request.profile:
                     self.identity.introduced(request.profile)
                 return Identified(profile=self.identity.report())
-            if self._is_foreign(request) and (review := self._review(_mismatch_of(request))):
-                await asyncio.wait([review])
+            if self._is_foreign(request):
+                # The id of this process may be the outdated one. A review asks other processes, and may change it.
+                review = self._review(_mismatch_of(request))
+                if review:
+                    await asyncio.wait([review])
             if self._is_foreign(request):
                 return self.identity.refusal(_mismatch_of(request))
             reply = await handler(request)
-            if isinstance(reply, Report):
+            if isinstance(reply, Report):  # the status compares the profiles of all processes
                 profile = structs.replace(self.identity.report(), token_digest=self.identity.token_digest())
                 return structs.replace(reply, profile=profile)
             return reply
 
         def guarded(request: Request) -> Awaitable[Reply]:
-            # A registry still grants these leases: as the one arbiter, it keeps the releases from forming two sets.
+            """Not a coroutine, so that an ordinary request goes straight to the handler."""
+            # Only a release before 0.3.0 sends no id. A registry still grants it these leases: as the one arbiter, it
+            # keeps the releases from forming two in-sync sets.
             if request.cluster_id is UNSET and isinstance(request, Register | Renew):
                 self.identity.note_outdated(request.node if isinstance(request, Renew) else request.address)
             is_special = isinstance(request, Identify | Inspect) or self._is_foreign(request)

@@ -136,14 +136,18 @@ class ProcessIdentity(ABC):
     # Callers of other clusters
 
     def refusal(self, mismatch: Mismatch) -> Failure:
-        """Note a call with another id, and return its answer."""
+        """The Failure that answers a call with another cluster id. If such calls last, it logs one warning."""
         other_id, sender = mismatch
-        now_s, own_id = self._clock(), self.profile.cluster_id
+        own_id = self.profile.cluster_id
+        now_s = self._clock()
+        # A caller that has been quiet is forgotten, so its next calls count as new.
         self._callers = {text: caller for text, caller in self._callers.items() if now_s - caller.last_s < QUIET_S}
         if other_id and len(self._callers) < REMEMBERED:
             caller = self._callers.setdefault(other_id, _ForeignCaller(now_s))
             was_lasting = caller.is_lasting
-            caller.last_s, caller.address = now_s, sender or caller.address
+            caller.last_s = now_s
+            if sender:
+                caller.address = sender
             if caller.is_lasting and not was_lasting:
                 log.warning("refusing calls of another cluster", sender=caller.address, theirs=other_id, own=own_id)
         reason = f"it belongs to another cluster (id {own_id}, not {other_id})"

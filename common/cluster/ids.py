@@ -55,12 +55,16 @@ def id_at_start(stored: ClusterId, *, is_copy: bool, of_host: str, fresh: str) -
         of_host: the id in hosts.json, if `threefold serve` runs the node.
         fresh: a new id.
     """
-    fork = f"{family_of(stored.text)}.{fresh}" if is_copy and stored.text else stored.text
+    # A copy must not merge with its original, so it gets a new id of the same family.
+    text = stored.text
+    if is_copy and stored.text:
+        text = f"{family_of(stored.text)}.{fresh}"
+
     if stored.certainty is Certainty.PROVISIONAL:
-        return ClusterId(of_host or fork)
-    if of_host and family_of(of_host) == family_of(stored.text):
+        return ClusterId(of_host or text)
+    if of_host and family_of(of_host) == family_of(stored.text):  # the host knows which of the family is its cluster
         return stored if of_host == stored.text else ClusterId(of_host, Certainty.COPIED)
-    return ClusterId(fork, Certainty.COPIED) if is_copy else stored
+    return ClusterId(text, Certainty.COPIED) if is_copy else stored
 
 
 def are_related(first: Profile, second: Profile) -> bool:
@@ -92,15 +96,20 @@ def id_for_node(own: Profile, others: Iterable[Profile], active: Collection[str]
     held = ClusterId(own.cluster_id, own.certainty)
     if held.certainty is Certainty.FINAL:
         return held
+
+    # The firmest id wins, and among equally firm ones the lowest, which is the oldest.
     related = [peer for peer in others if peer.cluster_id and _may_adopt(own, peer)]
-    offers = [ClusterId(peer.cluster_id, peer.certainty) for peer in related]
-    best = min(
-        [held, *offers] if held.text else offers, key=lambda offer: (-offer.certainty, offer.text), default=NO_ID
-    )
+    candidates = [ClusterId(peer.cluster_id, peer.certainty) for peer in related]
+    if held.text:
+        candidates.append(held)
+    best = min(candidates, key=lambda candidate: (-candidate.certainty, candidate.text), default=NO_ID)
+
     holders = {peer.address for peer in related if peer.cluster_id == best.text}
-    if best.certainty is Certainty.FINAL and holders <= {*own.registries}:  # a registry may outlive a wiped cluster
+    if best.certainty is Certainty.FINAL and holders.issubset(own.registries):
+        # Only registries call it final, and a registry may outlive a wiped cluster. So it is not final here yet.
         return ClusterId(best.text, held.certainty)
-    if best.text and own.address in active and {own.address, *holders} >= {*active}:
+    all_nodes_have_it = own.address in active and {own.address, *holders}.issuperset(active)
+    if best.text and all_nodes_have_it:
         return ClusterId(best.text, Certainty.FINAL)
     return best
 
@@ -121,12 +130,12 @@ def profile_to_follow(own: Profile, others: Sequence[Profile], least_similarity:
     votes = Counter(source.cluster_id for source in related)
 
     def rank(source: Profile) -> tuple[object, ...]:
-        # Nodes settle on the lowest provisional id. Different final ids stay apart, so the majority is followed.
-        support = (
-            (-votes[source.cluster_id], source.cluster_id != own.cluster_id)
-            if source.certainty is Certainty.FINAL
-            else ()
-        )
+        """The lowest rank wins: the most similar source, then the firmest id, then by support, then the lowest id."""
+        # Nodes settle on the lowest provisional id. Different final ids stay apart, so the majority is followed, and
+        # in a tie the id that this process has already.
+        support: tuple[int, ...] = ()
+        if source.certainty is Certainty.FINAL:
+            support = -votes[source.cluster_id], source.cluster_id != own.cluster_id
         return -similarity(own, source), -source.certainty, support, source.cluster_id
 
     return min(related, key=rank, default=None)

@@ -128,18 +128,24 @@ class InSyncRegistries:
         starting: Renewed | None = None
         for address in self._addresses:
             reply, _ = await self._ask(address, request)
-            if reply is not None and reply.standing is Standing.STARTING:
-                starting = starting or reply  # a starting registry decides nothing: ask the next one
-            elif reply is not None:
-                # A registry that was silent for a lease lists none of its old members, and restarts if it resumes.
-                since_s = asyncio.get_running_loop().time() - LEASE_S
-                others = [
-                    other
-                    for other in dict.fromkeys((*self._addresses, *self._answered_s))
-                    if other != address and self._answered_s.get(other, float("inf")) > since_s
-                ]
-                answers = await self._publish(others, reply.in_sync) if others and reply.in_sync.term > 0 else []
-                return reply, answers if self._may_disagree else []
+            if reply is None:
+                continue
+            if reply.standing is Standing.STARTING:  # it decides nothing, so its answer counts only if no other comes
+                starting = starting or reply
+                continue
+
+            # This registry has decided. The others get the new set before this replica acts on it. One that was silent
+            # for a lease is left out: it lists none of its old members, and restarts if it resumes.
+            lease_began_s = asyncio.get_running_loop().time() - LEASE_S
+            others = [
+                other
+                for other in dict.fromkeys((*self._addresses, *self._answered_s))
+                if other != address and self._answered_s.get(other, float("inf")) > lease_began_s
+            ]
+            answers = []
+            if others and reply.in_sync.term > 0:
+                answers = await self._publish(others, reply.in_sync)
+            return reply, (answers if self._may_disagree else [])
         return starting, []
 
     async def _renew_all(self, request: Renew) -> tuple[Renewed | None, list[Renewed]]:

@@ -56,19 +56,16 @@ class Difference(NamedTuple):
 
 
 def shared_settings(config: Config) -> dict[str, str]:
-    """The values that are compared, by key, as they are written in config.toml."""
-    storage = config.storage
-    values: dict[str, object] = {
-        ARCHIVE_URL: config.archive.url.rstrip("/"),
-        MIN_IN_SYNC: storage.min_in_sync,
-        **{f"[{table}] {key}": getattr(getattr(config, table), key) for table in ADVISED for key in ADVISED[table]},
+    """The settings that hosts compare, by key. Most are as written in config.toml; long or secret ones are reduced."""
+    texts = {
+        ARCHIVE_URL: as_written(config.archive.url.rstrip("/")),
+        MIN_IN_SYNC: as_written(config.storage.min_in_sync),
     }
-    texts = {key: as_written(value) for key, value in values.items()}
-    switches = {  # only whether they are set: paths may differ, and the hash is secret
-        TOKENS: config.security.tokens,
-        "[facade] tls_cert": config.facade.tls_cert,
-        "[sso] secret_sha256": config.sso.secret_sha256,
-    }
+    for table, keys in ADVISED.items():
+        for key in keys:
+            texts[f"[{table}] {key}"] = as_written(getattr(getattr(config, table), key))
+
+    # These may be long, so only their digests are compared. The order within their lists does not matter.
     if config.roles:
         texts[ROLES] = _version(config.roles)
     filters = config.filters.items()
@@ -81,7 +78,15 @@ def shared_settings(config: Config) -> dict[str, str]:
         }
     )
     texts[NOTIFY] = ", ".join(f"{name} ({config.notify[name].kind})" for name in sorted(config.notify)) or "empty"
-    return texts | {key: "set" if value else NOT_SET for key, value in switches.items()}
+
+    switches = {  # only whether they are set: paths may differ, and the hash is secret
+        TOKENS: config.security.tokens,
+        "[facade] tls_cert": config.facade.tls_cert,
+        "[sso] secret_sha256": config.sso.secret_sha256,
+    }
+    for key, value in switches.items():
+        texts[key] = "set" if value else NOT_SET
+    return texts
 
 
 def _version(tables: Mapping[str, object]) -> str:

@@ -51,6 +51,7 @@ def _check_name(name: str) -> None:
 
 
 def _check_pattern(pattern: str) -> None:
+    """Raise ValueError if a pattern for masking is invalid, shows a common mistake, or would mask far too much."""
     example = "Example: 'Bearer (?P<value>[A-Za-z0-9._-]+)'"
     if "\b" in pattern:
         raise ValueError("in double quotes, TOML reads \\b as a backspace; write the expression in single quotes")

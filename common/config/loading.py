@@ -142,20 +142,21 @@ def overrides(environ: Mapping[str, str]) -> tuple[Override, ...]:
     Raises:
         ConfigError: a variable that begins with THREEFOLD_ and has two underscores is unknown, or has a wrong value.
     """
-    found: dict[str, Override] = {}
+    by_name: dict[str, Override] = {}  # by the variable's name in upper case
     for variable, text in environ.items():
         name = variable.upper()
         if name in _VARIABLES:
-            if name in found:
-                raise ConfigError(f"{found[name].variable} and {variable} are the same setting: remove one of them")
+            if name in by_name:
+                raise ConfigError(f"{by_name[name].variable} and {variable} are the same setting: remove one of them")
             table, key = _VARIABLES[name]
-            found[name] = Override(variable, table, key, checked_value(variable, text, _KEYS[table][key]))
+            by_name[name] = Override(variable, table, key, checked_value(variable, text, _KEYS[table][key]))
         elif name.startswith(PREFIX) and variable not in (CONFIG_FILE, ADDRESS) and not _SERVICE_LINK.fullmatch(name):
             if "__" in name:
                 raise ConfigError(f"unknown environment variable {variable}; {suggestion(name, [*_VARIABLES])}")
-            near = (known for known in _VARIABLES if known.replace("__", "_") == name)
-            _warn_once(variable, next(near, f"{PREFIX}TABLE__KEY"))
-    return tuple(found.values())
+            # Without two underscores it may be meant for something else, so it causes only a warning.
+            intended = (known for known in _VARIABLES if known.replace("__", "_") == name)
+            _warn_once(variable, next(intended, f"{PREFIX}TABLE__KEY"))
+    return tuple(by_name.values())
 
 
 def without_overrides(environ: Mapping[str, str]) -> dict[str, str]:

@@ -30,7 +30,7 @@ from common.hostport import HIGHEST_PORT, split
 from common.topics import DEFAULT, MOST_TOPICS, NAME_RULE
 from common.topics import NAME as TOPIC_NAME
 
-SHOWN_CHARACTERS = 80  # of a wrong value
+SHOWN_CHARACTERS = 80  # An error shows at most this much of a wrong value.
 PUBLIC_URL_CHARACTERS = 500  # leaves room for the search in a link
 
 
@@ -93,28 +93,40 @@ def _checked_names(table: str, named: object) -> dict[str, object]:
 
 
 def checked_value(name: str, value: object, key: FieldInfo) -> object:
-    """The value of a key. A text may stand for a number, a boolean or, with commas, a list, as in the environment.
+    """Validate the value of a key, and return it converted.
+
+    A text may stand for a number, a boolean or, with commas, a list, because environment variables have only texts.
 
     Raises:
         ConfigError: it is not valid; the text has `name`, the value, and what is right.
     """
-    extra: dict[Any, Any] = {}
-    kind = whole = inspect.type_info(key.type)
-    while isinstance(kind, inspect.Metadata):
-        extra, kind = kind.extra or extra, kind.type
-    shown = f"{name} is {HIDDEN if extra.get('hidden') else repr(value)[:SHOWN_CHARACTERS]}"
-    if isinstance(value, str) and not (isinstance(kind, inspect.StrType) and kind.pattern is None):
-        value = _list_in(value) if extra.get("verbatim") else _value_in(value.strip(), kind)
-    if extra.get("path") and isinstance(value, str):
+    # A type may be annotated with flags: `hidden` for a secret, `path`, and `verbatim` for a list that is not split at
+    # commas.
+    annotated_type = inspect.type_info(key.type)
+    plain_type = annotated_type
+    flags: dict[Any, Any] = {}
+    while isinstance(plain_type, inspect.Metadata):
+        flags = plain_type.extra or flags
+        plain_type = plain_type.type
+    shown_value = HIDDEN if flags.get("hidden") else repr(value)[:SHOWN_CHARACTERS]
+
+    takes_any_text = isinstance(plain_type, inspect.StrType) and plain_type.pattern is None
+    if isinstance(value, str) and not takes_any_text:
+        value = _list_in(value) if flags.get("verbatim") else _value_in(value.strip(), plain_type)
+    if flags.get("path") and isinstance(value, str) and value:
         if value.startswith("$"):
-            raise ConfigError(f"{shown}: variables are not expanded; write ~ for the home folder")
-        value = str(expanded(value)) if value else value
+            raise ConfigError(f"{name} is {shown_value}: variables are not expanded; write ~ for the home folder")
+        value = str(expanded(value))
+
     try:
         msgspec.convert(value, key.type)
     except msgspec.ValidationError as error:
-        if isinstance(kind, inspect.VarTupleType) and (place := re.search(r"at `\$\[(\d+)", str(error))):
-            shown, whole = f"{name} has {value[int(place[1])]!r}", kind.item_type  # type: ignore[index]
-        raise ConfigError(f"{shown}: it must be {allowed(whole)}") from error
+        # Of a list, name only the wrong item. msgspec gives its index in the text of the error, as in "at `$[2]`".
+        place = re.search(r"at `\$\[(?P<index>\d+)", str(error))
+        if place and isinstance(plain_type, inspect.VarTupleType):
+            item = value[int(place["index"])]  # type: ignore[index]
+            raise ConfigError(f"{name} has {item!r}: it must be {allowed(plain_type.item_type)}") from error
+        raise ConfigError(f"{name} is {shown_value}: it must be {allowed(annotated_type)}") from error
     return value
 
 
@@ -142,9 +154,10 @@ def _list_in(text: str) -> object:
 
 def allowed(kind: inspect.Type) -> str:
     """Describe the valid values of a type in words, with an example."""
-    schema: dict[str, Any] = {}
+    schema: dict[str, Any] = {}  # may have a title and examples, which describe a text better than its pattern does
     while isinstance(kind, inspect.Metadata):
-        schema, kind = schema | (kind.extra_json_schema or {}), kind.type
+        schema |= kind.extra_json_schema or {}
+        kind = kind.type
     match kind:
         case inspect.BoolType():
             return "true or false"
@@ -153,14 +166,19 @@ def allowed(kind: inspect.Type) -> str:
         case inspect.UnionType():
             return " or ".join(map(allowed, kind.types))
         case inspect.IntType() | inspect.FloatType():
-            limits = (("over", kind.gt), ("at least", kind.ge), ("at most", kind.le))
             number = "a whole number" if isinstance(kind, inspect.IntType) else "a number"
-            return ", ".join([number, *(f"{word} {limit:,}" for word, limit in limits if limit is not None)])
+            limits = {"over": kind.gt, "at least": kind.ge, "at most": kind.le}
+            phrases = [f"{word} {limit:,}" for word, limit in limits.items() if limit is not None]
+            return ", ".join([number, *phrases])
         case inspect.VarTupleType():
             return f"a list of {kind.min_length or 0} to {kind.max_length} values, each {allowed(kind.item_type)}"
         case inspect.StrType():
-            text = f"a text of {kind.min_length} to {kind.max_length} characters" if kind.max_length else "a text"
-            return f"{schema['title']}, such as {schema['examples'][0]}" if "examples" in schema else text
+            text = "a text"
+            if "examples" in schema:
+                text = f"{schema['title']}, such as {schema['examples'][0]}"
+            elif kind.max_length:
+                text = f"a text of {kind.min_length} to {kind.max_length} characters"
+            return text
     raise AssertionError(kind)
 
 
@@ -226,32 +244,49 @@ def _secret_key(table: str, keys: Mapping[str, Any], secret: str) -> str:
 
 
 def _refuse_wrong_destination(table: str, destination: NotifySettings) -> None:
-    keys, kind = msgspec.to_builtins(destination), destination.kind
-    url, token, password = (_secret_key(table, keys, secret) for secret in ("url", "token", "password"))
-    if not url and kind not in DEFAULT_URLS:
+    """Raise ConfigError if a [notify.NAME] table lacks a key that its kind needs, or has one that it does not use."""
+    keys = msgspec.to_builtins(destination)
+    kind = destination.kind
+    # Each is the name of the key that provides the secret, such as "token_file"; "" if there is none.
+    url_key = _secret_key(table, keys, "url")
+    token_key = _secret_key(table, keys, "token")
+    password_key = _secret_key(table, keys, "password")
+
+    # The kinds in DEFAULT_URLS are public services. They need no URL, but a token.
+    if not url_key and kind not in DEFAULT_URLS:
         raise ConfigError(f"[{table}] needs url, url_file or url_env")
     if destination.url and (reason := why_no_url(destination.url, schemes_of(kind))):
         raise ConfigError(f"[{table}] url {reason}")
-    of_email = [key for key in ("from", "to") if keys[key]] + ["starttls"] * (not destination.starttls)
-    unused = [
-        *(of_email if kind != "email" else ()),
-        token if kind in ("email", "slack", "discord") else "",
-        password if kind in ("slack", "teams", "discord", *DEFAULT_URLS) else "",
-        "chat_id" if destination.chat_id and kind != "telegram" else "",
-        "summaries" if destination.summaries and kind != "webhook" else "",
-    ]
-    if any(unused):
-        raise ConfigError(f"[{table}] has {next(filter(None, unused))}, which the kind {kind} does not use: remove it")
-    if bool(destination.user) != bool(password):
+    if unused := _unused_keys(destination, token_key, password_key):
+        raise ConfigError(f"[{table}] has {unused[0]}, which the kind {kind} does not use: remove it")
+    if bool(destination.user) != bool(password_key):
         raise ConfigError(f"[{table}] needs both user and password_file or password_env, or none of them")
-    if token and password:
-        raise ConfigError(f"[{table}] has both {token} and {password}: remove one of them")
-    if kind in DEFAULT_URLS and not token:
+    if token_key and password_key:
+        raise ConfigError(f"[{table}] has both {token_key} and {password_key}: remove one of them")
+    if kind in DEFAULT_URLS and not token_key:
         raise ConfigError(f'[{table}] needs token_file or token_env, such as token_file = "secrets/{kind}-token"')
     if kind == "telegram" and not destination.chat_id:
         raise ConfigError(f"[{table}] needs chat_id, such as chat_id = -1001234567890")
     if kind == "email" and not (destination.sender and destination.to and all(destination.to)):
         raise ConfigError(f'[{table}] needs from and to, such as from = "logs@example.org", to = ["ops@example.org"]')
+
+
+def _unused_keys(destination: NotifySettings, token_key: str, password_key: str) -> list[str]:
+    """The keys that a destination sets, although its kind does not use them."""
+    kind = destination.kind
+    unused = []
+    if kind != "email":
+        is_set = {"from": bool(destination.sender), "to": bool(destination.to), "starttls": not destination.starttls}
+        unused += [key for key in is_set if is_set[key]]
+    if token_key and kind in ("email", "slack", "discord"):
+        unused.append(token_key)
+    if password_key and kind in ("slack", "teams", "discord", *DEFAULT_URLS):
+        unused.append(password_key)
+    if destination.chat_id and kind != "telegram":
+        unused.append("chat_id")
+    if destination.summaries and kind != "webhook":
+        unused.append("summaries")
+    return unused
 
 
 def _refuse_wrong_alerts(alerts: AlertSettings) -> None:
@@ -267,7 +302,9 @@ def _refuse_wrong_alerts(alerts: AlertSettings) -> None:
 
 
 def _refuse_inconsistent(config: Config) -> None:
-    nodes, members = config.service_ips.logging_service, config.hazelcast.clients
+    """Raise ConfigError if keys that are each valid contradict each other."""
+    nodes = config.service_ips.logging_service
+    members = config.hazelcast.clients
     name = config.hazelcast.cluster_name
     if name != name.strip() or not name.isprintable():
         raise ConfigError(f"[hazelcast] hazelcast-cluster-name is {name!r}: remove outer spaces and control characters")
@@ -288,21 +325,32 @@ def _refuse_inconsistent(config: Config) -> None:
             f"[facade] attempt_timeout_s is {config.facade.attempt_timeout_s}, over deadline_s, which is "
             f"{config.facade.deadline_s}"
         )
-    for less, more in (("message_bytes", "body_bytes"), ("body_bytes", "batch_bytes")):
-        if (small := getattr(config.limits, less)) > (large := getattr(config.limits, more)):
-            raise ConfigError(f"[limits] {less} is {small}, over {more}, which is {large}")
-    listeners = [
-        *((address, "[service_ips] messages-service") for address in config.service_ips.messages_service),
-        *((address, "[service_ips] logging-service") for address in nodes),
-        *((address, "[hazelcast] hazelcast-clients") for address in members),
-        *((address, "[registry] addresses") for address in config.registry.addresses),
-        (config.facade.address, "[facade] address"),
-        *((address, "[metrics] logging-service") for address in config.metrics.logging_service),
-    ]
-    keys: dict[str, str] = {}
-    for address, key in listeners:
-        if split(address)[1] > HIGHEST_PORT:
-            raise ConfigError(f"{key}: {address} has a port over {HIGHEST_PORT}")
-        if address in keys:
-            raise ConfigError(f"{keys[address]} and {key} both have {address}; each listener needs its own address")
-        keys[address] = key
+    for smaller_key, larger_key in (("message_bytes", "body_bytes"), ("body_bytes", "batch_bytes")):
+        smaller = getattr(config.limits, smaller_key)
+        larger = getattr(config.limits, larger_key)
+        if smaller > larger:
+            raise ConfigError(f"[limits] {smaller_key} is {smaller}, over {larger_key}, which is {larger}")
+    _refuse_wrong_listeners(config)
+
+
+def _refuse_wrong_listeners(config: Config) -> None:
+    """Raise ConfigError if a port is too high, or if two processes would listen on the same address."""
+    addresses_by_key = {
+        "[service_ips] messages-service": config.service_ips.messages_service,
+        "[service_ips] logging-service": config.service_ips.logging_service,
+        "[hazelcast] hazelcast-clients": config.hazelcast.clients,
+        "[registry] addresses": config.registry.addresses,
+        "[facade] address": (config.facade.address,),
+        "[metrics] logging-service": config.metrics.logging_service,
+    }
+    taken_by: dict[str, str] = {}
+    for key, addresses in addresses_by_key.items():
+        for address in addresses:
+            _host, port = split(address)
+            if port > HIGHEST_PORT:
+                raise ConfigError(f"{key}: {address} has a port over {HIGHEST_PORT}")
+            if address in taken_by:
+                raise ConfigError(
+                    f"{taken_by[address]} and {key} both have {address}; each listener needs its own address"
+                )
+            taken_by[address] = key

@@ -86,21 +86,27 @@ class Position(NamedTuple):
             recent: origins that are named while there is room, the most recently used one last.
             active: origins that are always named, because their entries are about to change.
         """
-        begun = [origin for origin, upto in read.items() if 0 < upto < stored.get(origin, 0)]
-        needed = dict.fromkeys([*begun, *active])
-        others = [origin for origin in recent if origin not in needed]
-        kept = others[max(len(others) + len(needed) - NAMED, 0) :]
-        named = {origin: read.get(origin, 0) for origin in (*kept, *needed)}
+        # A fold can only say "all" or "nothing" of an origin, so one that is partly read must be named.
+        partly_read = [origin for origin, upto in read.items() if 0 < upto < stored.get(origin, 0)]
+        needed = dict.fromkeys([*partly_read, *active])
+        optional = [origin for origin in recent if origin not in needed]
+        excess = max(len(optional) + len(needed) - NAMED, 0)
+        named = {origin: read.get(origin, 0) for origin in (*optional[excess:], *needed)}
+
+        # The folds begin at the newest origin that is read. Whatever is newer and not named counts as unread anyway.
         newest_first = list(
             itertools.dropwhile(lambda origin: not read.get(origin), reversed(_foldable(stored, named)))
         )
         folds = []
         for begin, end in itertools.pairwise((0, *FOLD_ENDS, None)):
-            if origins := newest_first[begin:end]:
-                unread = sum(1 << place for place, origin in enumerate(origins) if not read.get(origin))
-                whole = {origin: stored[origin] for origin in origins if read.get(origin)}
-                folds.append(Fold(origins[0], unread.to_bytes((unread.bit_length() + 7) // 8), _digest(whole)))
-        return cls(named, tuple(reversed(folds)))
+            origins = newest_first[begin:end]
+            if not origins:
+                continue
+            unread_bits = sum(1 << place for place, origin in enumerate(origins) if not read.get(origin))
+            unread = unread_bits.to_bytes((unread_bits.bit_length() + 7) // 8)
+            read_whole = {origin: stored[origin] for origin in origins if read.get(origin)}
+            folds.append(Fold(last=origins[0], unread=unread, digest=_digest(read_whole)))
+        return cls(named, tuple(reversed(folds)))  # the oldest fold first
 
     def vector(self, stored: Mapping[int, int]) -> dict[int, int]:
         """What the reader has certainly got, as far as a node with the vector `stored` can tell."""

@@ -23,19 +23,30 @@ _NUMBER = re.compile(r"-?(?:0|[1-9][0-9]*+)(?:\.[0-9]++)?(?:[eE][-+]?[0-9]{1,9})
 
 
 def stored(marked: str) -> str:
-    """The stored form of fields in which each unusual number is between two MARKs. One out of range becomes a text."""
-    parts, note = marked.split(MARK), ""
-    if len(parts) == 3 and (shortest := _shortest(parts[1])):  # noqa: PLR2004 (a shortcut for one number)
-        commas = "," * parts[0].count(',"')
-        return f'{parts[0]}{shortest}{parts[2][:-1]}{_NOTE_START}{commas}{parts[1]}"}}'
+    """The stored form of a JSON object of fields in which each unusually spelled number is between two MARKs.
+
+    Each such number gets its shortest spelling, and the note is added. One too large for a float becomes a text.
+    """
+    parts = marked.split(MARK)  # the numbers are at the odd indexes
+    if len(parts) == 3:  # noqa: PLR2004 (a shortcut for one number)
+        before, spelling, after = parts
+        if shortest := _shortest(spelling):
+            commas = "," * before.count(',"')
+            return f'{before}{shortest}{after[:-1]}{_NOTE_START}{commas}{spelling}"}}'
+
+    note = ""
     for index in range(1, len(parts), 2):
         spelling = parts[index]
         note += "," * parts[index - 1].count(',"')
         if shortest := _shortest(spelling):
             note += spelling
-        parts[index] = shortest or f'"{spelling}"'
+            parts[index] = shortest
+        else:
+            parts[index] = f'"{spelling}"'
     fields = "".join(parts)
-    return f'{fields[:-1]}{_NOTE_START}{note}"}}' if note.strip(",") else fields
+    if not note.strip(","):
+        return fields
+    return f'{fields[:-1]}{_NOTE_START}{note}"}}'  # the note goes before the closing brace
 
 
 def as_sent(fields: str) -> str:
@@ -55,21 +66,27 @@ def _without_hidden(fields: str) -> str:
 
 
 def _respelled(fields: str) -> str:
+    """Put the spellings in the note back into the fields. They stay unchanged if the note does not fit them."""
     if _NOTE_START not in fields:
         return fields
-    before, _, rest = fields.partition(_NOTE_START)
-    note, _, after = rest.partition('"')
-    members, spellings, is_exact = before.split(',"'), note.split(","), True
+    before_note, _, from_note_on = fields.partition(_NOTE_START)
+    note, _, after_note = from_note_on.partition('"')
+    # Split like this, spelling number N belongs to the end of member number N. Most spellings are empty.
+    members = before_note.split(',"')
+    spellings = note.split(",")
     if len(spellings) > len(members) or not any(spellings):
         return fields
+
+    is_exact = True
     for index, spelling in enumerate(spellings):
         if spelling:
-            name, _, token = members[index].rpartition('":')
-            if not (token and _NUMBER.fullmatch(spelling) and token == _shortest(spelling)):
+            name, _, stored_number = members[index].rpartition('":')
+            if not (stored_number and _NUMBER.fullmatch(spelling) and stored_number == _shortest(spelling)):
                 return fields
             members[index] = f'{name}":{spelling}'
-            is_exact = is_exact and Decimal(spelling) == Decimal(token)
-    return ',"'.join(members) + (after if is_exact else _NOTE_START + rest)
+            is_exact = is_exact and Decimal(spelling) == Decimal(stored_number)
+    # The note stays if a spelling has digits that a client would lose by decoding it as a float.
+    return ',"'.join(members) + (after_note if is_exact else _NOTE_START + from_note_on)
 
 
 def _shortest(spelling: str) -> str:

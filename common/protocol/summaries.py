@@ -54,22 +54,30 @@ class SentSummary(NamedTuple):
 
     @classmethod
     def of(cls, summary: Summary, limit: int, *, has_keys: bool = False, percents: Sequence[str] = ()) -> "SentSummary":
-        """Reduce a summary to its `limit` first values, and convert it. With `percents`, it can answer only these."""
+        """Convert a summary for sending, after reducing it in place to its first `limit` values.
+
+        With `has_keys`, the values may be long, so they are also limited to SENT_BYTES. With `percents`, the
+        distributions keep only the points that are needed for these percentiles.
+        """
         summary.keep(min(limit, SENT_VALUES))
         tally = summary.values
         if has_keys:
-            sizes = list(itertools.accumulate(len(key.encode()) for key in tally.counts))
-            if (fitting := bisect.bisect(sizes, SENT_BYTES)) < len(sizes):
+            running_bytes = list(itertools.accumulate(len(key.encode()) for key in tally.counts))
+            fitting = bisect.bisect(running_bytes, SENT_BYTES)
+            if fitting < len(running_bytes):
                 summary.keep(fitting)
-        for numbers in summary.numbers.values() if percents else ():
-            numbers.thin(percents)
+        if percents:
+            for numbers in summary.numbers.values():
+                numbers.thin(percents)
+
+        # A distribution travels in parts of PART_POINTS. The receiver merges them, so only the first has the total.
         parts = tuple(
             SentNumbers(
-                value,
-                0.0 if start else numbers.total.number,
-                numbers.lowest.number,
-                tuple(numbers.points.numbers[start : start + PART_POINTS]),
-                tuple(numbers.points.weights[start : start + PART_POINTS]),
+                value=value,
+                total=numbers.total.number if start == 0 else 0.0,
+                lowest=numbers.lowest.number,
+                points=tuple(numbers.points.numbers[start : start + PART_POINTS]),
+                weights=tuple(numbers.points.weights[start : start + PART_POINTS]),
             )
             for value, numbers in summary.numbers.items()
             for start in range(0, len(numbers.points.numbers), PART_POINTS)

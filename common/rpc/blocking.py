@@ -45,6 +45,7 @@ class BlockingPool:
         if not self._slots.acquire(timeout=timeout_s):
             raise UnreachableError(self._address, f"no connection was available in {timeout_s:.3g} s")
         try:
+            # A REQ socket that has missed a reply cannot send again, so any failure closes it.
             with contextlib.ExitStack() as on_failure:
                 client = self._take_idle() or ClientSocket(self._dialer, zmq.REQ, self._address, _NO_RECONNECT_MS)
                 on_failure.callback(client.close)
@@ -56,7 +57,7 @@ class BlockingPool:
                         raise DisconnectedError(self._address, BROKEN)
                     if not _poll(client, ends_s):
                         raise TimedOutError(self._address, f"no reply in {timeout_s:.3g} s")
-                on_failure.pop_all()
+                on_failure.pop_all()  # it has succeeded, so the socket stays open
             self._idle.append(client)
             return frames[0]
         finally:

@@ -178,8 +178,10 @@ def load(file: Path) -> TokenFile:
     """The content of a token file; raises ConfigError."""
     try:
         text = read_text(file)
-        key = {"position_key": comment[1]} if (comment := _KEY_IN_COMMENT.search(text)) else {}
-        content = msgspec.convert(key | tomli.loads(text), TokenFile)
+        tables = tomli.loads(text)
+        if comment := _KEY_IN_COMMENT.search(text):  # the position key may be written in a comment
+            tables.setdefault("position_key", comment[1])
+        content = msgspec.convert(tables, TokenFile)
     except OSError as error:
         raise ConfigError(f"cannot read the token file {file}: {error.strerror}") from error
     except ValueError as error:

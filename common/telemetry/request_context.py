@@ -65,9 +65,17 @@ def from_headers(
     A valid trace continues with a new span. A request without a valid id gets the id of its trace.
     `draw` returns that many random bits.
     """
-    valid = traceparent is not None and re.fullmatch(TRACEPARENT, traceparent) and not _ZEROS.match(traceparent)
-    generated = f"{draw(192):048x}"  # need not be secret, and os.urandom takes 3 us
-    trace, flags = (traceparent[3:35], traceparent[-2:]) if valid and traceparent else (generated[:32], "00")
-    has_id = request_id is not None and re.fullmatch(REQUEST_ID, request_id)
-    state = tracestate if valid and tracestate and re.fullmatch(TRACESTATE, tracestate) else ""
-    return RequestContext(request_id if has_id and request_id else trace, f"00-{trace}-{generated[32:]}-{flags}", state)
+    # 32 digits for a new trace, and 16 for the span. They need not be secret, and os.urandom takes 3 us.
+    random_digits = f"{draw(192):048x}"
+    span_id = random_digits[32:]
+    state = ""
+    if traceparent and re.fullmatch(TRACEPARENT, traceparent) and not _ZEROS.match(traceparent):
+        _version, trace_id, _parent_span_id, flags = traceparent.split("-")
+        if tracestate and re.fullmatch(TRACESTATE, tracestate):
+            state = tracestate
+    else:
+        trace_id = random_digits[:32]
+        flags = "00"
+    if not request_id or not re.fullmatch(REQUEST_ID, request_id):
+        request_id = trace_id
+    return RequestContext(request_id, f"00-{trace_id}-{span_id}-{flags}", state)

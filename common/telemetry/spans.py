@@ -55,15 +55,14 @@ def _child_span(name: str, kind: trace.SpanKind, attributes: dict[str, str], *, 
 
     Within the block the request context names the new span. Without a request context there is no span.
     """
-    if (source := request_context.current()) is None:
+    source = request_context.current()
+    if source is None:
         yield
         return
     has_local_parent = not remote and trace.get_current_span().get_span_context().is_valid
-    parent = (
-        None
-        if has_local_parent
-        else propagate.extract({"traceparent": source.traceparent, "tracestate": source.tracestate})
-    )
+    parent = None  # for OpenTelemetry, that means the current span
+    if not has_local_parent:
+        parent = propagate.extract({"traceparent": source.traceparent, "tracestate": source.tracestate})
     with (
         _tracer().start_as_current_span(name, context=parent, kind=kind, attributes=attributes),
         request_context.use(source._replace(**_carrier())),

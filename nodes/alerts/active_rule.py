@@ -118,27 +118,34 @@ class ActiveRule:
         return replace(watch, also=self.also, until=self.later[0].changed_at if self.later else None)
 
     def observe(self, result: Watched, asked_s: float, now_ms: int) -> None:
-        """Take in the result of `watch`."""
-        self.behind, self.match_error = result.behind, result.error
+        """Apply the result of a Match that was sent at `asked_s`: show the condition its matches, and move on."""
+        self.behind = result.behind
+        self.match_error = result.error
         if result.error:
             self.retry_s = self.fail()
             return
         self.condition.observed_ms = now_ms
         self.condition.observe(result.tallies)
-        self.position, self.also = result.next, ()
-        self.has_new_matches |= bool(result.tallies)
+        self.position = result.next
+        self.also = ()  # the new position includes them
+        if result.tallies:
+            self.has_new_matches = True
         if result.truncated:
             log.warning("retention has removed records before an alert rule read them", rule=self.entry.name)
-            self.must_store |= abs(now_ms - self.missed_ms) >= 1_000 * CHECKPOINT_S
+            if abs(now_ms - self.missed_ms) >= 1_000 * CHECKPOINT_S:  # so that repeated losses cause few commits
+                self.must_store = True
             self.missed_ms = now_ms
-        if self.later:
+
+        if self.later:  # the rule has changed, and this entry reads only up to that change
             self.has_ended = not (result.behind or result.missing)
             if result.behind:
                 self.failures = 0
-            elif result.missing:
+            elif result.missing:  # the logging node lacks some records from before the change
                 self.retry_s = self.fail()
-        elif not result.behind:
-            self.is_current, self.read_s = True, asked_s
+        elif not result.behind:  # it has reached the end of the log
+            self.is_current = True
+            self.read_s = asked_s
+            # An absence reads again after a twentieth of its time. For any other rule, `absent_ms` is 0.
             self.retry_s = asked_s + min(self.rule.absent_ms / 20_000, ABSENCE_PAUSE_S)
 
     def advance(self, epoch_ms: int, serving_s: float) -> None:
@@ -175,24 +182,40 @@ class ActiveRule:
             self.also, self.is_current = (*self.also, position)[-JOINED:], False
 
     def follow(self, entries: Sequence[RuleEntry], now_ms: int) -> None:
-        """Switch to the latest entry that watches the same records as the first one, and keep the rest in `later`."""
+        """Apply the changes of the rule. `entries` are its versions from the current one on, the oldest first.
+
+        A change that leaves the watched records the same takes effect at once. One that has a higher `revision` watches
+        other records, so it waits in `later` until the rule has read the log up to that change.
+        """
         entry, *later = entries
         while later and later[0].revision <= entry.revision:
             entry = later.pop(0)
-        if (entry.version, later) != (self.entry.version, self.later):
-            self.match_error, self.query_error, self.retry_s, self.query_s = "", "", -math.inf, -math.inf
-            self.failures, self.has_ended, self.is_current = 0, False, False
-        if entry.version != self.entry.version:
-            self.must_store, self.also = True, ()
+
+        has_new_entry = entry.version != self.entry.version
+        if has_new_entry or later != self.later:  # the change may have repaired the rule, so it tries again at once
+            self.match_error = self.query_error = ""
+            self.retry_s = self.query_s = -math.inf
+            self.failures = 0
+            self.has_ended = False
+            self.is_current = False
+        if has_new_entry:
+            self.must_store = True
+            self.also = ()
+        self.later = later
+
+        # The destinations and the cooldown are always those of the last entry.
         last = entries[-1].rule or self.rule
-        rule, self.later = replace(entry.rule or last, notify=last.notify, cooldown_ms=last.cooldown_ms), later
+        rule = replace(entry.rule or last, notify=last.notify, cooldown_ms=last.cooldown_ms)
         if self.rule.topics != last.topics:
             self.last_fired_ms = self.missed_ms = 0  # a token that may see the rule now must not learn them
-        if self.condition.state.condition != condition_id(entry, rule):
+
+        if self.condition.state.condition != condition_id(entry, rule):  # the state no longer fits the rule
             self.stop_query()
-            changed_ms = min(max(ids.time_ms(entry.revision or entry.version), self.condition.state.checked_ms), now_ms)
+            # The new condition begins at the change, but neither within what was evaluated nor in the future.
+            edited_ms = ids.time_ms(entry.revision or entry.version)
+            start_ms = min(max(edited_ms, self.condition.state.checked_ms), now_ms)
             earlier = self.condition
-            self.condition = condition_of(entry, rule, earlier.whole_state(), changed_ms)
+            self.condition = condition_of(entry, rule, earlier.whole_state(), start_ms)
             self.condition.inherit(earlier)
         self.condition.amend(entry, rule)
 

@@ -117,16 +117,21 @@ class DeliveryQueue:
         self._wake.notify()
 
     async def run(self) -> None:
+        """Send the due deliveries, one request at a time, until the queue is closed."""
         settings = None
         while not self._is_closed:
+            # New settings, a new secret or a successful test may have repaired the destination, so its pause ends.
             may_be_repaired = self._pause.failures > 0 and self._revision != self._courier.revision(self._destination)
             if may_be_repaired or settings != self._courier.settings(self._destination):
                 settings = self._courier.settings(self._destination)
                 self._resume()
             self._limits = self._courier.limits(self._destination)
-            if (wait_s := self._wait_s()) > 0:
+            wait_s = self._wait_s()
+            if wait_s > 0:
                 await self._sleep(min(wait_s, POLL_S))
                 continue
+
+            # After refusals, the next request is a probe: it shows whether the destination accepts anything at all.
             # What was accepted before is the best probe, and open alerts must not expire behind refused messages.
             if self._pause.needs_probe and await self._resend():
                 continue

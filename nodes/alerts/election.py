@@ -50,25 +50,35 @@ class Election:
         loop = asyncio.get_running_loop()
         asked_s = loop.time()
         self.epochs = []
+        # Nodes that have answered before are asked, too, so that the election goes on without a registry.
         await asyncio.gather(*map(self._ask, listed | self._answers.keys()))
         if is_evaluating:
             self.predecessor_epoch_ms = None
+
+        # A node counts if it has just answered. A listed one keeps its last answer for a while: it may only be busy.
         now_s = loop.time()
         self._answers = {
             address: (answered_s, report)
             for address, (answered_s, report) in self._answers.items()
             if answered_s >= asked_s or (address in listed and now_s - answered_s < SILENT_S)
         }
-        reports = {address: report for address, (_, report) in self._answers.items()}
-        rank = has_problem, hostport.split(self._address)
-        if any((bool(report.problem), hostport.split(address)) < rank for address, report in reports.items()):
+        reports = {address: report for address, (_answered_s, report) in self._answers.items()}
+
+        # The lowest rank wins: first the nodes without a problem, and among them the lowest address.
+        own_rank = has_problem, hostport.split(self._address)
+        if any((bool(report.problem), hostport.split(address)) < own_rank for address, report in reports.items()):
             self._best_since_s = None
             return False
         if self._best_since_s is None:
             self._best_since_s = now_s
+        if is_evaluating:
+            return True
+
+        # The winner waits for its predecessor to stop, up to HANDOVER_S. A node that has just started may not know its
+        # predecessor yet, as long as it sees fewer nodes than there are registries.
         may_have_missed = len(reports) + 1 < len(self._discovery.registries) and now_s - self._started_s < START_S
         is_taken = may_have_missed or any(report.is_evaluating for report in reports.values())
-        return is_evaluating or not is_taken or now_s - self._best_since_s >= HANDOVER_S
+        return not is_taken or now_s - self._best_since_s >= HANDOVER_S
 
     async def _ask(self, address: str) -> None:
         """Note the report of a node, if it answers."""

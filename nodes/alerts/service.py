@@ -69,8 +69,9 @@ class AlertService:
         self._worked = asyncio.Event()  # set by each round that succeeds
 
     async def run(self) -> None:
+        """Take part in the election until cancelled, and evaluate the rules for as long as this node is elected."""
         election = Election(self._address, self._discovery)
-        term: asyncio.Task[None] | None = None
+        term: asyncio.Task[None] | None = None  # the evaluation; None while this node is not elected
         background = [asyncio.create_task(self._beat()), asyncio.create_task(self._discovery.keep_probing())]
         try:
             while True:
@@ -86,7 +87,8 @@ class AlertService:
                     term.cancel()
                     await asyncio.wait([term])
                     term = None
-                await asyncio.sleep(RETRY_S if election.is_next and not term else ELECTION_S)
+                awaits_handover = election.is_next and not term
+                await asyncio.sleep(RETRY_S if awaits_handover else ELECTION_S)
         finally:
             tasks = [*background, term] if term else background
             for task in tasks:

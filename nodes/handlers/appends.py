@@ -52,25 +52,38 @@ class AppendHandler:
         self.map: MessageMap | None = None
 
     async def append(self, request: Append) -> Reply:
+        """Store the messages of a request, except those whose ids the log already knows."""
         began_s = time.perf_counter()
         check_all_fields(request)
         entries = request.messages
         # The node that forwards the message of a key has compared its id with its clock; two clocks may disagree.
-        if not request.forwarded and (refusal := ahead(entries, self._now_ms(), self._address)):
-            return refusal
-        if (reason := self._journal.health.why_full()) and not self._may_use_reserve(request):
-            return failure(Code.STARTING, f"nothing can be written: {reason}")
-        known, vector = (set(), ()) if request.fresh or request.forwarded else await self._known_ids(request)
-        if not known:
+        if not request.forwarded:
+            refusal = ahead(entries, self._now_ms(), self._address)
+            if refusal:
+                return refusal
+        why_full = self._journal.health.why_full()
+        if why_full and not self._may_use_reserve(request):
+            return failure(Code.STARTING, f"nothing can be written: {why_full}")
+
+        # A fresh request has ids that its sender has just made, and a forwarded one was checked by the first node.
+        known_ids: set[str] = set()
+        known_vector: Vector = ()
+        if not (request.fresh or request.forwarded):
+            known_ids, known_vector = await self._known_ids(request)
+        if not known_ids:
             return await self._store(request, began_s)
+
+        # Some ids are known, as when an import is repeated. Store the rest, and answer for the whole request.
         if reason := self._replicator.core.why_not_written():
             return failure(Code.STARTING, reason)
-        places = [place for place, message_id in enumerate(ids_of(entries)) if message_id not in known]
-        contexts = tuple(request.contexts[place] for place in places) if request.contexts else ()
-        unknown = tuple(entries[place] for place in places)
-        rest = structs.replace(request, entries=unknown, contexts=contexts, **wire_fields(None))
+        new_places = [place for place, message_id in enumerate(ids_of(entries)) if message_id not in known_ids]
+        contexts = tuple(request.contexts[place] for place in new_places) if request.contexts else ()
+        new_entries = tuple(entries[place] for place in new_places)
+        rest = structs.replace(request, entries=new_entries, contexts=contexts, **wire_fields(None))  # not packed
         reply = await self._store(rest, began_s)
-        return with_known(reply, entries, places, vector) if isinstance(reply, Appended) else reply
+        if not isinstance(reply, Appended):
+            return reply
+        return with_known(reply, entries, new_places, known_vector)
 
     def _may_use_reserve(self, request: Append) -> bool:
         """True for a forwarded message, which only this node can store, and for the record of an erasure or a token."""
@@ -97,11 +110,13 @@ class AppendHandler:
 
     async def _store(self, request: Append, began_s: float) -> Appended | Failure:
         """Append all messages of a request that began at `began_s`, a time of `time.perf_counter`."""
-        entries, flooded = request.messages, tuple[str, ...]()
-        if request.is_batch and not request.forwarded:
+        entries = request.messages
+        flooded: tuple[str, ...] = ()
+        if request.is_batch and not request.forwarded:  # back pressure: a batch waits if the upkeep has fallen behind
             await self._journal.maintenance.wait_for_sealer()
             flooded = self._retention.flooded(request.topics_written)
             await self._retention.wait_if_behind(request.topics_written)
+        # Idempotency keys expire from `arrived_ms` on, which the sender's clock must not put far into the future.
         arrived_ms = min(request.arrived_ms, self._now_ms() + ids.AHEAD_MS)
         if arrived_ms != request.arrived_ms:
             request = structs.replace(request, arrived_ms=arrived_ms)
@@ -186,20 +201,30 @@ def vector_of(finishes: Iterable[FinishAppend]) -> tuple[VectorEntry, ...]:
 
 
 def appended(node: str, entries: Sequence[Message], results: Sequence[AppendResult]) -> Appended:
-    """The reply to a request whose messages were appended with these results."""
+    """The reply to a request whose messages were appended in one or more parts.
+
+    Each result has the places of its keyed messages in the request, and the outcome, whose indexes count within them.
+    """
     if len(results) == 1:
-        _, finish = results[0]
+        _places, finish = results[0]
         if not (finish.stored_as or finish.conflicts):  # the usual case, and always so without keys
             return Appended(node=node, vector=vector_of([finish]))
-    stored_as = list(ids_of(entries)) if any(finish.stored_as for _, finish in results) else []
+
+    # `stored_as` names an id either for every message or for none. A part that names none has kept its own ids.
+    stored_as = []
+    if any(finish.stored_as for _places, finish in results):
+        stored_as = list(ids_of(entries))
+    conflicts = []
     for places, finish in results:
-        for place, message_id in zip(places, finish.stored_as, strict=bool(finish.stored_as)):
-            stored_as[place] = message_id
+        if finish.stored_as:
+            for place, message_id in zip(places, finish.stored_as, strict=True):
+                stored_as[place] = message_id
+        conflicts += [places[index] for index in finish.conflicts]
     return Appended(
         node=node,
-        vector=vector_of(finish for _, finish in results),
+        vector=vector_of(finish for _places, finish in results),
         stored_as=tuple(stored_as),
-        conflicts=tuple(sorted(places[index] for places, finish in results for index in finish.conflicts)),
+        conflicts=tuple(sorted(conflicts)),
     )
 
 

@@ -22,8 +22,10 @@ from nodes.replication.runtime import Replicator
 from nodes.storage.journal import SqliteJournal
 
 # Limits on the erasures of one commit, which takes 10 to 30 ms then, so that posts do not wait long behind it.
-PLAIN_AT_ONCE, KEYED_AT_ONCE = 500, 100
-SETTLE_S, POLL_S = 2.0, 0.05  # limit on the wait of a batch on a full disk, and the pause between two looks
+PLAIN_AT_ONCE = 500
+KEYED_AT_ONCE = 100  # of messages with an idempotency key
+SETTLE_S = 2.0  # On a full disk, a batch waits at most this long for the earlier ones to be settled.
+POLL_S = 0.05  # The pause between two looks during that wait.
 
 
 class ErasureHandler:
@@ -38,19 +40,26 @@ class ErasureHandler:
 
     async def erase(self, request: Erase) -> Reply:
         """Erase messages. One that is erased already gets another record, because the first may be unconfirmed."""
-        if not (message_ids := [*filter(None, [request.id]), *request.ids]):
+        message_ids = [request.id, *request.ids] if request.id else [*request.ids]
+        if not message_ids:  # such a request only asks whether its topics may be erased
             refusal = await topic_refusal(request.topics or (), self._agreement)
             return refusal or Erased(known=False, node=self._address)
-        if request.is_bulk and (refusal := await room_refusal(self._journal)):
-            return refusal
+        if request.is_bulk:
+            refusal = await room_refusal(self._journal)
+            if refusal:
+                return refusal
+
+        # An erasure is a record, which is replicated like a message. An id that the journal does not know gets none.
         plan = partial(self._journal.plan_erasure, *message_ids, topics=request.topics)
-        erasures, _ = await self._barrier.read(request, plan)
+        erasures, _vector = await self._barrier.read(request, plan)
+        # If any message that is not erased yet is in a topic that forbids it, none is erased.
         topics = {record.topic for record in erasures if record.id not in self._journal.erased}
         if refusal := await topic_refusal(topics, self._agreement):
             return refusal
         finishes = await _append(erasures, self._replicator)
         if refusal := not_stored(finishes):
             return refusal
+
         known_ids = {record.id for record in erasures}
         unknown = tuple(message_id for message_id in request.ids if message_id not in known_ids)
         return Erased(known=bool(erasures), node=self._address, vector=vector_of(finishes), unknown=unknown)
@@ -106,11 +115,14 @@ async def room_refusal(journal: SqliteJournal) -> Failure | None:
 
 async def _append(erasures: Sequence[Record], replicator: Replicator) -> list[FinishAppend]:
     """Append erasures in short commits, until one of them fails."""
-    finishes, keyed_cost = [], PLAIN_AT_ONCE // KEYED_AT_ONCE
-    for some in batched(
-        erasures, lambda erasure: keyed_cost if erasure.key else 1, max_bytes=PLAIN_AT_ONCE, max_items=PLAIN_AT_ONCE
-    ):
-        finishes.append(finish := await replicator.append(some))
+
+    def cost(erasure: Record) -> int:
+        return PLAIN_AT_ONCE // KEYED_AT_ONCE if erasure.key else 1
+
+    finishes = []
+    for batch in batched(erasures, cost, max_bytes=PLAIN_AT_ONCE, max_items=PLAIN_AT_ONCE):
+        finish = await replicator.append(batch)
+        finishes.append(finish)
         if finish.outcome is not AppendOutcome.STORED:
             break
     return finishes

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Mapping, Sequence
+from typing import NamedTuple
 
 from common import ids
 from common.config import TopicSettings
@@ -24,35 +25,56 @@ async def health(journal: SqliteJournal, now_ms: int, topics: Mapping[str, Topic
 async def _full_s(journal: SqliteJournal, size: DiskUsage, now_ms: int, topics: Mapping[str, TopicSettings]) -> int:
     """Seconds until the disk is full if messages keep arriving as in the last day; -1 if it will not be."""
     message_bytes = _message_bytes(size, sealing=journal.maintenance.sealing)
-    if size.free_bytes < 0 or not message_bytes:
+    if size.free_bytes < 0 or not message_bytes:  # one of them is unknown
         return -1
     # Whole hours are precomputed, so no segment is read.
     from_hour = (now_ms - DAY_MS) // HOUR_MS
     hours = await journal.hours(from_hour, ids.last_id((now_ms // HOUR_MS + 1) * HOUR_MS - 1))
-    messages = sum(hour.messages for hour in hours.values())
-    if messages >= size.messages:  # the log is younger than a day
+    recent_messages = sum(hour.messages for hour in hours.values())
+    if recent_messages >= size.messages:  # the log is younger than a day
         from_hour = min(hours)
     if size.archived_messages and journal.maintenance.local_bytes - size.bytes <= size.free_bytes:
-        return -1
-    others = await journal.topic_growth(from_hour) if any(topics) else {}
-    recent, stored_bytes = (sum(sums[index] for sums in others.values()) for index in (0, 1))
-    default_bytes = max(size.bytes - stored_bytes - size.erasure_bytes - journal.maintenance.key_bytes, 0)
+        return -1  # with an archive, the journal grows only to `local_bytes`, and the disk has room for that
+
+    # By topic, its recent messages and its bytes on disk. `default`, which is "", has what the others leave.
+    by_topic = await journal.topic_growth(from_hour) if any(topics) else {}
+    other_messages = sum(count for count, _bytes in by_topic.values())
+    other_bytes = sum(stored_bytes for _count, stored_bytes in by_topic.values())
+    default_bytes = max(size.bytes - other_bytes - size.erasure_bytes - journal.maintenance.key_bytes, 0)
+    by_topic = {**by_topic, "": (recent_messages - other_messages, default_bytes)}
+
+    measured_ms = max(now_ms - from_hour * HOUR_MS, HOUR_MS)
     growths = []
-    for topic, (count, size_bytes) in {**others, "": (messages - recent, default_bytes)}.items():
-        day_bytes = count * message_bytes * DAY_MS / max(now_ms - from_hour * HOUR_MS, HOUR_MS)
-        limits = topics.get(topic, TopicSettings())
-        largest = min(limits.retention_days * day_bytes or math.inf, limits.retention_gb * GB or math.inf)
-        growths += [(day_bytes, max(largest - size_bytes, 0))] if day_bytes > 0 else []
+    for topic, (count, stored_bytes) in by_topic.items():
+        day_bytes = count * message_bytes * DAY_MS / measured_ms
+        if day_bytes > 0:
+            # A topic stops growing at the lower of its two limits. A limit of 0 is none.
+            limits = topics.get(topic, TopicSettings())
+            final_bytes = min(limits.retention_days * day_bytes or math.inf, limits.retention_gb * GB or math.inf)
+            growths.append(_TopicGrowth(day_bytes, allowed_bytes=max(final_bytes - stored_bytes, 0)))
     return _seconds_to_fill(size.free_bytes, growths)
 
 
-def _seconds_to_fill(free_bytes: float, growths: Sequence[tuple[float, float]]) -> int:
-    """Seconds until the topics fill `free_bytes`. Each growth has bytes a day, and the bytes that limits allow."""
-    day_bytes = sum(rate for rate, _ in growths)
-    for rate, allowed_bytes in sorted(growths, key=lambda growth: growth[1] / growth[0]):
-        if allowed_bytes / rate > free_bytes / day_bytes:
+class _TopicGrowth(NamedTuple):
+    """How fast a topic grows, and by how much it can still grow before its retention stops it."""
+
+    day_bytes: float
+    allowed_bytes: float
+
+    @property
+    def days(self) -> float:
+        return self.allowed_bytes / self.day_bytes
+
+
+def _seconds_to_fill(free_bytes: float, growths: Sequence[_TopicGrowth]) -> int:
+    """Seconds until the topics fill `free_bytes`; -1 if all of them reach their limits before."""
+    day_bytes = sum(growth.day_bytes for growth in growths)
+    for growth in sorted(growths, key=lambda growth: growth.days):
+        if growth.days > free_bytes / day_bytes:
             return int(free_bytes / day_bytes * DAY_S)
-        free_bytes, day_bytes = free_bytes - allowed_bytes, day_bytes - rate  # it reaches its limit before that
+        # This topic reaches its limit first. The others share what it leaves.
+        free_bytes -= growth.allowed_bytes
+        day_bytes -= growth.day_bytes
     return -1
 
 

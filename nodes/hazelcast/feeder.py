@@ -133,18 +133,26 @@ class Feeder:
         Raises:
             StoreError: a request to the map or the journal failed.
         """
-        began_s, pages = self._clock(), self._journal.maintenance.client_pages
-        async for is_idle in self._steps():
-            load = self._rate.load(self._clock(), self._journal.last_arrival())
+        began_s = self._clock()
+        pages_before = self._journal.maintenance.client_pages
+        async for is_idle in self._steps():  # it yields after each step of work
+            load = self._rate.load(self._clock(), self._journal.last_arrival())  # from 0 to 1, which is a flood
+            # During a flood, a new feeder would fall behind just as well, so the lag counts only after it.
             lag_bytes = (self._journal.last_arrival() - self._cursor) * (ENTRY_BYTES + self._rate.text_bytes)
             if self._is_swamped() or (load < 1 and lag_bytes > self._budget.size_bytes):
                 return
-            factor = max(FLOOD_REST * load, READER_REST if pages != self._journal.maintenance.client_pages else 0)
-            rest_s = Pacer(factor, longest_s=LONGEST_REST_S).rest_s(self._clock() - began_s)
+
+            # Clients come first: rest for a multiple of the step's duration, if they have posted or read meanwhile.
+            rest_factor = FLOOD_REST * load
+            if self._journal.maintenance.client_pages != pages_before:
+                rest_factor = max(rest_factor, READER_REST)
+            rest_s = Pacer(rest_factor, longest_s=LONGEST_REST_S).rest_s(self._clock() - began_s)
             await asyncio.sleep(max(rest_s, POLL_S if is_idle else 0))
             if is_idle:
                 await self._wait_for_work()
-            began_s, pages = self._clock(), self._journal.maintenance.client_pages
+
+            began_s = self._clock()
+            pages_before = self._journal.maintenance.client_pages
             await self._refresh_dirty()
 
     def removed(self, message_ids: Collection[str]) -> None:
@@ -194,17 +202,22 @@ class Feeder:
                     room_bytes -= await self._follow() * (ENTRY_BYTES + self._rate.text_bytes)
                 await self._count()
             yield False
+
+        # Each further step does a little of everything: new messages, old ones, filling the window, and the audit.
         while True:
-            before, last = (self._cursor, len(self.window)), self._journal.last_arrival()
+            cursor_before = self._cursor
+            entries_before = len(self.window)
+            last_arrival = self._journal.last_arrival()
             await self._follow()
-            more_expire = await self._expire()
+            has_more_to_expire = await self._expire()
             if self.window.has_room:
                 await self._put(await self._extend())
             if self._audit:
                 await anext(self._audit, None)
-            is_current = not (self._cursor < last or more_expire or self.window.has_room or self._dirty)
-            changed = before != (self._cursor, self.held)
-            if self._clock() - self._counted_s >= (POLL_S if changed else COUNT_S):
+            is_current = not (self._cursor < last_arrival or has_more_to_expire or self.window.has_room or self._dirty)
+            # The map is counted sooner if this step has moved on, or if the last count differs from the window.
+            may_have_changed = self._cursor != cursor_before or self.held != entries_before
+            if self._clock() - self._counted_s >= (POLL_S if may_have_changed else COUNT_S):
                 await self._check(is_current=is_current)
             yield is_current and not self._audit
 
@@ -341,22 +354,27 @@ class Feeder:
         self._foreign, self._counted_s = foreign, float("-inf")  # count again at once
 
     async def _refill(self, missing: Sequence[list[str]]) -> AsyncIterator[None]:
-        """Put the messages with the ids in some ascending lists, newest first, and empty the lists.
+        """Put the messages that the map lacks, newest first, and yield after each page.
 
-        It reads pages of the log in order, and skips those without such an id. The ids of one partition are spread over
-        the whole window, so looking them up would decode all its segments again for each batch.
+        `missing` has ascending lists of ids, which this empties. It reads pages of the log in order, and skips those
+        without such an id. The ids of one partition are spread over the whole window, so looking them up would decode
+        all its segments again for each batch.
         """
-        while (newest := max((keys[-1] for keys in missing if keys), default="")) > self.window.floor:
-            page, last = await self._journal.read(
+        while True:
+            newest = max((keys[-1] for keys in missing if keys), default="")
+            if newest <= self.window.floor:
+                return
+            # "~" sorts after every character of an id, so the page begins with `newest` itself.
+            page, oldest_in_page = await self._journal.read(
                 self.window.floor, PAGE_MESSAGES, before=f"{newest}~", newest_first=True, topics=MAPPED
             )
-            wanted = set[str]()
+            wanted = set[str]()  # the missing ids within the range of this page
             for keys in missing:
-                first = bisect.bisect_left(keys, last or "")
+                first = bisect.bisect_left(keys, oldest_in_page or "")
                 wanted.update(keys[first:])
                 del keys[first:]
             messages = [message for message in page if message.id in wanted]
-            self.removed(wanted.difference(message.id for message in messages))
+            self.removed(wanted.difference(message.id for message in messages))  # these have left the log
             await self._add(messages)
             yield
 

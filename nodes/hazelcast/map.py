@@ -62,15 +62,20 @@ class MessageMap:
         changed: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(ELECTION_S),
         on_put: Callable[[float], object] = lambda _seconds: None,
     ) -> None:
-        self.missed, self._changed = 0, changed
-        self._client, self._journal, self._is_feeder, self._on_put = client, source.journal, is_feeder, on_put
+        self.missed = 0
+        self._changed = changed
+        self._client = client
+        self._journal = source.journal
+        self._is_feeder = is_feeder
+        self._on_put = on_put
         self._new_feeder = partial(Feeder, client, source, budget, ArrivalRate(), on_put=on_put)
         self._loop = asyncio.get_running_loop()
         self._feeder: Feeder | None = None
         self._complete_s = 0.0  # when this node was elected, or an earlier feeder of it last saw a complete map
         self._requests: dict[asyncio.Task[bool], float] = {}  # when each open request began, the oldest first
         self._bucket = TokenBucket()
-        self._size, self._counted_s = -1, float("-inf")
+        self._size = -1  # the entries of the map at the last count; -1 if that is unknown
+        self._counted_s = float("-inf")
 
     # Posts and reads
 
@@ -84,6 +89,7 @@ class MessageMap:
         else:
             messages = [message for message in messages if message.topic in MAPPED]
         began_s = self._loop.time()
+        # A token bucket tells occasional posts from frequent ones. Twice its burst is enough to price a large batch.
         cost = sum(1 + len(message.msg) // OCCASIONAL_CHARACTERS for message in messages[: 2 * OCCASIONAL.burst])
         is_occasional = self._bucket.ready_s(OCCASIONAL, cost) <= began_s
         # Posts that are not put use up tokens too, so that none is put while the rate stays high.
@@ -115,16 +121,24 @@ class MessageMap:
         if not page or not self._is_responsive():
             return page, 0
         bound = await self._journal.newest_bound(READ_MESSAGES, MAPPED)
-        if not (keys := [message.id for message in page if message.id > bound and message.topic in MAPPED]):
+        keys = [message.id for message in page if message.id > bound and message.topic in MAPPED]
+        if not keys:
             return page, 0
+        # The request fills `texts` as its answers arrive, so what has come by the timeout is used.
         texts: dict[str | None, str | None] = {}
         await asyncio.wait([self._start(self._client.get(keys, into=texts))], timeout=READ_S)
-        valid = {
-            message.id: text for message in page if (text := texts.get(message.id)) is not None and text == message.msg
-        }
-        return [message._replace(msg=valid[message.id]) if message.id in valid else message for message in page], len(
-            valid
-        )
+
+        # Anybody can write to the map, so its text counts only if it equals that of the journal.
+        messages = []
+        from_map = 0
+        for message in page:
+            text = texts.get(message.id)
+            if text is not None and text == message.msg:
+                messages.append(message._replace(msg=text))
+                from_map += 1
+            else:
+                messages.append(message)
+        return messages, from_map
 
     def _is_responsive(self) -> bool:
         now_s = self._loop.time()

@@ -47,11 +47,12 @@ async def run_unless(
         return reason
 
     while True:
-        running, watching = asyncio.ensure_future(work()), asyncio.create_task(next_reason())
+        running = asyncio.ensure_future(work())
+        watching = asyncio.create_task(next_reason())
         try:
             await asyncio.wait([running, watching], return_when=asyncio.FIRST_COMPLETED)
             if running.done():
-                running.result()
+                running.result()  # raises the exception with which the work has failed
             reason = await watching
         finally:
             watching.cancel()

@@ -134,10 +134,14 @@ class AntiEntropy:
             for address in peers:
                 repaired += await self._copy_erasures(address)
         for address in peers:
-            if differing := await self._differing(address, from_hour, until):
-                await asyncio.sleep(self._settle_s)
-                again = await self._differing(address, from_hour, until)
-                for hour in sorted(hour for hour, digests in differing.items() if again.get(hour) == digests):
+            differing = await self._differing(address, from_hour, until)
+            if not differing:
+                continue
+            # Records with an old time may still be replicating. So an hour must differ in the same way a moment later.
+            await asyncio.sleep(self._settle_s)
+            still_differing = await self._differing(address, from_hour, until)
+            for hour, digests in sorted(differing.items()):
+                if still_differing.get(hour) == digests:
                     repaired += await self._copy(address, hour, until)
         if repaired:
             log.warning("the journal lacked messages or erasures that another node has", records=repaired)
@@ -185,11 +189,17 @@ class AntiEntropy:
         """
         lacking: dict[str, Record] = {}
         after = ""
-        while isinstance(page := await self._ask(address, ListErasures(after=after)), ListedErasures) and page.records:
+        while True:
+            page = await self._ask(address, ListErasures(after=after))
+            if not isinstance(page, ListedErasures):
+                if after:
+                    raise StoreError(f"{address} has listed only some of its erasures; try again")
+                break  # a replica that does not answer at all is skipped
+            if not page.records:
+                break
             lacking |= {record.id: record for record in page.records if record.id not in self._journal.erased}
             after = page.records[-1].id
-        if after and not isinstance(page, ListedErasures):
-            raise StoreError(f"{address} has listed only some of its erasures; try again")
+
         if lacking:
             await asyncio.sleep(self._settle_s)  # new erasures may still be replicating
         records = [record for record in lacking.values() if record.id not in self._journal.erased]
@@ -209,12 +219,14 @@ class AntiEntropy:
         after = ids.last_id(hour * HOUR_MS - 1) if hour else ""
         until = min(until, ids.last_id((hour + 1) * HOUR_MS - 1))
         repaired = 0
-        while isinstance(page := await self._ask(address, ListEntries(after=after, until=until)), Page) and page.next:
+        while True:
+            page = await self._ask(address, ListEntries(after=after, until=until))
+            if not isinstance(page, Page) or not page.next:  # the replica has failed, or the hour is at its end
+                return repaired
             if lacking := await self._journal.lacking(page.entries):
                 await self._append([Record.of(message, 0, REPEATED) for message in lacking])
                 repaired += len(lacking)
             after = page.next
-        return repaired
 
     async def _append(self, records: Sequence[Record]) -> None:
         if reason := (await self._replicator.append(records)).reason:

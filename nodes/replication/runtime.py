@@ -128,22 +128,29 @@ class Replicator:
         return cast(FinishAppend, await self._outcome(token))
 
     async def append_request(self, request: Append) -> list[AppendResult]:
-        """Append the messages of a client: those without keys here, and the others at the owners of their keys."""
-        if request.keys:
-            return await self._append_keyed(request, range(len(request.keys)), self.core.replica.own, request.owners)
-        if request.packed:
+        """Append the messages of a client: those without keys here, and the others at the owners of their keys.
+
+        Returns: for each part, the places of its keyed messages in the request, and how its append ended.
+        """
+        own_address = self.core.replica.own
+        if request.keys:  # a packed batch in which each message has a key
+            return await self._append_keyed(request, range(len(request.keys)), own_address, request.owners)
+        if request.packed:  # a packed batch without keys
             return [((), await self.append(request.messages))]
+
         entries = request.entries
-        keyed = [place for place, entry in enumerate(entries) if entry.key]
-        if not keyed:
-            return [((), await self.append(entries))] if entries else []
-        if len(keyed) == len(entries):
-            return await self._append_keyed(request, keyed, self.core.replica.own, request.owners)
-        parts, plain = await asyncio.gather(
-            self._append_keyed(request, keyed, self.core.replica.own, ()),
+        if not entries:
+            return []
+        keyed_places = [place for place, entry in enumerate(entries) if entry.key]
+        if not keyed_places:
+            return [((), await self.append(entries))]
+        if len(keyed_places) == len(entries):
+            return await self._append_keyed(request, keyed_places, own_address, request.owners)
+        keyed_results, plain_finish = await asyncio.gather(
+            self._append_keyed(request, keyed_places, own_address, ()),
             self.append([entry for entry in entries if not entry.key]),
         )
-        return [*parts, ((), plain)]
+        return [*keyed_results, ((), plain_finish)]
 
     async def _append_keyed(
         self, request: Append, places: Sequence[int], owner: str, owners: tuple[str, ...]
@@ -153,7 +160,7 @@ class Replicator:
         `owners` are the replicas among which `owner` was found to own the keys; empty if that is not known yet.
         """
         entries = self._messages_at(request, places)
-        if owner != self.core.replica.own:
+        if owner != self.core.replica.own:  # forward them to their owner
             if type(entries) is Packed:
                 forward = Append(
                     entries=(), owners=owners, forwarded=True, arrived_ms=request.arrived_ms, **wire_fields(entries)
@@ -162,6 +169,8 @@ class Replicator:
                 forward = Append(entries=tuple(entries), forwarded=True, arrived_ms=request.arrived_ms)
             reply = await self._forward(owner, forward)
             return [(places, forwarded(owner, reply, len(entries), is_packed=bool(forward.packed)))]
+
+        # The core either stores the messages, or answers with the owner of each one.
         token = self._next_token()
         append = KeyedAppend(token, entries, request.forwarded, request.arrived_ms, owners)
         self.core.append_keyed(append, self._loop.time())
@@ -169,6 +178,7 @@ class Replicator:
         if isinstance(outcome, FinishAppend):
             return [(places, outcome)]
         appends = [
+            # `indexes` count within `entries`, so they are translated back into places in the request.
             self._append_keyed(request, [places[index] for index in indexes], address, outcome.owners)
             for address, indexes in outcome.places.items()
         ]
@@ -291,10 +301,12 @@ class Replicator:
             self._loop.call_soon(self._run, context=contextvars.Context())
 
     def _run(self) -> None:
+        """Execute the effects of the events since the last run, wake whoever waits for them, and set the timers."""
         if self._stopped:
             return
         self._woken = False
-        core, replica = self.core, self.core.replica
+        core = self.core
+        replica = core.replica
         try:
             for effect in core.take(self._loop.time()):
                 self._execute(effect)
@@ -310,7 +322,7 @@ class Replicator:
             self._due.cancel()
         due_s = core.due_s()
         self._due = self._loop.call_at(due_s, self._wake) if due_s is not None else None
-        if self._idle and core.busy:
+        if self._idle and core.busy:  # the pending tick is the slow one of an idle node
             self._schedule_tick()
 
     def _announce_change(self) -> None:
@@ -509,19 +521,22 @@ def _resume_ready(waiters: list[_Waiter]) -> None:
 
 
 def forwarded(owner: str, reply: Reply | PeerError, count: int, *, is_packed: bool = False) -> FinishAppend:
-    """How the append of `count` forwarded messages ended, by the answer of their owner."""
-    match reply:
-        case Appended(stored_as=stored_as, conflicts=conflicts) if len(stored_as) == count or (
-            is_packed and reply.vector and not stored_as
-        ):
-            origin, upto = reply.vector[0] if reply.vector else (0, 0)
-            outcome = AppendOutcome.STORED if reply.vector else AppendOutcome.CONFLICT
-            return FinishAppend(None, outcome, origin, upto, stored_as, conflicts)
-        case PeerError(reason=reason):
-            outcome = AppendOutcome.REFUSED if isinstance(reply, UnreachableError) else AppendOutcome.UNKNOWN
-            return FinishAppend(None, outcome, reason=f"{owner} decides about its key: {reason}")
-        case Failure(code=code, reason=reason):
-            outcome = AppendOutcome.UNKNOWN if code is Code.FAILED else AppendOutcome.REFUSED
-            return FinishAppend(None, outcome, reason=reason)
-        case _:
-            return FinishAppend(None, AppendOutcome.UNKNOWN, reason=f"{owner} answered with {reply!r:.100}")
+    """Translate the answer of a key's owner into the outcome of the append of `count` forwarded messages.
+
+    REFUSED means that they are certainly not stored, and UNKNOWN that they may be.
+    """
+    if isinstance(reply, Appended):
+        # The owner names an id for each message, unless it has stored a packed batch under its own ids.
+        is_stored_unchanged = is_packed and bool(reply.vector) and not reply.stored_as
+        if len(reply.stored_as) == count or is_stored_unchanged:
+            if not reply.vector:  # no record was made, so every message was a conflict
+                return FinishAppend(None, AppendOutcome.CONFLICT, stored_as=reply.stored_as, conflicts=reply.conflicts)
+            origin, upto = reply.vector[0]
+            return FinishAppend(None, AppendOutcome.STORED, origin, upto, reply.stored_as, reply.conflicts)
+    if isinstance(reply, PeerError):  # only if the owner was unreachable has it certainly not got the request
+        outcome = AppendOutcome.REFUSED if isinstance(reply, UnreachableError) else AppendOutcome.UNKNOWN
+        return FinishAppend(None, outcome, reason=f"{owner} decides about its key: {reply.reason}")
+    if isinstance(reply, Failure):
+        outcome = AppendOutcome.UNKNOWN if reply.code is Code.FAILED else AppendOutcome.REFUSED
+        return FinishAppend(None, outcome, reason=reply.reason)
+    return FinishAppend(None, AppendOutcome.UNKNOWN, reason=f"{owner} answered with {reply!r:.100}")

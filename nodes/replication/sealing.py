@@ -90,28 +90,39 @@ class SealingGate:
 
     async def decide(self) -> None:
         """Ask the other nodes, and switch sealing; raises StoreError if the journal cannot be written."""
-        journal, peers, self._is_decided = self._journal, self._core.known_peers(), False
-        self._began_empty |= self._core.phase is Phase.READY and not self._core.replica.vector
-        answers = zip(peers, await asyncio.gather(*map(self._report_of, peers)), strict=True)
-        reports = {peer: report for peer, report in answers if report}
+        journal = self._journal
+        self._is_decided = False
+        if self._core.phase is Phase.READY and not self._core.replica.vector:
+            self._began_empty = True
+
+        peers = self._core.known_peers()
+        answers = await asyncio.gather(*map(self._report_of, peers))
+        reports = {peer: report for peer, report in zip(peers, answers, strict=True) if report}
+        silent = [peer for peer in peers if peer not in reports]
+
+        # A log is inherited if an earlier version made it. That holds for the whole cluster, so each node adopts it.
         if not journal.cluster.inherited and any(report.inherited for report in reports.values()):
             journal.maintenance.sealing = False
             await journal.cluster.mark_inherited()
-        silent = [peer for peer in peers if peer not in reports]
-        sealers = (peer for peer, report in reports.items() if report.sealing and report.sealing not in OFF)
+        # A silent peer keeps what it reported last.
+        sealers = [peer for peer, report in reports.items() if report.sealing and report.sealing not in OFF]
         self.sealing_peers = self.sealing_peers.intersection(silent).union(sealers)
-        decision = self._judge(reports, silent)
-        if decision != (self.state, self.reason):
-            self.state, self.reason = decision
+
+        state, reason = self._judge(reports, silent)
+        if state != self.state or reason != self.reason:
+            self.state = state
+            self.reason = reason
             log.info("sealing", state=self.state.value, reason=self.reason)
         journal.maintenance.sealing = self.state is Sealing.ON
         if self.sealing_peers != journal.cluster.sealing_peers:
             await journal.cluster.store_sealing_peers(self.sealing_peers)
-        self._is_decided = len(reports) == len(peers) and all(
-            state is not Sealing.WAITING for state in (self.state, *(report.sealing for report in reports.values()))
-        )
+
+        # Once every node has answered and none waits, `run` asks less often.
+        all_states = [self.state, *(report.sealing for report in reports.values())]
+        self._is_decided = not silent and Sealing.WAITING not in all_states
 
     def _judge(self, reports: Mapping[str, Report], silent: list[str]) -> tuple[Sealing, str]:
+        """Whether this node seals, and the reason if it does not. `silent` are the peers that have not reported."""
         if not self._setting:
             return Sealing.OFF, "[storage] seal is false"
         if self._setting == "auto" and self._journal.cluster.inherited:

@@ -125,13 +125,16 @@ async def wait_for_source(
         await replicator.until_membership(lambda: _lag(replica) >= least_lag)
         source = replica.source
         with contextlib.suppress(PeerError, StoreError):
-            theirs = expected(source, await transport.call(source, Inspect(), timeout_s=CHUNK_S), Report)
-            copied_bytes, copied = theirs.journal_bytes, theirs.messages
-            if theirs.archive:  # a snapshot only refers to what is archived
-                copied_bytes, copied = copied_bytes - theirs.archive.copied_bytes, theirs.archive.waiting
-            has_room = (await journal.size()).free_bytes > copied_bytes
-            pays = theirs.segments and REPLAY_COST * _lag(replica) > copied
-            if pays and has_room and not theirs.damaged_segments and gate.accepts_segments_of(theirs):
+            report = expected(source, await transport.call(source, Inspect(), timeout_s=CHUNK_S), Report)
+            bytes_to_copy = report.journal_bytes
+            messages_to_copy = report.messages
+            if report.archive:  # a snapshot only refers to what is archived
+                bytes_to_copy -= report.archive.copied_bytes
+                messages_to_copy = report.archive.waiting
+            has_room = (await journal.size()).free_bytes > bytes_to_copy
+            # A snapshot copies the whole log, and replication only what is missing, but at a higher cost per record.
+            is_quicker = report.segments and REPLAY_COST * _lag(replica) > messages_to_copy
+            if is_quicker and has_room and not report.damaged_segments and gate.accepts_segments_of(report):
                 return source
         await asyncio.sleep(RECHECK_S)
 

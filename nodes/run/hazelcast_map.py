@@ -26,7 +26,7 @@ from nodes.run.logging_node import Options
 from nodes.service import LoggingNode
 from nodes.storage.journal import SqliteJournal
 
-EMPTY_S = 0.5  # in which an empty node finds out whether it will copy the files of a peer
+EMPTY_S = 0.5  # An empty node gets this long to find out whether it will copy the files of a peer.
 
 
 async def run(
@@ -48,27 +48,33 @@ async def run(
     asyncio.get_running_loop().set_exception_handler(quiet_abandoned_calls)
     if not journal.opened.vector:  # a copy of a peer's files would have to wait until the member has stopped again
         await asyncio.sleep(EMPTY_S)
-    hosts, launch = options.hosts, settings.hazelcast.launch
-    if hosts and launch:
+
+    # Under `threefold serve` the members follow the roster of hosts, which may change. Else a registry names them once.
+    launch = settings.hazelcast.launch
+    hosts = options.hosts if launch else None
+    if hosts:
         cluster = cluster_of(hosts.roster, settings.hazelcast.cluster_name)
     else:
         registries = settings.registry.addresses
         cluster = await find_cluster(network, registries, options.address, launch=launch, member=options.member)
 
     def current() -> HazelcastCluster:
-        return cluster_of(hosts.roster, cluster.cluster_name) if hosts and launch else cluster
+        return cluster_of(hosts.roster, cluster.cluster_name) if hosts else cluster
 
     def is_feeder(visible: Collection[str]) -> bool:
+        """True if this node is the one that copies the journal into the map, given the members that are visible."""
         listed = [replica.address for replica in replicator.core.in_sync.listed]
         return node.state() is State.READY and feeder_of(current(), listed, visible) == options.address
 
     def members() -> list[str]:
+        """The addresses at which the client tries to connect, that of this node's own member first."""
         return sorted(current().members, key=lambda member: member != cluster.own)
 
     async def connect() -> None:
         client.seeds = members()
         await client.run()
 
+    # The client, and the map that the node uses through it.
     client = MapClient(cluster.cluster_name, members())
     client.on_change = identity.changes.notify
     message_map = MessageMap(
@@ -85,9 +91,11 @@ async def run(
     )
     node.use_map(message_map, own_member=cluster.own or "")
     metrics.count_missed(lambda: message_map.missed)
-    apart = partial(run_apart, hosts if launch else None, identity)
+
+    # `run_apart` keeps the client and the member away from the members of other clusters, by restarting them.
+    apart = partial(run_apart, hosts, identity)
     works = [message_map.run(), apart(connect)]
-    if cluster.own:
+    if cluster.own:  # this node starts a member of its own, as a child process
         log_path = options.directory / "logs" / f"hazelcast-{hostport.split(options.address)[1]}.log"
         with contextlib.suppress(OSError):  # if it can be neither removed nor written, no member starts
             log_path.unlink()
@@ -101,7 +109,7 @@ async def run(
         works.append(apart(partial(keep_running, lambda: start(members=current().members))))
     tasks = process.in_background(*works)
     try:
-        await asyncio.Future()
+        await asyncio.Future()  # never done, so this waits for the cancellation
     finally:
         for task in tasks:
             task.cancel()

@@ -88,8 +88,11 @@ async def run(settings: config.Config, options: Options, run_map: RunMap) -> Non
     await _refuse_early_conversion(options.journal, peers, options.keys)
     has_copied = False
     while not stopping.done():
-        if copy := await _serve(settings, options, run_map, peers, stopping, has_copied=has_copied):
-            await _download(options, *copy, stopping)
+        # `_serve` closes the journal when it returns. The next one opens it again, or the copy that has replaced it.
+        copy = await _serve(settings, options, run_map, peers, stopping, has_copied=has_copied)
+        if copy:
+            source, identity = copy
+            await _download(options, source, identity, stopping)
             has_copied = True
 
 
@@ -113,7 +116,7 @@ async def _download(options: Options, source: str, identity: IdKeeper, stopping:
         await asyncio.wait({listening, copying})
 
 
-async def _serve(
+async def _serve(  # noqa: PLR0915 (it assembles the whole node, from top to bottom)
     settings: config.Config,
     options: Options,
     run_map: RunMap,
@@ -124,11 +127,14 @@ async def _serve(
 ) -> tuple[str, IdKeeper] | None:
     """Serve until the process is stopped, its journal must be reopened, or it should copy the files of a peer.
 
-    Returns: the address of that peer, and the identity with which to call it.
+    `has_copied` says that it has just tried such a copy, so that it joins without another one.
+
+    Returns: the address of that peer, and the identity with which to call it; None if there is nothing to copy.
     """
-    loop, stop, storage = asyncio.get_running_loop(), asyncio.Event(), settings.storage
-    metrics, configured = NodeMetrics(), settings.service_ips.logging_service
+    storage = settings.storage
+    metrics = NodeMetrics()
     async with contextlib.AsyncExitStack() as stack:
+        # The journal comes first, because it has the cluster id, which every request to a peer must carry.
         bucket = await archiving.bucket_of(settings.archive)
         journal = await asyncio.to_thread(_open_journal, settings, options, metrics, bucket)
         stack.push_async_callback(asyncio.to_thread, journal.close)
@@ -138,10 +144,18 @@ async def _serve(
         releases = ReleaseCheckingNetwork(transport, identity.note_outdated)
         network = NetworkGate(identity, releases)
         await identity.establish(network)
+
+        # Replication, and the jobs that decide together with the peers.
         limits = Settings(
             assemble_s=storage.assemble_s, min_in_sync=storage.min_in_sync, newcomer=bool(roster and roster.has_joined)
         )
-        core = Core(options.address, identity.opened, configured, limits, now_s=loop.time())
+        core = Core(
+            options.address,
+            identity.opened,
+            settings.service_ips.logging_service,
+            limits,
+            now_s=asyncio.get_running_loop().time(),
+        )
         replicator = Replicator(core, journal, network, settings.registry.addresses, on_change=identity.changes.notify)
         if options.hosts:
             stack.enter_context(_following(options.hosts, identity, replicator, peers))
@@ -150,6 +164,8 @@ async def _serve(
         agreement = Agreement(settings.all_topics, replicator, network, peers, journal)
         await agreement.inherit(options.directory / EARLIER_LIMITS)
         retention = RetentionJob(journal, replicator, network, agreement, sealing)
+
+        # The handlers of requests, and their server. Requests of replication go straight to the replicator.
         node = LoggingNode(
             options.address,
             options.engine,
@@ -161,7 +177,8 @@ async def _serve(
             retention=retention,
             logs_texts=settings.logs.texts,
         )
-        node.offer_snapshots(snapshots := transfer.SnapshotSource(options.journal.resolve()))
+        snapshots = transfer.SnapshotSource(options.journal.resolve())
+        node.offer_snapshots(snapshots)
         server = Server(
             options.address,
             network.guard(metrics.measured(node.handle)),
@@ -173,6 +190,8 @@ async def _serve(
         stack.enter_context(metrics.served(options.metrics))
         await stack.enter_async_context(replicator.running())
 
+        # Start the tasks. The end of `listening` or of one in `watched` ends the serving.
+        stop = asyncio.Event()
         listening = asyncio.create_task(server.serve(stop))
         broken = [asyncio.create_task(event.wait()) for event in (journal.health.broken, replicator.broken)]
         mapping = asyncio.create_task(
@@ -181,10 +200,10 @@ async def _serve(
             )
         )
         least_lag = min(transfer.FAR_BEHIND, storage.segment_records)
-        behind = asyncio.create_task(
+        far_behind = asyncio.create_task(
             transfer.wait_for_source(replicator, journal, network, sealing, least_lag=least_lag, has_copied=has_copied)
         )
-        works = (
+        works = [
             sealing.run(),
             journal.maintenance.run_sealer(retries_s=3 * settings.facade.deadline_s),
             journal.maintenance.run_compactor(),
@@ -199,19 +218,25 @@ async def _serve(
             upkeep.measure_keys(journal),
             upkeep.check(journal),
             upkeep.release_idle_memory(),
-            *([archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers)] if bucket else []),
-        )
+        ]
+        if bucket:
+            works.append(archiving.run(settings.archive, bucket, journal, replicator, node, peers=peers))
         agreeing = asyncio.create_task(identity.run(network, lambda: core.in_sync))
-        watched = [mapping, agreeing, behind, asyncio.create_task(journal.health.wait_for_room()), *broken]
+        has_room_again = asyncio.create_task(journal.health.wait_for_room())  # the journal must then be reopened
+        watched = [mapping, agreeing, far_behind, has_room_again, *broken]
         background = [*watched, *process.in_background(*works)]
         try:
             await asyncio.wait({stopping, listening, *watched}, return_when=asyncio.FIRST_COMPLETED)
+            # Whatever the cause, leave the in-sync set in order, so that the peers need not wait for this node.
             node.leave()
             await replicator.leave(timeout_s=LEAVE_S)
-            for failed in filter(asyncio.Task.done, (mapping, agreeing)):
-                failed.result()
+            for essential in (mapping, agreeing):
+                if essential.done():
+                    essential.result()  # these two end only with an exception, which this raises
             _require_intact(journal, replicator)
-            return (behind.result(), identity) if behind.done() and not stopping.done() else None
+            if far_behind.done() and not stopping.done():
+                return far_behind.result(), identity
+            return None
         finally:
             for task in background:
                 task.cancel()

@@ -28,7 +28,10 @@ async def run(
     *,
     directory: Path,
 ) -> None:
-    stopping, stop, address = process.stop_on_signal(), asyncio.Event(), identity.profile.address
+    """Answer requests and take part in the alerts until a signal arrives, or until the server fails."""
+    signalled = process.stop_on_signal()
+    stop_server = asyncio.Event()
+    address = identity.profile.address
     transport = PipelinedTransport(keys)
     network = NetworkGate(identity, ReleaseCheckingNetwork(transport, identity.note_outdated))
     registries = settings.registry.addresses
@@ -36,7 +39,7 @@ async def run(
     heartbeat_s = settings.alerts.heartbeat_s if settings.alerts.has_heartbeat else None
     alerts = AlertService(address, discovery, destinations, heartbeat_s=heartbeat_s)
     node = MessagesNode(discovery, alerts=alerts)
-    serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop))
+    serving = asyncio.create_task(Server(address, network.guard(node.handle), keys).serve(stop_server))
     registration = Registration(
         asyncio.get_running_loop(), network, registries, name="messages-service", address=address
     )
@@ -48,13 +51,15 @@ async def run(
 
     registration.renew()
     announcing = alerts.announce_restore(directory / RESTORE_MARKER)
-    tasks = process.in_background(alerts.run(), announcing, *([hosts.follow(use_roster)] if hosts else []))
-    await asyncio.wait({asyncio.create_task(stopping.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
+    tasks = process.in_background(alerts.run(), announcing)
+    if hosts:  # under `threefold serve`, the hosts may change
+        tasks += process.in_background(hosts.follow(use_roster))
+    await asyncio.wait({asyncio.create_task(signalled.wait()), serving}, return_when=asyncio.FIRST_COMPLETED)
     for task in tasks:
         task.cancel()
     await asyncio.wait(tasks)  # the evaluator stores its last deliveries before another node takes over
     if answers := registration.deregister():
         await asyncio.wait(answers)
-    stop.set()
+    stop_server.set()
     await serving
     transport.close()

@@ -254,26 +254,35 @@ class Absence(Condition):
             del self._strangers[next(iter(self._strangers))]
 
     def _revive(self, group: GroupState, arrivals: _Arrivals, arrival_span: ArrivalSpan) -> None:
-        """Take in signs of life, and find the gaps before and between them."""
-        newest_ms = arrivals.runs[-1][1]
+        """Apply signs of life to a group: end its silence, and report any silence before or between them.
+
+        `arrivals.runs` are series of matches without a gap, in the messages' own times. `arrival_span` says when they
+        have arrived by our clock. The group's lag converts the first into the second.
+        """
+        oldest_ms, _ = arrivals.runs[0]
+        _, newest_ms = arrivals.runs[-1]
         earlier_lag_ms = group.lag_ms
         if not arrival_span.is_on_time(newest_ms + group.lag_ms):  # the lag of its sender has changed
-            self.must_store |= not (group.lag_ms and self._has_advanced)  # or each restart would put off the absence
+            if not (group.lag_ms and self._has_advanced):
+                self.must_store = True  # or each restart would put off the absence
             group.lag_ms = 0 if arrival_span.is_on_time(newest_ms) else arrival_span.to_ms - newest_ms
-        for run in arrivals.runs:
+
+        for run_from_ms, run_to_ms in arrivals.runs:
             # A run from before that change has arrived with the earlier lag.
-            lag_ms = earlier_lag_ms if arrival_span.is_on_time(run[1] + earlier_lag_ms) else group.lag_ms
-            first_ms, last_ms = (min(max(own_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms) for own_ms in run)
+            lag_ms = earlier_lag_ms if arrival_span.is_on_time(run_to_ms + earlier_lag_ms) else group.lag_ms
+            # It has arrived after the last evaluation and no later than now, whatever its own times say.
+            first_ms = min(max(run_from_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
+            last_ms = min(max(run_to_ms + lag_ms, self.state.checked_ms), arrival_span.to_ms)
             is_after_gap = bool(group.since_ms) and first_ms > self._deadline_ms(group)
-            if is_after_gap and not group.is_firing:
+            if is_after_gap and not group.is_firing:  # a silence that has ended unnoticed is still reported
                 self._fire(group, first_ms)
             if group.is_firing:
-                group.ending = MatchRange(arrivals.messages, arrivals.ids, arrivals.runs[0][0], newest_ms + 1)
+                group.ending = MatchRange(arrivals.messages, arrivals.ids, oldest_ms, newest_ms + 1)
             elif group.dated_ms:  # a long pause counts for a while, as matches may come in clusters
                 group.period_ms = max(first_ms - group.since_ms, group.period_ms * 3 // 4)
             group.is_firing = False
             group.since_ms = max(last_ms, self._grace_ms)
-            group.dated_ms = run[1]
+            group.dated_ms = run_to_ms
             group.sighting = None
         group.add_sources(arrivals.ids)
 

@@ -1,4 +1,8 @@
-"""When new kinds are reported, and which of them share a report. Pure."""
+"""When new kinds of messages are reported, and which of them share a report. Pure.
+
+A *form* is the text of a message with its variable parts masked. Forms that differ in a word, such as "removing ftp"
+and "removing ssh", are *variants* of one *template*. A *kind* is a template with its forms.
+"""
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -11,8 +15,9 @@ from common.query.reducers.known_kinds import GroupForm, MessageKind
 GATHER_MS = (2_000, 15_000)  # the time without a further new kind that ends their wait, and the longest wait
 FLOOD_GATHER_MS = (10_000, 120_000)  # the same, if there were more than FLOOD_KINDS within FLOOD_MS
 FLOOD_MS = 300_000
-REPORTED_MS = 3_600_000  # for so long, a reported form keeps further variants of it from being reported
-REPORTED_VARIANTS = 2  # of one text; a third one shows that a word varies, although Patterns waits for a fourth
+REPORTED_MS = 3_600_000  # For this long, a reported form keeps further variants of it from being reported.
+# This many variants of one text are reported. A third shows that a word varies, although Patterns waits for a fourth.
+REPORTED_VARIANTS = 2
 STEM_WORDS = 2  # variants with different punctuation must have so many words in common
 
 
@@ -36,22 +41,29 @@ class RecentReports:
         return min(max(*came_ms, active_ms) + quiet_ms, min(came_ms) + longest_ms)
 
     def worth_reporting(self, kinds: Sequence[MessageKind]) -> list[MessageKind]:
-        """The kinds to report, in their order.
+        """The kinds to report, in the order in which they are given.
 
-        Single forms that are variants of one text become one kind, which is left out if that text was just reported
-        twice. A variant that names a trouble of its own stays a kind.
+        A kind with several forms stays as it is. Those with a single form are compared with each other and with the
+        recent reports: variants of one text become one kind, which is left out if that text was just reported twice.
         """
-        singles = {kind.forms[0] for kind in kinds if len(kind.forms) == 1}
-        reported = {key for _, forms in self._reports for key in forms} - singles
-        places = {kind.forms[0]: place for place, kind in enumerate(kinds)}
+        single_forms = {kind.forms[0] for kind in kinds if len(kind.forms) == 1}
+        reported_forms = {key for _at_ms, forms in self._reports for key in forms} - single_forms
+        place_of = {kind.forms[0]: place for place, kind in enumerate(kinds)}
+
         result = [kind for kind in kinds if len(kind.forms) > 1]
-        for template, members in _variants(singles | reported):
-            unreported = sorted(singles.intersection(members), key=places.__getitem__)
-            plain = [key for key in unreported if not templates.adds_trouble(key.form, template)]
-            result += (MessageKind(key.form, [key]) for key in set(unreported).difference(plain))
-            if plain and len(members) - len(unreported) < REPORTED_VARIANTS:
-                result.append(MessageKind(template, plain))
-        result.sort(key=lambda kind: places[kind.forms[0]])
+        for template, variants in _variants(single_forms | reported_forms):
+            unreported = sorted(single_forms.intersection(variants), key=place_of.__getitem__)
+            reported_count = len(variants) - len(unreported)
+            ordinary = []
+            for key in unreported:
+                if templates.adds_trouble(key.form, template):  # a variant that names a trouble is always reported
+                    result.append(MessageKind(key.form, [key]))
+                else:
+                    ordinary.append(key)
+            if ordinary and reported_count < REPORTED_VARIANTS:
+                result.append(MessageKind(template, ordinary))
+
+        result.sort(key=lambda kind: place_of[kind.forms[0]])
         return [*self._without_rewordings(result)]
 
     def _without_rewordings(self, kinds: Iterable[MessageKind]) -> Iterator[MessageKind]:

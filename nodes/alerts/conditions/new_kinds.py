@@ -192,7 +192,9 @@ class NewKinds(Condition):
 
     def _judge(self) -> list[MessageKind]:
         """The new kinds among the candidates. All other candidates become known."""
-        now_ms, candidates = self._now_ms, self._candidates()
+        now_ms = self._now_ms
+        candidates = self._candidates()
+        # When each form first occurred. Forms that belong to an import are left out, so they become known quietly.
         first_ms = {
             key: min(_matches(candidate).from_ms, candidate.since_ms)
             for key, candidate in candidates.items()
@@ -200,8 +202,9 @@ class NewKinds(Condition):
         }
         self._backfilled_ms = {key: at_ms for key, at_ms in self._backfilled_ms.items() if now_ms - at_ms < IMPORT_MS}
         self._reports.expire(now_ms)
+
         kinds = []
-        room = CANDIDATES
+        room = CANDIDATES  # how many more forms may wait for their report
         for kind in self._known.new_kinds(first_ms):
             if room <= 0:
                 self._count_unnamed(kind)
@@ -212,9 +215,11 @@ class NewKinds(Condition):
                 first.latest = _joined(first.latest, _matches(self.groups.pop(_values(key))))
             kinds.append(MessageKind(kind.template, kind.forms[:TEMPLATE_FORMS]))
             room -= len(kinds[-1].forms)
+
         waiting = {key for kind in kinds for key in kind.forms}
         self._make_known(key for key in candidates if key not in waiting)
-        self.warning = TOO_MANY_KINDS if self._known.lost_ms > max(now_ms - self.rule.new_ms, 0) else ""
+        has_forgotten_early = self._known.lost_ms > max(now_ms - self.rule.new_ms, 0)
+        self.warning = TOO_MANY_KINDS if has_forgotten_early else ""
         return kinds
 
     def _is_imported(self, key: GroupForm, candidate: GroupState) -> bool:
@@ -260,6 +265,8 @@ class NewKinds(Condition):
         for kind in kinds[:NAMED_KINDS]:
             matches = self._matches_of(kind)
             examples.append(await tables.first_message(self.rule, matches.ids) if matches else None)
+
+        # From here on nothing is awaited. The matches are taken again, because they may have changed meanwhile.
         for kind, example in itertools.zip_longest(kinds, examples):
             # A kind without an example is beyond the limit, or was erased, and then its texts must not be sent.
             if example and (matches := self._matches_of(kind)):

@@ -57,12 +57,15 @@ def live_runs(group: GroupState, runs: list[Span], arrival: ArrivalSpan) -> list
         return live
 
     earlier = group.sighting
-    oldest_ms, newest_ms = runs[0][0], runs[-1][1]
+    oldest_ms, _ = runs[0]
+    _, newest_ms = runs[-1]
     heartbeat_ms = min(max(LONE_MS, group.period_ms), arrival.allowed_ms)  # what the matches of one heartbeat may span
     is_brief = newest_ms - oldest_ms <= heartbeat_ms + arrival.uncertain_ms
     sighting = Sighting(newest_ms, arrival.from_ms, arrival.to_ms, is_lone=is_brief and not earlier)
-    if earlier and keeps_pace(earlier, sighting):
+    if earlier and keeps_pace(earlier, sighting):  # its times advance with the clock: a live sender with a wrong clock
         return runs[-1:]
+
+    # The new sighting replaces the earlier one, unless too little time has passed between them to judge the pace.
     if not (earlier and is_too_soon(earlier, sighting)):
         group.sighting = sighting
     elif abs(newest_ms - earlier.dated_ms) > heartbeat_ms:  # the earlier one was the start of an import

@@ -66,9 +66,8 @@ class TracedPlan:
     def __init__(self, stages: Sequence[Stage], rows: int) -> None:
         self._schema = Schema()
         self._stages: list[Stage] = []
-        self._quoted: dict[
-            str, list[str | _QuotedValues]
-        ] = {}  # for each computed text, what has the ids of its messages
+        # For each computed text, where the ids of its messages are: in a hidden column, or in a further table.
+        self._quoted: dict[str, list[str | _QuotedValues]] = {}
         self._last_stats: Stats | None = None
         try:
             for stage in stages:
@@ -93,14 +92,19 @@ class TracedPlan:
             named = dict(zip(columns, map(_shortened, cells), strict=True))
             group = _group_of(named[name] for name in dimension_names)
             values = {name: named[name] for name in columns if name not in dimension_names and not is_internal(name)}
-            quoted = []
+            text_sources = []
             for name in values:
                 message_ids = self._ids_behind(name, named, group, ids_by_group)
-                if message_ids is None:
+                if message_ids is None:  # an erasure could not find this text, so it must not be stored
                     values[name] = TOO_MANY_VALUES
-                quoted += [(name, message_id) for message_id in message_ids or ()]
-            newest = (str(named[ID]),) if named[ID] else ()
-            rows[group] = Row(int(named[_MESSAGES] or 0), newest, tuple(values.items()), tuple(quoted))
+                else:
+                    text_sources += [(name, message_id) for message_id in message_ids]
+            rows[group] = Row(
+                messages=int(named[_MESSAGES] or 0),
+                ids=(str(named[ID]),) if named[ID] else (),
+                values=tuple(values.items()),
+                text_sources=tuple(text_sources),
+            )
         return rows
 
     def groups(self, answer: Answer) -> list[Group]:
@@ -135,29 +139,37 @@ class TracedPlan:
         return message_ids if len(message_ids) <= QUOTED_MESSAGES else None
 
     def _extended(self, stage: Stage) -> Stage:
+        """The next stage of the plan, with hidden columns if it is a `stats`. It updates `_schema` and `_quoted`."""
         before = self._schema.copy()
         stage.advance(self._schema)
-        texts = [name for name in stage.writes() if self._schema.columns[name].kind is Kind.TEXT]
+        text_columns = [name for name in stage.writes() if self._schema.columns[name].kind is Kind.TEXT]
         if not isinstance(stage, Stats):
-            inherited = {name: self._sources_of(stage.sources_of(name)) for name in texts}
-            self._quoted = {name: keys for name, keys in self._quoted.items() if not stage.changes(name)} | inherited
+            # A text that such a stage computes quotes the same messages as the columns that it is made of.
+            inherited = {name: self._sources_of(stage.sources_of(name)) for name in text_columns}
+            unchanged = {name: sources for name, sources in self._quoted.items() if not stage.changes(name)}
+            self._quoted = unchanged | inherited
             return stage
 
+        # Each row gets the number of its messages, and the id of the last one. A second `stats` adds up the numbers.
         count = Aggregate(_MESSAGES, "sum", Value(_MESSAGES)) if before.is_grouped else Aggregate(_MESSAGES, "count")
         added = [count, Aggregate(ID, "last", Value(ID))]
         quoted: dict[str, list[str | _QuotedValues]] = {}
         for number, aggregate in enumerate(stage.aggregates):
-            if aggregate.name not in texts or aggregate.value is None:
+            if aggregate.name not in text_columns or aggregate.value is None:
                 continue
+            # The further tables of its input still apply. A hidden column of its input says which id to aggregate.
             earlier = self._sources_of([aggregate.value.source])
             quoted[aggregate.name] = [source for source in earlier if isinstance(source, _QuotedValues)]
             id_column = Value(next((source for source in earlier if isinstance(source, str)), ID))
             has_value = Contains(_subject_of(aggregate.value, is_column=aggregate.value.source in before.columns), "")
             condition = And((aggregate.condition, has_value))
             if aggregate.implementation().picks_row:
-                added.append(Aggregate(f"{ID}{number}", aggregate.function, id_column, condition))
-                quoted[aggregate.name].append(added[-1].name)
+                # As for first() and last(), the text is that of one row. The same function picks the id of that row.
+                hidden_name = f"{ID}{number}"
+                added.append(Aggregate(hidden_name, aggregate.function, id_column, condition))
+                quoted[aggregate.name].append(hidden_name)
             else:
+                # The text may quote many rows, as with values(). A further table finds one message for each value.
                 by = (*stage.by, Dimension(aggregate.name, aggregate.value))
                 newest = Stats((Aggregate(ID, "last", id_column, condition),), by)
                 plan = Plan((*self._stages, newest, Limit(LISTED_VALUES + 1)))

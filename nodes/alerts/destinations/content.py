@@ -86,17 +86,21 @@ def combined(contents: Contents) -> NotificationContent:
     if len(contents) == 1:
         return contents[0]
     notifications = [content.notification for content in contents]
-    leading = next((content for content in contents if not content.has_ended), contents[0])
+    # The first one that fires gives the result its occasion and its rule.
+    firing = [content for content in contents if not content.has_ended]
+    leading = firing[0] if firing else contents[0]
+    have_one_group = len({each.group for each in notifications}) == 1
+    starts_ms = [each.from_ms for each in notifications if each.to_ms]  # without `to_ms`, one has no range
     lines = [line for content in contents for line in content.lines][:LINES]
     notification = replace(
         leading.notification,
         id=digest([each.id for each in notifications]),
-        group=leading.notification.group if len({each.group for each in notifications}) == 1 else (),
+        group=leading.notification.group if have_one_group else (),
         values=(),
         new_kinds=sum(each.new_kinds for each in notifications),
         count=sum(each.count for each in notifications),
         ids=tuple(line.id for line in lines),
-        from_ms=min((each.from_ms for each in notifications if each.to_ms), default=0),
+        from_ms=min(starts_ms, default=0),
         to_ms=max(each.to_ms for each in notifications),
     )
     return NotificationContent(notification, leading.rule, lines)

@@ -25,7 +25,8 @@ def search_link(page_url: str, content: NotificationContent) -> str:
 
     One that would be too long leaves out the group, or else shows the first message among all others.
     """
-    notification, rule = content.notification, content.rule
+    notification = content.notification
+    rule = content.rule
     times = {}
     # The range of an absence is empty. Without it, the page shows the last match.
     if notification.to_ms and (notification.kind != RuleKind.ABSENT or notification.occasion == Occasion.RESOLVED):
@@ -33,18 +34,25 @@ def search_link(page_url: str, content: NotificationContent) -> str:
     if notification.new_kinds:  # whoever opens it later also wants the messages that have followed
         times.pop("to", None)
     view = {"topic": ",".join(map(shown_name, rule.topics or ())), **times}
-    first = {"id": notification.ids[0] if notification.ids else ""}
-    search, searchable = _search_of(rule.query, rule.kind, rule.by)
-    group = {searchable[name]: value for name, value in content.group.items() if name in searchable}
-    if template := notification.new_kinds and new_kinds.text_of(notification, TEMPLATE):
-        group[dimensions.PATTERN] = template
     if notification.new_kinds > 1:
         view |= {"view": "patterns", "new": "1"}
-    narrowed = {"q": _typed(group_query(search, group)), **view}
-    wider = {"q": _typed(search), **view, **(first if template else {})}
-    for parameters in (narrowed, wider, first | view, first | times):
+
+    search, field_of = _search_of(rule.query, rule.kind, rule.by)
+    group = {field_of[name]: value for name, value in content.group.items() if name in field_of}
+    template = new_kinds.text_of(notification, TEMPLATE) if notification.new_kinds else ""
+    if template:
+        group[dimensions.PATTERN] = template
+
+    # The parameters of four links, from the most exact to the shortest. The first one that fits is taken.
+    first_message = {"id": notification.ids[0] if notification.ids else ""}
+    of_group = {"q": _typed(group_query(search, group)), **view}
+    of_rule = {"q": _typed(search), **view}
+    if template:  # without its pattern, only the id leads to the new kind
+        of_rule |= first_message
+    for parameters in (of_group, of_rule, first_message | view, first_message | times):
         query = urlencode({name: value for name, value in parameters.items() if value}, quote_via=quote)
-        if len(link := f"{page_url}?{query}".removesuffix("?")) <= LINK_CHARACTERS:
+        link = f"{page_url}?{query}".removesuffix("?")
+        if len(link) <= LINK_CHARACTERS:
             break
     return link
 

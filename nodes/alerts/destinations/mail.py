@@ -37,11 +37,12 @@ def send(
     Raises:
         DeliveryError: nobody has got it, or a recipient was deferred.
     """
+    # A recipient is left out only if earlier attempts have brought it every one of the contents.
     delivered_to = set.intersection(*(set(content.delivered_to) for content in contents))
     recipients = [address for address in destination.to if address not in delivered_to]
     try:
         refused = _submit(attempt, destination.sender, recipients, access, _message(destination, contents, page_url))
-    except smtplib.SMTPRecipientsRefused as error:
+    except smtplib.SMTPRecipientsRefused as error:  # all recipients of this attempt; else `sendmail` returns them
         if not delivered_to:
             raise DeliveryError(access.redacted(_refusal(error.recipients))) from None
         refused = error.recipients
@@ -49,7 +50,10 @@ def send(
         raise _failure(error, access) from None
     else:
         delivered_to |= {*recipients} - {*refused}
-    if deferred := {address: reply for address, reply in refused.items() if reply[0] < PERMANENT}:
+
+    # A temporary refusal is retried. The error says who has the e-mail, so that they do not get it again.
+    deferred = {address: (code, text) for address, (code, text) in refused.items() if code < PERMANENT}
+    if deferred:
         reason = access.redacted(_refusal(deferred))
         raise DeliveryError(reason, scope=FailureScope.RECIPIENT, delivered_to=tuple(sorted(delivered_to)))
     return access.redacted(_refusal(refused)) if refused else ""
@@ -58,10 +62,17 @@ def send(
 def _submit(
     attempt: DeliveryAttempt, sender: str, recipients: list[str], access: DestinationAccess, message: EmailMessage
 ) -> Refusals:
-    """Hand a message to the server, in a session of its own."""
-    parts, tls = urlsplit(access.url), access.tls
+    """Hand a message to the server, in a session of its own, and return the recipients that it has refused."""
+    parts = urlsplit(access.url)
+    tls = access.tls
     is_smtps = parts.scheme == "smtps"
-    port = parts.port or (465 if is_smtps else 587 if tls else 25)
+    if is_smtps:  # TLS from the first byte
+        default_port = 465
+    elif tls:  # STARTTLS
+        default_port = 587
+    else:
+        default_port = 25
+    port = parts.port or default_port
     with contextlib.closing(_Session(attempt, parts.hostname or "", port, tls if is_smtps else None)) as session:
         session.ehlo_or_helo_if_needed()
         if tls and not is_smtps:

@@ -37,7 +37,7 @@ def alertmanager(envelope: Envelope) -> Post:
         for content in filter(_is_late_firing, contents)
         for alert in _alerts([content], envelope)
     ]
-    if backdated and len(contents) == 1:
+    if backdated and len(contents) == 1:  # there is no other group that the page would have to name
         alerts = backdated
     else:
         alerts += backdated
@@ -48,14 +48,17 @@ def alertmanager(envelope: Envelope) -> Post:
 
 def pagerduty(envelope: Envelope) -> Post:
     """An event of the Events API v2. Its `dedup_key` is the same from a group's firing to its end."""
-    contents, content = envelope.contents, combined(envelope.contents)
-    notification, rule = content.notification, content.rule
+    contents = envelope.contents
+    content = combined(contents)
+    notification = content.notification
+    rule = content.rule
     labels = _labels(content)
-    if content.is_past_burst:
-        identity = labels["threefold_id"] = notification.id
-    elif content.is_event:
+    if content.is_past_burst:  # an incident of its own, apart from any open alert of its group
+        identity = notification.id
+        labels["threefold_id"] = notification.id
+    elif content.is_event:  # a match or a test
         identity = content.alert_key or notification.id
-    else:
+    else:  # the state of a group; `content.alert_key` is set if an erasure has removed its values
         identity = content.alert_key or alert_key(notification, rule.by)
     links = named_links(envelope.page_url, contents)
     body = {

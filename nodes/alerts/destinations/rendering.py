@@ -81,22 +81,26 @@ class Layout(NamedTuple):
         return count_within(room, (len(entry.encode()) + 1 for entry in self._entries(contents)))
 
     def _new_kinds(self, contents: Contents) -> str:
-        """The example, the cause and the pattern of one kind, or a line for each kind of a summary that fits."""
+        """The body for new kinds of messages: the details of a single kind, or a list of as many kinds as fit."""
         whole = combined(contents)
         facts = self._facts(whole)
-        room = self.limit - len(f"\n\n{facts}".encode())
-        named = [content for content in contents if new_kinds.entry(content.notification)]
+        room_bytes = self.limit - len(f"\n\n{facts}".encode())
+        named = [content for content in contents if new_kinds.entry(content.notification)]  # others are only counted
         if len(contents) == 1 or not named:
-            texts = ((name, new_kinds.text_of(whole.notification, name)) for name in (CAUSE, PATTERN))
-            lines = [f"{name.capitalize()}: {plain(text, FACT_BYTES, self.escapes)}" for name, text in texts if text]
-            room -= sum(len(f"{line}\n".encode()) for line in lines)
-            lines = [*self._samples(whole, room), *lines]
+            # The cause and the pattern come last, but get their room first. Example lines fill the rest.
+            texts = {name.capitalize(): new_kinds.text_of(whole.notification, name) for name in (CAUSE, PATTERN)}
+            details = [f"{caption}: {plain(text, FACT_BYTES, self.escapes)}" for caption, text in texts.items() if text]
+            room_bytes -= sum(len(f"{line}\n".encode()) for line in details)
+            lines = [*self._samples(whole, room_bytes), *details]
         else:
-            lines = [self._kind_entry(content) for content in named]
-            lines = lines[: count_within(room - NAME_BYTES, (len(f"{line}\n".encode()) for line in lines))]
-            if others := whole.notification.new_kinds - len(lines):
-                lines.append(f"and {others:,} more")
-        return "\n\n".join(filter(None, ("\n".join(lines), facts)))
+            entries = [self._kind_entry(content) for content in named]
+            sizes = (len(f"{entry}\n".encode()) for entry in entries)
+            lines = entries[: count_within(room_bytes - NAME_BYTES, sizes)]  # NAME_BYTES stay free for "and 5 more"
+            unlisted = whole.notification.new_kinds - len(lines)
+            if unlisted:
+                lines.append(f"and {unlisted:,} more")
+        paragraphs = ("\n".join(lines), facts)
+        return "\n\n".join(paragraph for paragraph in paragraphs if paragraph)
 
     def _kind_entry(self, content: NotificationContent) -> str:
         text = plain(new_kinds.entry(content.notification), FACT_BYTES, self.escapes)
@@ -146,6 +150,7 @@ class Layout(NamedTuple):
             room -= len(f"{error}\n".encode())
             yield error
         for message in messages:
+            # Each message gets an equal share of the `room` bytes, and its fields at most a third of that.
             share = room // len(messages) - len(" []\n")
             fields = plain(_main_fields(message, content), min(FIELDS_BYTES, share // 3), self.escapes)
             text = plain(without_colours(message.msg), min(LINE_BYTES, share - len(fields.encode())), self.escapes)
@@ -181,10 +186,14 @@ def plain(text: str, limit: int, escapes: Mapping[str, str] | None = None) -> st
     """
     if not escapes and text.isprintable() and len(text.encode()) <= limit:
         return text
-    pieces, size = [], 0
-    for character in text[: limit + 1]:
-        is_printable = character in _JOINERS or unicodedata.category(character) not in _UNPRINTABLE
-        piece = (escapes or {}).get(character, character) if is_printable else ascii(character)[1:-1]
+    escapes = escapes or {}
+    pieces = []  # one for each character, so that a cut splits neither a character nor its escape
+    size = 0
+    for character in text[: limit + 1]:  # each takes at least a byte, so the rest cannot fit
+        if character in _JOINERS or unicodedata.category(character) not in _UNPRINTABLE:
+            piece = escapes.get(character, character)
+        else:
+            piece = ascii(character)[1:-1]  # without the quotes
         pieces.append(piece)
         size += len(piece.encode())
     if size <= limit:
@@ -204,20 +213,26 @@ def without_mentions(text: str) -> str:
 
 
 def _title_parts(contents: Contents) -> tuple[str, str, str]:
-    """The rule with its severity, what has happened, and the group."""
+    """The three parts of a title: the rule with its severity, what has happened, and the group."""
     whole = combined(contents)
+    rule = whole.notification.rule
+    if whole.rule.severity and not whole.has_ended:
+        rule = f"[{whole.rule.severity}] {rule}"
+
     if len(contents) == 1 or whole.is_event:
         event = _event(whole)
-    else:
+    else:  # a summary counts its groups by their states
         states = Counter(_STATES[content.notification.occasion] for content in contents)
         event = ", ".join(f"{count:,} {state}" for state, count in states.items())
+
+    # Only the first group is named.
     group = _pairs((name, plain(_shown(value), VALUE_BYTES)) for name, value in contents[0].group.items())
     if whole.notification.new_kinds and not all(content.notification.group for content in contents):
         group = ""  # the groups of the kinds that are only counted are unknown
-    if group and (others := len({content.notification.group for content in contents}) - 1):
-        group += f" and {others:,} more"
-    severity = f"[{whole.rule.severity}] " if whole.rule.severity and not whole.has_ended else ""
-    return severity + whole.notification.rule, event, group
+    other_groups = len({content.notification.group for content in contents}) - 1
+    if group and other_groups:
+        group += f" and {other_groups:,} more"
+    return rule, event, group
 
 
 def _header(text: str) -> str:
@@ -251,8 +266,10 @@ def _message_ids(content: NotificationContent) -> list[str]:
 
 def _event(content: NotificationContent) -> str:
     """What has happened, such as "no match for 5m"."""
-    notification, rule = content.notification, content.rule
-    state, measure = _STATES[notification.occasion], plain(_measure(content), NAME_BYTES)
+    notification = content.notification
+    rule = content.rule
+    state = _STATES[notification.occasion]
+    measure = plain(_measure(content), NAME_BYTES)
     if not notification.occasion.is_firing or notification.kind != rule.kind:  # the rule may have changed since
         detail = measure
     elif rule.kind == RuleKind.ABSENT:

@@ -118,29 +118,44 @@ class Claims:
         self._uncommitted.clear()
 
     def _decide(self, append: KeyedAppend, stored: Mapping[str, Claim]) -> None:
-        """Accept a record for each message, unless its key belongs to another content."""
-        entries, first = append.entries, self._records.next_sequence
-        if type(entries) is Packed and self._are_new(entries.keys, stored):
-            batch = PackedRecords(first, entries, self._term, append.arrived_ms)
-            self._uncommitted.update(zip(entries.keys, zip(count(first), repeat(batch)), strict=False))
+        """Accept a record for each message, unless its key belongs to another content.
+
+        `stored` has the claims that the journal holds on these keys. A claim names the message that owns a key.
+        """
+        entries = append.entries
+        first_sequence = self._records.next_sequence
+        if type(entries) is Packed and self._are_new(entries.keys, stored):  # the usual case needs no unpacking
+            batch = PackedRecords(first_sequence, entries, self._term, append.arrived_ms)
+            # Maps each key to its sequence number and the batch, without a loop in Python.
+            self._uncommitted.update(zip(entries.keys, zip(count(first_sequence), repeat(batch)), strict=False))
             self._records.accept(append.token, batch)
             return
+
         records: list[Record] = []
-        stored_as, conflicts = [], []
+        stored_as = []  # for each message, the id under which its key is stored
+        conflicts = []  # the places of the messages whose key belongs to another content
         for place, entry in enumerate(entries):
-            message_id, id_ms = entry.id, time_ms(entry.id)
-            made_ms = max(append.arrived_ms, id_ms)
-            if claim := self._unexpired_claim(entry.key, made_ms, stored):
-                message_id, id_ms, made_ms = claim.message_id, time_ms(claim.message_id), claim.made_ms
+            message_id = entry.id
+            id_ms = time_ms(message_id)
+            made_ms = max(append.arrived_ms, id_ms)  # the key expires from this time on
+            claim = self._unexpired_claim(entry.key, made_ms, stored)
+            if claim:
+                message_id = claim.message_id
+                id_ms = time_ms(message_id)
+                made_ms = claim.made_ms
             stored_as.append(message_id)
             if claim and not claim.matches(entry):
                 conflicts.append(place)
                 continue
-            sequence, arrived_ms = first + len(records), 0 if made_ms == id_ms else made_ms
+            # A repeat gets a record, too, under the first id. The first record may not be on every disk yet, and the
+            # repeat must not be acknowledged before it is.
+            sequence = first_sequence + len(records)
+            arrived_ms = 0 if made_ms == id_ms else made_ms  # 0 stands for the time in the id
             records.append(
                 Record(sequence, message_id, entry.msg, entry.key, self._term, entry.fields, arrived_ms, entry.topic)
             )
             self._uncommitted[entry.key] = sequence, records
+
         if records:
             self._records.accept(append.token, records, stored_as, conflicts)
         else:

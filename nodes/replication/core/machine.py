@@ -174,13 +174,16 @@ class Core:
 
     def answered(self, address: str, number: int, message: Request, reply: Reply | None, now_s: float) -> None:
         """Handle a peer's answer to a request; None: there is none, and will be none."""
-        peer, self.replica.now_s = self.replica.peer(address), now_s
+        self.replica.now_s = now_s
+        peer = self.replica.peer(address)
         sent_s = peer.unanswered.pop(number, None)
         peer.window.pop(number, None)
-        if sent_s is None:
+        if sent_s is None:  # the request was given up, such as when the connection was lost
             return
         if reply is not None:
-            peer.connected, peer.refused = True, False
+            peer.connected = True
+            peer.refused = False
+            # Its speed is measured by its confirmations of records, and by other answers only while it gets none.
             if isinstance(message, Replicate) or now_s - peer.stored_s > self.replica.settings.heartbeat_s:
                 peer.took(now_s - max(sent_s, peer.stored_s), now_s - peer.heard_s)
             peer.heard_s = now_s
@@ -194,10 +197,10 @@ class Core:
                 self.records.replicated(peer, message, reply)
             case ReplicaState() if isinstance(message, Join | Heartbeat):
                 self.membership.receive_state(message, reply, sent_s)
-            case _:
-                if isinstance(reply, Failure) and reply.code is Code.INVALID:
+            case _:  # no answer, a Failure, or an answer of the wrong type
+                if isinstance(reply, Failure) and reply.code is Code.INVALID:  # it has not understood the request
                     peer.other_version_s = now_s
-                peer.sent = {}
+                peer.sent = {}  # after a pause, all that it has not confirmed is sent again
                 peer.failing.setdefault(type(message), now_s)
                 peer.paused_s = now_s + self.replica.settings.retry_s
                 return
@@ -333,7 +336,9 @@ class Core:
         for peer in replica.peers.values():
             if peer.connected and replica.linked(peer):
                 self.records.pump(peer)
-        if (due_s := self.records.watermark_due_s()) is not None and now_s >= due_s:
+        # Each Replicate carries the watermark. A member that has got none in time gets it in a heartbeat.
+        watermark_due_s = self.records.watermark_due_s()
+        if watermark_due_s is not None and now_s >= watermark_due_s:
             for peer in filter(self.records.lacks_watermark, replica.members):
                 replica.heartbeat(peer)
         self._commit()

@@ -487,16 +487,21 @@ class Membership:
         return "no node is listed: it waits for members of earlier sets, and exchanges records with the others"
 
     def _join(self, address: str, *, wants_records: bool, able: bool) -> None:
-        replica, peer = self.replica, self.replica.peer(address)
-        if len(peer.unanswered) > len(peer.window) or replica.now_s - peer.contacted_s < replica.settings.retry_s:
+        """Send a peer a Join, unless it still owes an answer or was just contacted. `able`: this one could serve."""
+        replica = self.replica
+        peer = replica.peer(address)
+        owes_answer = len(peer.unanswered) > len(peer.window)  # the window has only the Replicate messages among them
+        if owes_answer or replica.now_s - peer.contacted_s < replica.settings.retry_s:
             return
         peer.contacted_s = replica.now_s
+        # A replica that is in no set names its last one, so that founders know whom to wait for.
+        in_sync = replica.in_sync if replica.in_sync.members else self._others_of_last_set()
         replica.send(
             peer,
             Join(
                 node=replica.own,
                 incarnation=replica.incarnation,
-                in_sync=replica.in_sync if replica.in_sync.members else self._others_of_last_set(),
+                in_sync=in_sync,
                 vector=replica.next_part(peer),
                 wants_records=wants_records and not replica.read_only,
                 can_serve=able,

@@ -90,21 +90,27 @@ class Records:
 
     def take_writes(self) -> tuple[Range, ...]:
         """The ranges for the next commit: at most `commit_records` and `commit_bytes`, and at least one range."""
-        replica, settings = self.replica, self.replica.settings
+        replica = self.replica
+        settings = replica.settings
+        # `_writes` has the ranges that peers have sent. The next part of this replica's own records joins them.
         if self._own_writes:
             after = self._own_writes[0].after
-            own = leading(self._own_writes, after, settings.commit_records, settings.commit_bytes)
-            self._writes.append(Range(replica.incarnation, after, after + len(own), own))
-            drop_upto(self._own_writes, after + len(own))
+            own_records = leading(self._own_writes, after, settings.commit_records, settings.commit_bytes)
+            upto = after + len(own_records)
+            self._writes.append(Range(replica.incarnation, after, upto, own_records))
+            drop_upto(self._own_writes, upto)
         if len(self._writes) == 1:  # the usual case needs no sizes
             return (self._writes.pop(),)
-        taken = records = size = 0
+
+        taken = record_count = size_bytes = 0
         for write in self._writes:
-            records, size = records + len(write.records), size + total_bytes(write.records)
-            if taken and (records > settings.commit_records or size > settings.commit_bytes):
+            record_count += len(write.records)
+            size_bytes += total_bytes(write.records)
+            if taken and (record_count > settings.commit_records or size_bytes > settings.commit_bytes):
                 break
             taken += 1
-        writes, self._writes = tuple(self._writes[:taken]), self._writes[taken:]
+        writes = tuple(self._writes[:taken])
+        self._writes = self._writes[taken:]
         return writes
 
     @property
@@ -176,11 +182,15 @@ class Records:
             self._answers.append((request.origin, wanted, token, request))
 
     def _answer(self, token: Token, request: Replicate) -> None:
+        """Tell the sender of a Replicate how far this replica has got, and the in-sync set if its own is outdated."""
         replica = self.replica
-        sender = replica.in_sync.find((request.node, request.incarnation))
         # Without a registry two sets may have one term: a sender that is not in this set gets it at an equal term, too.
-        lowest = request.term + 1 if sender else request.term
-        newer = replica.in_sync if request.term > 0 and replica.in_sync.term >= lowest and replica.member() else None
+        if replica.in_sync.find((request.node, request.incarnation)):
+            is_outdated = request.term < replica.in_sync.term
+        else:
+            is_outdated = request.term <= replica.in_sync.term
+        # A term of 0 says that the sender has no set in common with this replica.
+        newer = replica.in_sync if is_outdated and request.term > 0 and replica.member() else None
         replica.effects.append(
             AnswerPeer(
                 token,
@@ -214,19 +224,23 @@ class Records:
         replica = self.replica
         if replica.phase is Phase.JOINING or replica.suspended:
             return
-        own = replica.incarnation
-        confirmed = replica.on_all_members(own)
-        if confirmed <= self.replica.watermark:
+        # The watermark is the sequence number up to which the own records are on the disk of every member.
+        confirmed = replica.on_all_members(replica.incarnation)
+        if confirmed <= replica.watermark:
             return
         if self.watermark_due_s() is None:
             self._advanced_s = replica.now_s
-        replica.watermark, replica.confirmed_s = confirmed, replica.now_s
-        self._unstable.add(own)
-        few = replica.too_few()  # replicas may have left since the message was accepted
+        replica.watermark = confirmed
+        replica.confirmed_s = replica.now_s
+        self._unstable.add(replica.incarnation)
+
+        why_too_few = replica.too_few()  # replicas may have left since the message was accepted
         while self._appends and self._appends[0].finish.upto <= confirmed:
             finish, size = self._appends.popleft()
             self.pending_bytes -= size
-            replica.effects.append(FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=few) if few else finish)
+            if why_too_few:
+                finish = FinishAppend(finish.token, AppendOutcome.UNKNOWN, reason=why_too_few)
+            replica.effects.append(finish)
         drop_upto(self.recent, max(confirmed, self.next_sequence - 1 - RECENT_RECORDS))
 
     def advance_stable(self) -> None:
@@ -263,20 +277,20 @@ class Records:
     def pump(self, peer: Peer) -> None:
         """Send a peer the records that it lacks, this replica's own records first, while its window has room."""
         replica = self.replica
-        own = replica.incarnation
-        if replica.now_s < peer.paused_s or (peer.failing and peer.window):
+        own_origin = replica.incarnation
+        if replica.now_s < peer.paused_s or (peer.failing and peer.window):  # a failing peer gets one message at a time
             return
         while len(peer.window) < replica.settings.window and not peer.loading:
-            after = peer.sent.get(own, peer.vector.get(own, 0))
-            if after < replica.pending.get(own, 0):
-                if self.recent and self.recent[0].after <= after:
+            after = peer.sent.get(own_origin, peer.vector.get(own_origin, 0))
+            if after < replica.pending.get(own_origin, 0):  # it lacks records that this replica has accepted
+                if self.recent and self.recent[0].after <= after:  # they are still in memory
                     records = leading(self.recent, after, replica.settings.batch_records, replica.settings.batch_bytes)
-                    self._replicate(peer, Range(own, after, after + len(records), records))
-                elif after < replica.vector.get(own, 0):
-                    self._load(peer, own, after)
+                    self._replicate(peer, Range(own_origin, after, after + len(records), records))
+                elif after < replica.vector.get(own_origin, 0):  # they are on disk, and are sent once they are loaded
+                    self._load(peer, own_origin, after)
                 else:
                     return
-            elif not (peer.origins and self._load_next(peer)):
+            elif not (peer.origins and self._load_next(peer)):  # it lacks none of other origins either
                 return
 
     def _load_next(self, peer: Peer) -> bool:
@@ -302,7 +316,9 @@ class Records:
             self._replicate(peer, found)
 
     def _replicate(self, peer: Peer, part: Range) -> None:
+        """Send a range of one origin's records to a peer, together with the watermark of this replica."""
         replica = self.replica
+        # A packed batch travels whole, in fields of its own and instead of `records`, so that nobody has to unpack it.
         batch = part.records if type(part.records) is PackedRecords else None
         peer.sent[part.origin] = part.upto
         peer.watermark_sent = replica.watermark
@@ -312,7 +328,7 @@ class Records:
             Replicate(
                 node=replica.own,
                 incarnation=replica.incarnation,
-                term=replica.in_sync.term if member else 0,
+                term=replica.in_sync.term if member else 0,  # a joiner that is not admitted yet is sent no term
                 origin=part.origin,
                 after=part.after,
                 upto=part.upto,
@@ -327,26 +343,32 @@ class Records:
     # Watermarks that no Replicate carries
 
     def ask_whether_confirmed(self, versions: Mapping[int, int]) -> bool:
-        """Ask listed origins for their watermarks, all members about other origins; False if all were asked already."""
+        """Ask peers whether the records up to `versions` are on every disk, because a reader waits to show them.
+
+        Returns: False if nobody had to be asked, or all were asked already since the last tick.
+        """
         self.advance_stable()
-        replica, listed = self.replica, {member.incarnation for member in self.replica.in_sync.listed}
-        unconfirmed = {
-            origin: upto
-            for origin in self._unstable - {replica.incarnation}
-            if (upto := versions.get(origin, 0)) > self._stable.get(origin, 0)
-        }
-        asks = False
+        replica = self.replica
+        listed_origins = {member.incarnation for member in replica.in_sync.listed}
+        unconfirmed = {}
+        for origin in self._unstable - {replica.incarnation}:
+            upto = versions.get(origin, 0)
+            if upto > self._stable.get(origin, 0):
+                unconfirmed[origin] = upto
+
+        has_asked = False
         for peer in replica.members:
+            # A listed origin knows by its watermark. For any other, each member must say that it has the records.
             wanted = {
                 origin: upto
                 for origin, upto in unconfirmed.items()
-                if origin == peer.incarnation or origin not in listed
+                if origin == peer.incarnation or origin not in listed_origins
             }
             if not covers(peer.asked, wanted):
                 merge(peer.asked, wanted.items())
                 replica.heartbeat(peer, wants_watermark=True)
-                asks = True
-        return asks
+                has_asked = True
+        return has_asked
 
     def wants_watermark(self, peer: Peer, pending: Mapping[int, int]) -> None:
         """Record up to which own record the readers of a peer wait: what the peer has, or is about to commit."""

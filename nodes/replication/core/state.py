@@ -305,18 +305,25 @@ class Replica:
 
     def heartbeat(self, peer: Peer, *, wants_watermark: bool = False) -> None:
         """Send a member the in-sync set, vector and watermark of this replica."""
-        peer.contacted_s, peer.watermark_sent = self.now_s, self.watermark
+        peer.contacted_s = self.now_s
+        peer.watermark_sent = self.watermark
+        if peer.has_vector:  # it needs only the origins that have changed since this process started
+            vector = to_wire(self.vector, self.changed)
+            is_whole = False
+        else:
+            vector = self.next_part(peer)
+            is_whole = peer.part == 0  # `next_part` begins again after the last part
         self.send(
             peer,
             Heartbeat(
                 node=self.own,
                 incarnation=self.incarnation,
                 in_sync=self.in_sync,
-                vector=to_wire(self.vector, self.changed) if peer.has_vector else self.next_part(peer),
+                vector=vector,
                 pending=self._uncommitted(),
                 watermark=self.watermark,
                 wants_watermark=wants_watermark,
-                whole=not peer.has_vector and peer.part == 0,
+                whole=is_whole,
             ),
         )
 

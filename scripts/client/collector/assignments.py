@@ -72,16 +72,18 @@ class Assignments:
         """Read a stream from a file from now on; False if the file turns out not to have all of it."""
         if not stream.is_archived_in(file) and not stream.grow_with(file):
             return False
-        if deleted_file := self.file_of.get(stream):
+        if deleted_file := self.file_of.get(stream):  # only a stream whose file is deleted moves while it has one
             del self.stream_of[deleted_file]
             self.close(deleted_file)
-        self.stream_of[file], self.file_of[stream] = stream, file
+        self.stream_of[file] = stream
+        self.file_of[stream] = file
         self.searches.pop(stream, None)
         self.undecided.discard(file)
-        stream.gone_at, stream.is_finished = 0.0, False
+        stream.gone_at = 0.0
+        stream.is_finished = False
         if stream.gap and not stream.gap.has_copy:  # the stream was not shortened, so this file has all of it
             self.set_gap(stream, None)
-        if stream.backlog_end is None:
+        if stream.backlog_end is None:  # what the file had when it was opened was not seen arriving
             stream.backlog_end = stream.length if file.compression else file.old_bytes
         self._save(file, stream)
         if file.damage:
@@ -90,15 +92,18 @@ class Assignments:
 
     def follow(self, file: OpenFile) -> bool:
         """Note what a file with a stream has gained; False if it has lost the stream."""
-        stream, written_s = self.stream_of[file], file.written_s
-        length = stream.length
+        stream = self.stream_of[file]
+        written_s = file.written_s  # before the refresh
+        length_before = stream.length
+        # A copy that has been idle is complete. What it gains afterwards may belong to another log.
         if stream.is_copied and self.clock() - written_s >= COPYING_S:
             stream.is_frozen = True
         file.refresh(self.clock())
         if file.version != stream.version and not stream.grow_with(file):
             self.lose_to_truncation(file, written_s)
             return False
-        if stream.is_frozen and stream.length > length and not file.compression:  # the copy is a log in its own right
+        # A frozen stream grows only if a pattern matches its file. That copy is then a log in its own right.
+        if stream.is_frozen and stream.length > length_before and not file.compression:
             stream.set_label(file.name.label)
             stream.is_copied = stream.is_frozen = stream.is_moved = False
         if file.version != stream.version or file.name.path != stream.path:

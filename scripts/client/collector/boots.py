@@ -209,17 +209,21 @@ class BootReader:
 
     def _catch_up(self, survey: _Survey) -> bool:
         """Read the due boots to their ends, the oldest first; False if that was interrupted."""
-        boots, latest = survey.boots, survey.latest
-        due = self._due(survey) | {latest}
-        firsts: dict[str, Cursor | None] = {}
-        for boot in due:
+        latest = survey.latest
+        first_entries: dict[str, Cursor | None] = {}  # None if a boot has no entries; a damaged one is left out
+        for boot in self._due(survey) | {latest}:
             with self._tolerating_damage(boot):
-                firsts[boot] = self._first(boot)
+                first_entries[boot] = self._first(boot)
+
+        # A boot that has a position, but no entries any more, was vacuumed.
         for boot in self._positions.keys() - {latest}:
-            if boot not in boots or (boot in firsts and not firsts[boot]):
-                self._report_gone(boot, [first for first in firsts.values() if first])
-        readable = sorted((boot == latest, first.time_us, boot) for boot, first in firsts.items() if first)
-        for is_latest, _, boot in readable:
+            is_empty = boot in first_entries and not first_entries[boot]
+            if boot not in survey.boots or is_empty:
+                self._report_gone(boot, [first for first in first_entries.values() if first])
+
+        # The latest boot goes last whatever its clock says, and it does not end, because it is followed afterwards.
+        in_order = sorted((boot == latest, first.time_us, boot) for boot, first in first_entries.items() if first)
+        for is_latest, _time_us, boot in in_order:
             with self._tolerating_damage(boot):
                 if not self._read_boot(boot):
                     return False
@@ -260,10 +264,11 @@ class BootReader:
                 self._is_following = self._is_interrupted = False
 
     def _read_boot(self, boot: str, *options: str) -> bool:
-        """Queue the entries after the position; False if that was interrupted."""
-        while True:
+        """Queue the entries of a boot that follow its position; False if that was interrupted."""
+        while True:  # each pass starts journalctl at the position
             position = self._positions.get(boot, Position(boot, "", 0))
-            previous, rank = Cursor.parse(position.cursor), position.rank
+            previous = Cursor.parse(position.cursor)
+            rank = position.rank  # counts the entries in a row that have the same times; 0 before the first entry
             with closing(self._journal.entries(boot, *self._from_position(boot), *options)) as entries:
                 unread = self._skip_read(position, entries) if rank else []
                 # If `_skip_read` returns entries, it has already reported the gap before them.
@@ -279,26 +284,28 @@ class BootReader:
                     may_lack_entries = True
                     rank = rank + 1 if cursor.has_same_times(previous) else 1
                     previous = cursor
-                    whole = entry or self._shortened(boot, cursor)
+                    whole = entry or self._shortened(boot, cursor)  # an entry that is too long arrives empty
                     self._positions[boot] = Position(boot, cursor.text, rank)
                     if not self._sink.put(whole, self._positions[boot]):
                         return False
-                else:
+                else:  # no `break`: journalctl has printed its last entry
                     return True
 
     def _skip_read(self, position: Position, entries: Iterator[Entry]) -> list[Entry]:
         """Consume the entries up to a position. If its entry is gone, report that, and return the consumed ones."""
-        last, consumed = Cursor.parse(position.cursor), []
+        last = Cursor.parse(position.cursor)
+        consumed = []
         for entry, cursor in entries:
             self._numbers[position.boot, cursor.sequence] = cursor.number
-            is_moved = cursor.sequence != last.sequence
+            is_moved = cursor.sequence != last.sequence  # entries get new cursors when they move from /run to /var
             if is_moved and cursor.monotonic_us < last.monotonic_us:  # newer releases also seek by the wall clock
                 continue
             consumed.append((entry, cursor))
             if cursor.text == last.text:
                 return []
             if not (is_moved and cursor.has_same_times(last)):
-                break
+                break  # this is already a later entry
+            # A moved entry is recognised by its times, its content, and its rank among those with the same times.
             if cursor.content_hash == last.content_hash and len(consumed) >= position.rank:
                 return []
         if consumed:

@@ -60,20 +60,25 @@ class OpenFile:
     """
 
     def __init__(self, descriptor: int, name: Name, now_s: float) -> None:
-        self._descriptor, self.name = descriptor, name
-        status, generation = os.fstat(descriptor), b""
-        with suppress(OSError):
+        self._descriptor = descriptor
+        self.name = name
+        status = os.fstat(descriptor)
+        generation = b""
+        with suppress(OSError):  # not every file system has generations
             generation = fcntl.ioctl(descriptor, _GET_GENERATION, bytes(8))
         self.identity = [status.st_ino, int.from_bytes(generation)]
         self.size, self.mtime_ns = status.st_size, status.st_mtime_ns
         self.old_bytes = status.st_size
         self.birth_ns = _birth_ns(descriptor)
         self.earliest_ns = min(self.birth_ns, status.st_mtime_ns)
+        # A file's times are by the wall clock. Their ages convert them to the monotonic clock of `now_s`.
         self.written_s = now_s - max(0.0, time.time() - status.st_mtime)
         self.inode_changed_s = now_s - max(0.0, time.time() - status.st_ctime)
         self.empty_s = 0.0
-        self.device, self.key = status.st_dev, (status.st_dev, status.st_ino)
-        self.is_listed, self.is_closed = True, False
+        self.device = status.st_dev
+        self.key = status.st_dev, status.st_ino
+        self.is_listed = True
+        self.is_closed = False
         self._blocks: Generator[bytes, None, None] | None = None
         self._length: int | None = None
         self._head: Head | None = None
@@ -143,12 +148,15 @@ class OpenFile:
         return self._length
 
     def head(self) -> Head:
-        """The text may start after a hole, which a writer without O_APPEND leaves when its file is truncated."""
+        """Where its text starts, and a sample from there. It is read once for each version of the file.
+
+        The text may start after a hole of NULs, which a writer without O_APPEND leaves when its file is truncated.
+        """
         if self._head is None:
             start = 0
             if self.read(0, len(HOLE)) == HOLE:
                 if not self.compression:
-                    with suppress(OSError):
+                    with suppress(OSError):  # skips whole blocks of the hole without reading them
                         start = os.lseek(self._descriptor, 0, os.SEEK_DATA)
                 while (block := self.read(start, BLOCK_BYTES)).startswith(b"\0"):
                     start += len(block) - len(block.lstrip(b"\0"))

@@ -42,11 +42,14 @@ def is_proven(file: OpenFile, stream: Stream, *, is_compared: bool = False) -> b
         return True
     if not _has_rotated_name_of(file, stream) or not has_distinctive_content(file):
         return False
-    # The next generation of a log may begin with the same banner, and a job may print the same each day.
+
+    # Only its name says that it is a copy. But the next generation of a log may begin with the same banner, and a job
+    # may print the same each day. So its length and its time must fit, too.
     if file.length() >= stream.length:
         return is_compared and file.length() == stream.length and file.mtime_ns >= _whole_seconds(stream.mtime_ns)
+    # It is shorter, so it may be a copy that was made before the last lines were written.
     if file.mtime_ns < _whole_seconds(stream.first_mtime_ns):
-        return False
+        return False  # it is older than the stream
     if is_compared:
         return True
     is_from_rotation = file.mtime_ns <= stream.mtime_ns + SLOW_ROTATION_S * SECOND_NS

@@ -73,12 +73,16 @@ class Delivery:
 
     def step(self, post: Post) -> bool:
         """Make one attempt to store the next batch; False if none is due. Raises StateError, and as `post`."""
-        if self._pending and self._may_withdraw and (other := self._next_request()):
+        # A refused request that is certainly not stored gives way to another one. Its source offers it again later.
+        other = self._next_request() if self._pending and self._may_withdraw else None
+        if self._pending and other:
             self._sources[self._pending["source"]].withdraw(_batch_of(self._pending))
             self._pending = other
         self._may_withdraw = False
-        pending = self._pending = self._pending or self._next_request()
-        self._state.commit()
+        if not self._pending:
+            self._pending = self._next_request()
+        pending = self._pending
+        self._state.commit()  # the request is saved before it is sent, so that the next run can repeat it unchanged
         if not pending:
             self._refused_at = self._recent_refusals()
             return False
@@ -89,12 +93,12 @@ class Delivery:
             raise
         except RefusedError as error:
             self._may_be_stored |= error.may_be_stored
-            if not self._amend(pending, error.status):
-                if error.status in REFUSALS and not self._may_be_stored:
-                    self._refused_at[pending["query"]] = self._now()
-                    self._may_withdraw = True
-                raise
-            return True
+            if self._amend(pending, error.status):
+                return True  # the next step tries again
+            if error.status in REFUSALS and not self._may_be_stored:
+                self._refused_at[pending["query"]] = self._now()
+                self._may_withdraw = True
+            raise
         if len(answer.get("chunks", ())) != len(pending["chunks"]):
             raise UnavailableError("the response is not that of a Threefold server")
         self._sources[pending["source"]].acknowledge(_batch_of(pending), answer["chunks"])
@@ -104,9 +108,9 @@ class Delivery:
         self.stored += answer["stored"]
         self.dropped += answer.get("dropped", 0)
         self._requests += 1
-        if self._requests % GROW_AFTER == 0:
+        if self._requests % GROW_AFTER == 0:  # a refusal may have lowered the size of requests, so it grows again
             self._most_bytes = min(2 * self._most_bytes, REQUEST_BYTES)
-        self._state.commit()
+        self._state.commit()  # moves the position and deletes the request, together
         return True
 
     def _next_request(self) -> dict[str, Any] | None:

@@ -34,10 +34,15 @@ class Heartbeat:
         *,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._interval_s, self._query, self._sources = interval_s, query, list(sources)
-        self._state, self._reports, self._clock = state, reports, clock
+        self._interval_s = interval_s
+        self._query = query
+        self._sources = list(sources)
+        self._state = state
+        self._reports = reports
+        self._clock = clock
         self._is_first = True
         self._due_s = clock() + min(interval_s or 0.0, FIRST_S)
+        # The previous run has saved by the wall clock when it last kept up. This converts it to the monotonic clock.
         behind_s = max(0.0, time.time() - state.load("caught up at", time.time()))
         self._caught_up_s = clock() - behind_s
         self._save()

@@ -77,9 +77,11 @@ def open_journals(
     known = _load_progress(state, cursors, now_us)
     # Release 0.4.0 followed one folder at a time, so its left entries and its requests may name none.
     resumed = [folder for folder in wanted if folder in known]
-    old_folder = next(iter(resumed or known or wanted), "")
+    old_folder = next(iter(resumed or known or wanted), "")  # they then belong to this one
     old_left = state.load("left entries", [])
     state.set("left entries", None)
+
+    # A folder that the state does not know begins at --since, or at its start. All that it has now is a backlog.
     wanted = {folder: options._replace(is_new=folder not in known) for folder, options in wanted.items()}
     for folder in wanted.keys() - known.keys():
         start = list(Start(wanted[folder].since_us)) if wanted[folder].since_us else None
@@ -184,16 +186,24 @@ class Journal(QueuedSource[Position]):
         self._apply_changes()
 
     def read(self, most_bytes: int, refused: Container[str] = ()) -> Batch | None:
+        """The next batch; None if nothing is due.
+
+        The entries that a server has left over, because their stack trace may continue, go before the new ones. They
+        are sent alone, to be stored as they are, if no further entry fits beside them or none is coming.
+        """
         if self._query in refused:
             return None
         left_bytes = sum(map(len, self._left)) * 3 // 4  # they are in Base64
         if self._entries:
-            is_final = left_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(self._entries[0][0]))
+            next_entry, _position = self._entries[0]
+            is_final = left_bytes > min(LEFT_SHARE * most_bytes, most_bytes - len(next_entry))
         else:
             is_final = self._has_ended() or time.monotonic() - self._active_s >= PAUSE_S
         if self._left and is_final:
-            sizes = accumulate(len(entry) * 3 // 4 for entry in self._left)  # a 413 may have lowered the limit
-            entries = self._left[: max(1, sum(size <= most_bytes for size in sizes))]
+            # They may not all fit, because a response with status 413 may have lowered the limit.
+            running_bytes = accumulate(len(entry) * 3 // 4 for entry in self._left)
+            fitting = len([size for size in running_bytes if size <= most_bytes])
+            entries = self._left[: max(1, fitting)]
             self._sent = 0
             backlog = len(entries) if self._progress.backlog_end_us else 0
             chunk = {"entries": entries, "fields": _FIELDS, "backlog": backlog, "is_history": self._progress.is_history}
@@ -201,23 +211,33 @@ class Journal(QueuedSource[Position]):
         return super().read(most_bytes - left_bytes) if self._entries else None
 
     def acknowledge(self, batch: Batch, results: list[dict[str, Any]]) -> None:
+        """Save what a stored batch has changed: the entries that the server has left over, and the positions."""
         super().acknowledge(batch, results)
         self._apply_changes()
-        sent, progress = batch.chunks[0]["entries"], self._progress
-        self._save_left([sent[index] for index in results[0].get("left", ())] + self._left[len(sent) :])
+        chunk = batch.chunks[0]  # a batch of a journal has only one
+        result = results[0]
+        sent = chunk["entries"]
+        progress = self._progress
+        left_by_server = [sent[index] for index in result.get("left", ())]
+        not_sent = self._left[len(sent) :]
+        self._save_left(left_by_server + not_sent)
+
         positions = _by_folder(batch).get(self._folder, [])
         if isinstance(positions, str):  # the cursor in a request of an earlier release
             progress.start = list(Start(cursor=positions))
             self._save_progress()
         else:
-            for position in positions:
-                self._save_position(Position(*position))
-                self._last_cursor = Position(*position).cursor
-        has_new_entries = batch.chunks[0].get("backlog", len(sent)) < len(sent)
-        if positions and has_new_entries and progress.backlog_end_us:  # from here on, an old time means a wrong clock
+            for values in positions:
+                position = Position(*values)
+                self._save_position(position)
+                self._last_cursor = position.cursor
+
+        # The backlog ends with the first entry that was seen arriving. From then on, an old time means a wrong clock.
+        has_new_entries = chunk.get("backlog", len(sent)) < len(sent)
+        if positions and has_new_entries and progress.backlog_end_us:
             progress.backlog_end_us = 0
             self._save_progress()
-        if results[0].get("ends_history"):
+        if result.get("ends_history"):
             progress.is_history = False
             self._save_progress()
         self._active_s = time.monotonic()
@@ -272,22 +292,29 @@ class Journal(QueuedSource[Position]):
         return not self._options or bool(self._thread and not self._thread.is_alive())
 
     def _batch(self, entries: list[tuple[bytes, Position]], most_bytes: int) -> Batch:
+        """A batch of one chunk: the entries that the server has left over from the last batch, and then these."""
         if len(entries) <= FEW_ENTRIES:
             entries = [(_with_sorted_fields(entry), position) for entry, position in entries]
-        first, position = entries[0]
-        if len(first) > most_bytes:
+        first_entry, first_position = entries[0]
+        if len(first_entry) > most_bytes:
             self._reports.loss(
-                f"the journal's entry {position.cursor} is cut to the {most_bytes} bytes that a server takes"
+                f"the journal's entry {first_position.cursor} is cut to the {most_bytes} bytes that a server takes"
             )
-        chunk = entries_chunk((entry[:most_bytes] for entry, _ in entries), _FIELDS)
+        chunk = entries_chunk((entry[:most_bytes] for entry, _position in entries), _FIELDS)
         chunk |= {"entries": self._left + chunk["entries"], "end": "open"}
+
+        # The server is told how many of the first entries are a backlog, which the collector has not seen arriving.
+        positions = [position for _entry, position in entries]
         if end_us := self._progress.backlog_end_us:
-            older = takewhile(lambda entry: Cursor.parse(entry[1].cursor).time_us < end_us, entries)
+            older = takewhile(lambda position: Cursor.parse(position.cursor).time_us < end_us, positions)
             chunk["backlog"] = len(self._left) + len(list(older))
             chunk["is_history"] = self._progress.is_history
-        last_by_boot = {position.boot: position for _, position in entries}
-        # Release 0.4.0 needs the plain cursor if it finishes this request.
-        reached = {_BOOTS: {self._folder: list(last_by_boot.values())}, self._folder: entries[-1][1].cursor}
+
+        last_by_boot = {position.boot: position for position in positions}
+        reached = {
+            _BOOTS: {self._folder: list(last_by_boot.values())},
+            self._folder: positions[-1].cursor,  # release 0.4.0 needs the plain cursor if it finishes this request
+        }
         return Batch([chunk], reached, self._query)
 
     def _apply_changes(self) -> None:

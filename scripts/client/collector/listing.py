@@ -71,13 +71,15 @@ class Listing:
         names: list[Name] = []
         scanned: dict[str, _Entries] = {}
         for pattern in self._patterns:
-            count = len(names)
+            count_before = len(names)
             text = pattern.rstrip(REPEAT)
-            folders, wanted = os.path.split(f"{text}/*" if text.endswith("/**") else text)
-            self._scan(os.path.dirname(re.split(r"[*?[]", text)[0]), scanned)  # to notice new folders in it
-            for folder in glob.glob(os.path.join(folders, ""), recursive=True):
-                names += self._in_folder(os.path.normpath(folder), wanted, pattern, scanned)
-            if self._is_first and count == len(names):
+            folder_pattern, name_pattern = os.path.split(f"{text}/*" if text.endswith("/**") else text)
+            # The last folder before any wildcard is scanned, too, so that `has_changed` notices new folders in it.
+            before_wildcard = re.split(r"[*?[]", text)[0]
+            self._scan(os.path.dirname(before_wildcard), scanned)
+            for folder in glob.glob(os.path.join(folder_pattern, ""), recursive=True):
+                names += self._in_folder(os.path.normpath(folder), name_pattern, pattern, scanned)
+            if self._is_first and len(names) == count_before:
                 self._reports.warn(f"no file matches {text} yet")
         self._is_first = False
         return [name for name in names if not self._is_excluded(name.path, name.label, name.pattern)]

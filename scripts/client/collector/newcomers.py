@@ -43,19 +43,20 @@ class Newcomers:
         self._assignments.each(self._decide, sorted(self._assignments.undecided, key=_originals_first))
 
     def _decide(self, file: OpenFile) -> None:
+        """Skip a file, give it a new stream, or leave it undecided until the next update."""
         assignments = self._assignments
         is_too_old = self._first_use.is_unwanted(file)
         if not is_too_old and file.is_being_compressed(assignments.clock()):
             return
         is_wanted = bool(file.name.pattern) and not is_too_old
-        if not file.head().sample:
+        if not file.head().sample:  # it is empty, or an archive that is damaged at its start
             if file.damage and is_wanted:
                 assignments.reports.unreadable(file.name.path, file.damage)
             assignments.skip(file)
             return
         similar = assignments.streams.starting_like(file)
         if any(self._may_move_here(stream, file) for stream in similar):
-            return
+            return  # a stream that has lost its file may still continue in this one
         if not is_wanted:
             self._pass_over(file, similar)
         elif repeated := self._longest_repeated(file, similar):

@@ -60,8 +60,9 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
     if not given.sources:
         return Plan(given, {"": given})
 
+    # The top of the file and the flags give the defaults of all sources. INPUTS are the keys that say what to read.
     path = os.path.abspath(os.path.expanduser(given.sources))
-    with _located(path):
+    with _located(path):  # puts this place before the text of an error
         document = _with_known_spellings(_read(path))
         tables = document.pop("source", [])
         if not isinstance(tables, list) or not all(isinstance(table, dict) for table in tables):
@@ -69,18 +70,22 @@ def plan_of(flags: Mapping[str, Any]) -> Plan:
         top = _values(document, os.path.dirname(path), misplaced=INPUTS, place="below a line [[source]]")
         if not tables and not given.has_input():
             raise ValueError(f"there is no source; write {_EXAMPLE_SOURCE}")
-        defaults = _merged(top, {key: value for key, value in flags.items() if value and key not in INPUTS})
+        overrides = {key: value for key, value in flags.items() if value and key not in INPUTS}
+        defaults = _merged(top, overrides)
         general = Settings(**defaults)
 
     sources: dict[str, Settings] = {}
     for number, table in enumerate(tables, 1):
-        with _located(name := f"{path}, source {number}"):
+        name = f"{path}, source {number}"
+        with _located(name):
             table = _with_known_spellings(table)  # noqa: PLW2901
             values = _values(table, os.path.dirname(path), misplaced=PROCESS_KEYS, place="above the first [[source]]")
             sources[name] = _distinct(Settings(**_merged(defaults, values)), sources)
-    if given.has_input():
-        with _located(name := "the command line"):
-            sources[name] = _distinct(Settings(**defaults, **{key: getattr(given, key) for key in INPUTS}), sources)
+    if given.has_input():  # what the command line names is one more source
+        name = "the command line"
+        inputs = {key: getattr(given, key) for key in INPUTS}
+        with _located(name):
+            sources[name] = _distinct(Settings(**defaults, **inputs), sources)
     return Plan(general, sources)
 
 
@@ -123,7 +128,10 @@ def _with_known_spellings(table: dict[str, Any]) -> dict[str, Any]:
 
 
 def _values(table: dict[str, Any], folder: str, *, misplaced: tuple[str, ...], place: str) -> Values:
-    """The values of a table as a command line gives them. Relative paths start at `folder`."""
+    """Validate a table of the file, and return its values as a command line would give them.
+
+    Relative paths start at `folder`. `misplaced` are the keys that belong in another table, and `place` says where.
+    """
     values: Values = {}
     for key, value in table.items():
         if key in misplaced:

@@ -41,8 +41,9 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
     """
     plan = settings if isinstance(settings, Plan) else plan_of(vars(settings))
     general = plan.general
-    with suppress(ValueError, OSError):
-        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    with suppress(ValueError, OSError):  # every log stays open, so the limit on open files is raised to its maximum
+        _soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     with ExitStack() as stack:
         state = stack.enter_context(closing(State(general.state_folder())))
         stack.callback(state.finish)
@@ -52,7 +53,8 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         heartbeat = Heartbeat(general.heartbeat_s(), general.query(), inputs.sources.values(), state, reports)
         loop = _Loop(connection, delivery, heartbeat, inputs.listeners, reports)
         for number in (signal.SIGTERM, signal.SIGINT):
-            stack.callback(signal.signal, number, signal.signal(number, loop.stop))
+            previous_handler = signal.signal(number, loop.stop)
+            stack.callback(signal.signal, number, previous_handler)
         with suppress(StateError):  # the loop reports it, and tries again
             state.commit()  # the time of --since holds from here on, however long the first listing takes
         delivery.poll()
@@ -63,7 +65,8 @@ def collect(connection: Connection, settings: Settings | Plan) -> int:
         loop.run(once=general.once)
         has_drop = delivery.dropped or any(source.drop for source in plan.sources.values())
         reports.say(f"{delivery.stored} records stored" + (f", {delivery.dropped} dropped" if has_drop else ""))
-        return int(general.once and (reports.has_failures or not delivery.is_drained()))
+        is_incomplete = general.once and (reports.has_failures or not delivery.is_drained())
+        return 1 if is_incomplete else 0
 
 
 class _Loop:
@@ -102,8 +105,14 @@ class _Loop:
             self._reports.warn(f"{error}; retrying", "delivery")
 
     def run(self, *, once: bool) -> None:
-        pauses, worked_s = BACKOFF.pauses(), time.monotonic()
+        """Poll the sources and send their batches, until a signal ends it; with `once`, until they are drained.
+
+        A failed request is retried for ever, and polling goes on meanwhile. With `once`, it raises after ONCE_S.
+        """
+        pauses = BACKOFF.pauses()
+        succeeded_s = time.monotonic()
         poll_at_s = retry_at_s = 0.0
+        # `_ends_s` is infinite until a signal arrives. From then on, only what syslog has received must still be sent.
         while (now_s := time.monotonic()) < self._ends_s:
             if self._ends_s < math.inf and self._stop_listeners():
                 return
@@ -115,19 +124,20 @@ class _Loop:
             try:
                 if now_s >= retry_at_s:
                     has_sent = self._step()
-                    pauses, worked_s = BACKOFF.pauses(), time.monotonic()
+                    pauses = BACKOFF.pauses()
+                    succeeded_s = time.monotonic()
                     if has_sent:
                         self._reports.resolved("records are stored again", "delivery")
-                        continue
+                        continue  # there may be more, so it does not sleep
                     if once and self._delivery.is_drained():
                         self._heartbeat.send_if_due(self._post)
                         return
             except Error as error:
-                if once and now_s - worked_s > ONCE_S:
+                if once and now_s - succeeded_s > ONCE_S:
                     raise
                 self._reports.warn(f"{error}; retrying", "delivery" if isinstance(error, UnavailableError) else "")
-                asked_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
-                retry_at_s = time.monotonic() + max(asked_s, next(pauses))
+                retry_after_s = min(getattr(error, "retry_after_s", 0.0), RETRY_AFTER_S)
+                retry_at_s = time.monotonic() + max(retry_after_s, next(pauses))
             time.sleep(max(0.0, poll_at_s - time.monotonic()))
 
     def _step(self) -> bool:

@@ -45,15 +45,19 @@ class Framer:
         buffer = self._buffer
         buffer += data
         while buffer:
+            # A message either begins with its length, as in "57 <34>…", or ends with a mark such as a newline.
             if not self._remaining and (count := _COUNT.match(buffer)):
                 self._remaining = int(count[1])
                 del buffer[: count.end()]
             size = self._remaining or self._marked_size()
             if min(size, len(buffer)) > MESSAGE_BYTES:
-                size = max(buffer.rfind(mark, MESSAGE_BYTES // 2, MESSAGE_BYTES) for mark in b" \n") + 1
-                size = size or max(len(buffer[: MESSAGE_BYTES + 1].rstrip(_INSIDE_CHARACTER)) - 1, MESSAGE_BYTES - 3)
+                # It is too long, so it is split: after the last blank in its second half, or else between characters.
+                size = max(buffer.rfind(blank, MESSAGE_BYTES // 2, MESSAGE_BYTES) for blank in b" \n") + 1
+                if not size:
+                    last_character_start = len(buffer[: MESSAGE_BYTES + 1].rstrip(_INSIDE_CHARACTER)) - 1
+                    size = max(last_character_start, MESSAGE_BYTES - 3)  # a character has at most 4 bytes
             if data and len(buffer) < size:
-                return
+                return  # the rest has yet to arrive; at the end of the connection, it is yielded as it is
             yield bytes(buffer[:size])
             del buffer[:size]
             self._remaining = max(0, self._remaining - size)

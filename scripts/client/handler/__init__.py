@@ -65,22 +65,21 @@ class Handler(logging.Handler):
         fields: Mapping[str, object] | None = None,
         **more: object,
     ) -> None:
-        for name in sorted(SECRETS & more.keys()):
-            del more[name]
-            report(
-                f'{name} is ignored, because it may be a secret: authenticate with token="..." or with '
-                f'url="http://user:password@localhost:5000", or store it with fields={{"{name}": ...}}'
-            )
-        if isinstance(level, str) and level not in (levels := logging.getLevelNamesMapping()):
-            if level.upper() not in levels:
+        _drop_secrets(more)
+        levels = logging.getLevelNamesMapping()
+        if isinstance(level, str) and level not in levels:
+            if level.upper() not in levels:  # it names no level, so it is a field
                 more["level"] = level
             level = levels.get(level.upper(), logging.NOTSET)
-        if isinstance(client, Mapping):  # dictConfig does not call a nested factory
+
+        # `client` may be a Client, anything else with its method `store`, one URL or several, or a table of dictConfig.
+        if isinstance(client, Mapping):  # dictConfig does not call a nested factory, which it names under "()"
             client = Client(**{name: client[name] for name in client if name != "()"})
-        if hasattr(client, "store"):
+        if hasattr(client, "store"):  # beside a client, these two arguments are fields
             more |= {name: value for name, value in (("url", url), ("urls", urls)) if value}
             url = urls = ""
-        if sum(map(bool, (client, url, urls))) > 1 or (isinstance(client, Client) and (token or ca_file)):
+        given = [argument for argument in (client, url, urls) if argument]
+        if len(given) > 1 or (isinstance(client, Client) and (token or ca_file)):
             raise ValueError(
                 'give either a client or its arguments, such as Handler(url="http://localhost:5000"); '
                 "a field with the name of an argument goes in fields={...}"
@@ -91,16 +90,19 @@ class Handler(logging.Handler):
             raise ValueError(
                 'expected a client or a URL first, such as Handler("http://localhost:5000", level="ERROR")'
             )
+
         self._client = client
         self._wait_s = None if wait_s is None else float(wait_s)
         self._retry_s = CLOSE_S if retry_s is None else float(retry_s)
         self._failing_exit_s = FAILING_EXIT_S if retry_s is None else self._retry_s
         self._exit_hooks = exit_hooks
-        # 0.1.0 took `fields` for a field.
-        self._fields = {**({"fields": fields} if isinstance(fields, str | int | float) else fields or {}), **more}
+        if isinstance(fields, str | int | float):  # in release 0.1.0, this argument was a field like any other
+            fields = {"fields": fields}
+        self._fields = {**(fields or {}), **more}
         self._senders: dict[int, Sender] = {}  # by process id: a fork copies the queue of its parent, but no thread
         self._flushed_in_vain = False
         super().__init__(level)
+        # urllib3 logs about this handler's own requests. Each such record would cause another request.
         for module in ("connection", "connectionpool", "response", "util.retry"):
             logging.getLogger(f"urllib3.{module}").addFilter(_is_foreign)
         self._sender()
@@ -208,6 +210,16 @@ class _Process:
 def _may_wait() -> bool:
     """False if the sending thread cannot proceed until the caller does."""
     return not (configuration.is_configuring() or is_sending() or sys.is_finalizing())
+
+
+def _drop_secrets(arguments: dict[str, object]) -> None:
+    """Remove the unknown arguments that may be meant as credentials, because they would be stored with each message."""
+    for name in sorted(SECRETS & arguments.keys()):
+        del arguments[name]
+        report(
+            f'{name} is ignored, because it may be a secret: authenticate with token="..." or with '
+            f'url="http://user:password@localhost:5000", or store it with fields={{"{name}": ...}}'
+        )
 
 
 def _is_foreign(_record: logging.LogRecord) -> bool:

@@ -69,23 +69,28 @@ class Sender:
         self.lost = self._lost_in_log = self._lost_on_stderr = 0
 
     def put(self, line: bytes, wait_s: float | None) -> None:
-        """Queue a line. If the queue is full, wait `wait_s` for room, or with None as long as requests succeed."""
+        """Queue a line, or count it as lost if the queue stays full.
+
+        It waits `wait_s` for room. With None, it waits as long as requests succeed.
+        """
         with self._changed:
-            if not self._has_room() and wait_s is None:
-                self._wait(lambda: self._has_room() or self._is_failing, self.patience_s(STALLED_S))
-            elif not self._has_room() and wait_s:
-                self._wait(self._has_room, wait_s)
-            if is_full := not self._has_room():
+            if not self._has_room():
+                if wait_s is None:
+                    self._wait(lambda: self._has_room() or self._is_failing, self.patience_s(STALLED_S))
+                elif wait_s:
+                    self._wait(self._has_room, wait_s)
+            is_full = not self._has_room()
+            if is_full:
                 self.lost += 1
             elif self._start_thread():
                 self._queue.append(line)
                 self._bytes += len(line)
-                if len(self._queue) in (1, BATCH):
+                if len(self._queue) in (1, BATCH):  # the thread waits for a first line, and then for a whole batch
                     self._changed.notify_all()
                 return
         if is_full:
             self._report("full", "the queue is full, so log records are dropped")
-        else:
+        else:  # no thread can be started while the interpreter ends
             self.send_now(line, STALLED_S)
 
     def send_now(self, line: bytes, retry_s: float) -> None:
@@ -167,69 +172,86 @@ class Sender:
         return self._has_thread
 
     def _run(self) -> None:
+        """The thread: it sends the queue in batches, and ends after IDLE_S without a line."""
         while True:
             with self._changed:
                 if not self._changed.wait_for(lambda: self._queue, IDLE_S):
                     self._has_thread = False
                     return
+                # Further lines get a moment to join the batch, unless somebody waits for the queue.
                 self._changed.wait_for(lambda: self._waiters or len(self._queue) >= BATCH, GATHER_S)
-                batch, size = list[bytes](), 0
-                while len(batch) < min(len(self._queue), BATCH) and size < BATCH_BYTES:
-                    batch.append(self._queue[len(batch)])
-                    size += len(batch[-1])
-                first, self._began_s = self._finished, time.monotonic()
-            with self._watchdog():
-                stored = self._deliver(batch, first)
+                # The lines are copied. They stay in the queue until their outcome is known.
+                batch: list[bytes] = []
+                batch_bytes = 0
+                while len(batch) < min(len(self._queue), BATCH) and batch_bytes < BATCH_BYTES:
+                    line = self._queue[len(batch)]
+                    batch.append(line)
+                    batch_bytes += len(line)
+                finished_before = self._finished
+                self._began_s = time.monotonic()
+
+            with self._watchdog():  # without the lock, so that log calls go on
+                stored = self._deliver(batch, finished_before)
+
             with self._changed:
-                self._began_s, self._is_failing = None, False
-                if self._finished == first:  # else `finish` has dropped the batch meanwhile
+                self._began_s = None
+                self._is_failing = False
+                if self._finished == finished_before:  # else `finish` has dropped the batch meanwhile
                     self.lost += len(batch) - stored
                     self._remove(len(batch))
 
-    def _deliver(self, batch: list[bytes], first: int) -> int:
-        """Retry a batch while it is at the head of the queue; returns the number of its lines that are stored."""
-        lost, notice, pauses = self.lost, [], BACKOFF.pauses()
+    def _deliver(self, batch: list[bytes], finished_before: int) -> int:
+        """Retry a batch while it is at the head of the queue; returns the number of its lines that are stored.
+
+        `finished_before` is the value of `_finished` when the batch was made. It changes if the queue is dropped.
+        """
+        # If records were lost since the log was last told, a further record after the batch says so.
+        lost = self.lost
+        notices = []
         if lost > self._lost_in_log:
             record = logging.LogRecord("threefold", logging.WARNING, "", 0, "", (), None)
-            notice = [
-                line_of(record, f"{lost - self._lost_in_log} log records before this one were lost", self._fields)
-            ]
-        while self._finished == first:
+            text = f"{lost - self._lost_in_log} log records before this one were lost"
+            notices.append(line_of(record, text, self._fields))
+
+        pauses = BACKOFF.pauses()
+        while self._finished == finished_before:
             try:
-                stored = self._store(batch + notice, 0.0)
+                are_stored = self._store(batch + notices, 0.0)
             except UnavailableError as error:
                 self._report("unavailable", f"cannot store log records, retrying: {error}")
-                asked_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
+                retry_after_s = min(error.retry_after_s, LONGEST_RETRY_AFTER_S)
                 with self._changed:
                     self._is_failing = True
-                    self._changed.notify_all()
-                    self._changed.wait_for(lambda: self._finished != first, max(next(pauses), asked_s))
+                    self._changed.notify_all()  # log calls that wait for room give up now
+                    self._changed.wait_for(lambda: self._finished != finished_before, max(next(pauses), retry_after_s))
             else:
                 self._has_given_up = False
-                if all(stored[len(batch) :]):
+                if all(are_stored[len(batch) :]):  # the notice, if there is one
                     self._lost_in_log = lost
-                return sum(stored[: len(batch)])
+                return sum(are_stored[: len(batch)])
         return 0
 
     def _store(self, lines: list[bytes], retry_s: float) -> list[bool]:
-        """Send lines, and return whether each is stored; raises UnavailableError."""
-        _local.is_sending = True
+        """Send lines, and return for each whether it is stored. Only UnavailableError is raised, to be retried."""
+        _local.is_sending = True  # lets the handler recognise what this request itself logs
         try:
             results = self._client.store(lines, are_records=True, retry_s=retry_s)
-            reasons = [result.get("message") for _, result in zip(lines, results, strict=True)]
+            # The result of a refused line has a "message". The zip raises if a response has too few or too many.
+            refusals = [result.get("message") for _line, result in zip(lines, results, strict=True)]
         except UnavailableError:
             raise
         except Exception as error:  # the thread must survive any response
             status = error.status if isinstance(error, RefusedError) else 0
-            if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and (half := len(lines) // 2):
+            if status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and len(lines) > 1:
+                half = len(lines) // 2
                 return self._store(lines[:half], retry_s) + self._store(lines[half:], retry_s)
             self._report(status, f"log records are not stored: {error if isinstance(error, Error) else repr(error)}")
             return [False] * len(lines)
         finally:
             _local.is_sending = False
-        if reason := next(filter(None, reasons), None):
-            self._report("invalid", f"a log record is not stored: {reason}")
-        return [not reason for reason in reasons]
+        if first_refusal := next(filter(None, refusals), None):
+            self._report("invalid", f"a log record is not stored: {first_refusal}")
+        return [not refusal for refusal in refusals]
 
     @contextlib.contextmanager
     def _watchdog(self) -> Iterator[None]:
